@@ -104,8 +104,8 @@ from consensus.model.user import User
 from consensus.model.volume import Volume
 from consensus.tables import TABLES, table_of
 
-LEVEL = 3
-"""The latest release supports level 2. Changes before the next release belong to level 3."""
+LEVEL = 4
+"""The latest release supports level 3. Changes before the next release belong to level 4."""
 NAMES_PER_NAMESPACE = 3
 """From this level on, names are unique in their namespace; before, in the whole cluster. Older versions cannot decode
 references such as ``shop/web``."""

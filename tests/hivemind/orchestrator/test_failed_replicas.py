@@ -56,7 +56,7 @@ async def test_the_deployment_keeps_the_last_lines() -> None:
 
 async def test_the_field_is_left_out_while_older_nodes_are_in_the_cluster() -> None:
     """They would refuse the entry, so the deployment would never fail."""
-    feed, command, _ = failing(LEVEL - 1)
+    feed, command, _ = failing(2)
     assert await with_failed_replicas(command, feed.state, says_why) == command
 
 
