@@ -37,7 +37,7 @@ from consensus.proposer import Proposer
 from consensus.state import State
 from hivemind.cloud import failures
 from hivemind.cloud.driver import Driver, Order
-from hivemind.cloud.pools.spare import data_on
+from hivemind.cloud.pools.spare import data_on, volumes_on
 from hivemind.cloud.user_data import cloud_config, join_script
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
@@ -228,7 +228,7 @@ class CloudMachines:
                 f"the machine did not join within {minutes} min, and was deleted. It must reach"
                 f" {', '.join(row.joining.servers)} and the ports of {', '.join(row.joining.members)}"
             )
-            await self._propose(DeleteCloudMachine(name=row.name, force=True, reason=reason, failed=True))
+            await self._propose(DeleteCloudMachine(name=row.name, reason=reason, failed=True))
         return max(0.0, left_s)
 
     async def _delete(self, row: CloudMachine, task: _Task) -> float:
@@ -260,9 +260,13 @@ class CloudMachines:
         """Whether the machine's node still has something that the cluster needs: containers, data, images or its vote.
 
         The containers of a lost node have successors already, and it cannot give its images to others.
+
+        Raises:
+            CloudRefusal: data would be lost with the machine.
         """
         state = self._machine.state
         if node is None:
+            _refuse_loss(data_on(state, row.node_id))
             # The others must not need its vote any more.
             return row.node_id in self._raft.voters
         progress = drain_progress(state, node)
@@ -273,10 +277,11 @@ class CloudMachines:
             first = progress.remaining[0]
             await self._note(row, f"containers left: {len(progress.remaining)} ({first.app}: {first.message})")
             return True
-        if data := data_on(state, node.id):
-            raise CloudRefusal(f"{data}: move or delete that, or delete the machine by force")
         if not node.holds_tasks:
+            _refuse_loss(data_on(state, node.id))
             return False
+        # It hands its images over while it leaves. Those that no node took keep the machine afterwards.
+        _refuse_loss(volumes_on(state, node.id))
         if not await self._leave(node.id):
             raise _Retry
         return True
@@ -367,6 +372,12 @@ class _Task:
     def doubt(self, settle_s: float) -> None:
         self.unsure = True
         self.settled_at = trio.current_time() + settle_s
+
+
+def _refuse_loss(data: str) -> None:
+    """Raises CloudRefusal if `data` names anything."""
+    if data:
+        raise CloudRefusal(f"{data}: move or delete that, or delete the machine by force")
 
 
 def _stage(row: CloudMachine | None) -> tuple[object, ...] | None:

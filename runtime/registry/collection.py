@@ -98,6 +98,25 @@ def handed_over(state: State, node_id: str) -> Iterator[Copy]:
                 yield Copy(row.id, version.digest, version.blobs, holders, in_order(others, repository_of(row.id)))
 
 
+def sole_copies(
+    state: State, node_id: str, leaving: Collection[str] = ()
+) -> Iterator[tuple[ClusterImage, ImageVersion]]:
+    """The images that would be lost with the disk of `node_id`, which may have left the cluster already.
+
+    Copies count only on nodes that are ready, and that neither drain nor are in `leaving`.
+    """
+
+    def stays(holder: str) -> bool:
+        if holder == node_id or holder in leaving:
+            return False
+        return is_ready(state, holder) and not state.nodes[holder].draining
+
+    for _, row in sorted(state.cluster_images.items()):
+        for version in row.versions:
+            if node_id in version.holders and not any(map(stays, version.holders)):
+                yield row, version
+
+
 def has_unused(state: State, now_s: float) -> bool:
     """Whether `unused` may find anything."""
     return any(_is_old(version, now_s) for row in state.cluster_images.values() for version in row.versions)

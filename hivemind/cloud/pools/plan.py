@@ -139,8 +139,9 @@ class _Pool:
         name = self.row.name
         return Problem(Severity.WARNING, f"node-pool/{name}", f"node pool {name}: {'; '.join(self.reasons)}")
 
-    def delete(self, machine: CloudMachine, reason: str, *, force: bool = False, failed: bool = False) -> None:
-        self.commands.append(DeleteCloudMachine(name=machine.name, reason=reason, force=force, failed=failed))
+    def delete(self, machine: CloudMachine, reason: str, *, failed: bool = False) -> None:
+        # Never by force, which is a person's order to give up the machine's data.
+        self.commands.append(DeleteCloudMachine(name=machine.name, reason=reason, failed=failed))
         self.has_lost |= failed
         self.present.remove(machine)
         self.count -= 1
@@ -253,8 +254,12 @@ def _replace_lost(state: State, pools: list[_Pool], memory: Memory, now_s: float
             node = state.nodes.get(machine.node_id)
             if node is None:
                 since_s = gone[machine.name] = memory.gone_since.get(machine.name, now_s)
-                if now_s - since_s >= trials.JOINED_S:
-                    pool.delete(machine, "its node has left the cluster", force=True)
+                if now_s - since_s < trials.JOINED_S:
+                    continue
+                if data := data_on(state, machine.node_id):
+                    pool.reasons.append(f"machine {machine.name} has left, and is not replaced, because {data}")
+                else:
+                    pool.delete(machine, "its node has left the cluster")
             elif node.status in (NodeStatus.LOST, NodeStatus.JOINING) and not node.maintenance:
                 if now_s - node.status_since_s < trials.GIVE_UP_S:
                     continue
@@ -263,7 +268,7 @@ def _replace_lost(state: State, pools: list[_Pool], memory: Memory, now_s: float
                     pool.reasons.append(f"machine {machine.name} is lost, and not replaced, because {data}")
                 else:
                     reason = f"its node was {node.status} for {minutes} min"
-                    pool.delete(machine, reason, force=True, failed=True)
+                    pool.delete(machine, reason, failed=True)
     return gone
 
 

@@ -15,13 +15,24 @@ from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
 from hivemind.orchestrator.scheduler.snapshot import pending_tasks, take_snapshot
+from runtime.registry.collection import sole_copies
 
 MOST_CPU = 0.8
 """The share of the remaining nodes' CPU that all containers may use now. Those that request nothing fit anywhere."""
 
 
-def data_on(state: State, node_id: str) -> str:
-    """What would be lost with the node's disk, in words; "" if nothing would."""
+def data_on(state: State, node_id: str, leaving: Collection[str] = ()) -> str:
+    """What would be lost with the disk of a node, also of one that has left, in words; "" if nothing would.
+
+    `leaving`: the ids of the nodes that go before it.
+    """
+    if volumes := volumes_on(state, node_id):
+        return volumes
+    return next((f"it has the only copy of image {row.name}" for row, _ in sole_copies(state, node_id, leaving)), "")
+
+
+def volumes_on(state: State, node_id: str) -> str:
+    """The part of `data_on` that a node cannot hand over to others when it leaves."""
     volumes = sorted(name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id)
     return f"it has the data of volume {', '.join(volumes[:3])}" if volumes else ""
 
@@ -33,14 +44,7 @@ def why_kept(state: State, node: Node, leaving: Collection[str]) -> str:
     """
     if node.maintenance and not node.draining:
         return "its node is in maintenance"
-    if data := data_on(state, node.id):
-        return data
-    for image in state.cluster_images.values():
-        for version in image.versions:
-            others = {each for each in version.holders if each != node.id and each not in leaving}
-            if node.id in version.holders and not any(_is_ready(state, each) for each in others):
-                return f"no other node would have image {image.name}"
-    return ""
+    return data_on(state, node.id, leaving)
 
 
 def is_working(state: State, node_id: str) -> bool:

@@ -17,6 +17,9 @@ from consensus.machine_order import JOIN_WITHIN_S, machine_order
 from consensus.model.cloud_instance import CloudAway, CloudError, CloudRefusal, Instance
 from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
+from consensus.model.cluster_image import ImageVersion
+from consensus.model.node import NodeStatus
+from consensus.model.volume import Volume
 from consensus.proposer import Committed
 from hivemind.cloud.driver import Order
 from hivemind.cloud.machines import CloudMachines
@@ -240,3 +243,44 @@ async def test_only_machines_of_this_cluster_are_deleted(autojump_clock: trio.te
     await world.lead(300)
     assert not world.deleted
     assert not world.feed.state.cloud_machines
+
+
+async def _joined(world: World) -> None:
+    """Machine m1 is node n9."""
+    await world.lead(10, world.order)
+    joining = world.machine().joining
+    assert joining is not None
+    world.feed.accepted(
+        c.UseJoinToken(joining.token_id, "n9"),
+        c.AddNode(node_id="n9", facts=facts(9, feature_level=LEVEL)),
+        c.StartNode("n9", boot_id="n9-1", facts=facts(9, feature_level=LEVEL)),
+    )
+
+
+_IMAGE = ImageVersion(digest="sha256:" + "a" * 64, size_bytes=1, blobs=[], holders=["n9"])
+_DATA = {
+    "the data of volume db": c.CreateVolume(Volume(name="db", created_at_s=0.0, node_id="n9")),
+    "the only copy of image web:1": c.PushImage(namespace="default", image="web:1", version=_IMAGE),
+}
+_FATES = {
+    "ready": [],
+    "lost": [c.SetNodeStatus("n9", NodeStatus.READY, NodeStatus.LOST)],
+    "removed": [c.RemoveNode("n9", force=True)],
+}
+
+
+@pytest.mark.parametrize("fate", _FATES)
+@pytest.mark.parametrize("data", _DATA)
+async def test_a_machine_with_data_is_deleted_only_by_force(
+    autojump_clock: trio.testing.MockClock, data: str, fate: str
+) -> None:
+    """The node that is ready leaves without finding a node that takes its image."""
+    world = World()
+    await _joined(world)
+    world.feed.accepted(_DATA[data], *_FATES[fate], c.DeleteCloudMachine(name="m1"))
+    await world.lead(600)
+    assert not world.deleted
+    assert world.machine().message.startswith(f"it has {data}: ")
+    world.feed.accepted(c.DeleteCloudMachine(name="m1", force=True))
+    await world.lead(60)
+    assert list(world.deleted) == ["i-0"]

@@ -238,6 +238,26 @@ def test_a_lost_machine_with_data_is_kept_and_reported() -> None:
     assert f"machine {name} is lost, and not replaced, because it has the data of volume db" in world.message(plan)
 
 
+@pytest.mark.parametrize("fate", ["lost", "removed"])
+@pytest.mark.parametrize("data", ["", "the data of volume db", "the only copy of image web:1"])
+def test_a_pool_gives_up_only_machines_without_data(fate: str, data: str) -> None:
+    """It never uses force: the node may come back and get a volume before the provider deletes its machine."""
+    world = World()
+    name = world.order("workers")
+    if "volume" in data:
+        world.do(c.CreateVolume(Volume(name="db", created_at_s=0.0, node_id=name)))
+    if "image" in data:
+        version = ImageVersion(digest="sha256:" + "a" * 64, size_bytes=1, blobs=[], holders=[name])
+        world.do(c.PushImage(namespace="default", image="web:1", version=version))
+    world.do(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST) if fate == "lost" else c.RemoveNode(name))
+    world.plan()
+    world.now_s += trials.GIVE_UP_S
+    plan = world.plan()
+    forced = [each.force for each in plan.commands if isinstance(each, c.DeleteCloudMachine)]
+    assert forced == ([] if data else [False])
+    assert not data or f"not replaced, because it has {data}" in world.message(plan)
+
+
 def test_a_deleted_pool_deletes_its_machines() -> None:
     world = World()
     name = world.order("workers")
