@@ -74,6 +74,11 @@ class ClusterView(Protocol):
         """Why this node must not answer requests from its replica now; None if it may."""
         ...
 
+    @property
+    def failing_parts(self) -> list[str]:
+        """The names of the parts of this node's daemon that fail now."""
+        ...
+
     def members(self) -> Mapping[str, MemberView]: ...
 
     async def read_barrier(self) -> None:

@@ -84,7 +84,8 @@ from consensus.commands.tenant import (
     SuspendTenant,
     UpdateTenant,
 )
-from consensus.model.alert import Alert
+from consensus.model.alert import Alert, AlertKind
+from consensus.model.alert_receiver import Silence
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.dependency import Dependency
@@ -260,8 +261,12 @@ TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {
     (ServicePort, "target_port"): (str, 3),
 }
 """Fields, by struct and name, that may have values of another type since a later level than that of the field."""
+ALERT_KINDS_SINCE: Mapping[str, int] = {AlertKind.PART_FAILED: 4}
+"""Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Dependency, "condition"): {"completed": 3},
+    (Alert, "kind"): ALERT_KINDS_SINCE,
+    (Silence, "kind"): ALERT_KINDS_SINCE,
     (NodeCondition, "kind"): {"domains_closed": 3},
 }
 """Values of fields that older versions do not know."""

@@ -41,6 +41,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         token_key_lifetime_s: age at which the key that signs the API's tokens is replaced; at least a day, which is
             the lifetime of a token.
         offline_start_after_s: a daemon that finds no leader starts its tasks after this time, from its own replica.
+        safe_mode: the daemon starts without its optional parts.
         trivy: a name in PATH or a path; ``off``: this node scans no images.
         first_start: names of the given settings that matter only when founding or joining a cluster.
     """
@@ -83,6 +84,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     lost_after_s: float = 2.0
     voter_grace_s: float = 30.0
     offline_start_after_s: float = 60.0
+    safe_mode: bool = False
     first_start: tuple[str, ...] = ()
 
     @property

@@ -49,6 +49,12 @@ def _seconds(value: str) -> float:
     return seconds
 
 
+def _boolean(value: str) -> bool:
+    if value.lower() not in ("true", "on", "yes", "1", "false", "off", "no", "0"):
+        raise ValueError
+    return value.lower() in ("true", "on", "yes", "1")
+
+
 def _address(value: str) -> str:
     return str(ipaddress.ip_address(value))
 
@@ -155,7 +161,10 @@ def _docker_host(value: str) -> str:
 
 
 class Setting(Struct, frozen=True):
-    """One row. The values of a `repeatable` setting are joined by commas before they are parsed."""
+    """One row. The values of a `repeatable` setting are joined by commas before they are parsed.
+
+    The flag of a `switch` needs no value.
+    """
 
     name: str
     parse: Callable[[str], Any]
@@ -163,6 +172,7 @@ class Setting(Struct, frozen=True):
     help: str
     env: str = ""
     repeatable: bool = False
+    switch: bool = False
 
     @property
     def flag(self) -> str:
@@ -284,6 +294,13 @@ SETTINGS: tuple[Setting, ...] = (
         _seconds,
         "seconds",
         "How long to wait for a leader before this node's containers are started.",
+    ),
+    Setting(
+        "safe_mode",
+        _boolean,
+        "true or false",
+        "Run only the log, gossip and the API, and leave containers as they are, so that an object can be deleted.",
+        switch=True,
     ),
 )
 

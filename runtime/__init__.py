@@ -18,6 +18,7 @@ gateway/        access to the containers of any node: logs, statistics, health a
 network/        published ports, the overlay network between the containers of all nodes, and their DNS names
 proxy/          the proxy of the apps' domains
 node/           measures this node, and reports its state to the cluster
+supervision/    keeps an unexpected error from stopping more than its own part, task or app
 peers/          how this package talks to other nodes
 trees           removes directories of any depth
 user_urls       requests to URLs that users name

@@ -35,6 +35,8 @@ from runtime.health.prober import Prober
 from runtime.logs.kept_logs import KeptLogs
 from runtime.network.overlay.attachment import Attach, default_network
 from runtime.node.conditions import NodeConditions
+from runtime.supervision.containment import Units
+from runtime.supervision.restarts import keep_running
 from runtime.tasks.driver import TaskDriver
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.tasks.inputs import Desired, Permitted, Seen, Unassigned
@@ -134,6 +136,7 @@ class Agent:
         self._services: Map[str, Service] = Map()
         self._service_checks: dict[str, ServiceCheck] = {}
         self._dismissed = False
+        self._followed = Units("container")
 
     def _mounts(self, task_id: str) -> list[str]:
         state = self._machine.state
@@ -207,16 +210,19 @@ class Agent:
                     nursery, self._operations, self._prober, self._reporter, VolumeTurns(self._may_write_together)
                 )
                 self._known, self._changed = {}, None
-                nursery.start_soon(self._reporter.run)
+                if (problem := self._engine_watch.problem) is not None:
+                    tasks.engine_away(problem)
+                nursery.start_soon(keep_running, "status reports", self._reporter.run)
                 self._reconcile(tasks)
                 await nursery.start(self._engine_watch.run, tasks, partial(self._list, tasks))
                 nursery.start_soon(self._follow_replica, tasks)
                 nursery.start_soon(self._permit, tasks)
-                nursery.start_soon(self._resync, tasks)
-                nursery.start_soon(self._clean_volumes)
+                nursery.start_soon(keep_running, "listing of containers", partial(self._resync, tasks))
+                nursery.start_soon(keep_running, "removal of volumes", self._clean_volumes)
                 if self._data is not None:
-                    nursery.start_soon(self._data.follow, self._node_id, self._caught_up, self.container)
-                nursery.start_soon(self._clean_scratch)
+                    follow = partial(self._data.follow, self._node_id, self._caught_up, self.container)
+                    nursery.start_soon(keep_running, "secrets and configs", follow)
+                nursery.start_soon(keep_running, "removal of scratch directories", self._clean_scratch)
                 task_status.started()
         finally:
             self._machine.off_write(self._note_written)
@@ -244,15 +250,17 @@ class Agent:
         changed, self._changed = self._changed, {}
         if changed is None or checks_changed:
             changed = dict.fromkeys((*self._known, *(task.id for task in state.tasks_on_node(self._node_id))))
-        for task_id in changed:
-            self._follow_task(tasks, state, task_id, check_changed=checks_changed)
+        for task_id in {**changed, **dict.fromkeys(self._followed.failed)}:
+            with self._followed.guard(task_id):
+                self._follow_task(tasks, state, task_id, check_changed=checks_changed)
 
     def _follow_task(self, tasks: TaskDriver, state: State, task_id: str, *, check_changed: bool) -> None:
         known, task = self._known.get(task_id), state.tasks.get(task_id)
         if task is not None and task.node_id == self._node_id and not self._dismissed:
             if check_changed or task is not known:
+                desired = Desired(task, numbered(state.spec_of(task)), self._checks_of(state, task))
                 self._known[task_id] = task
-                tasks.feed(task_id, Desired(task, numbered(state.spec_of(task)), self._checks_of(state, task)))
+                tasks.feed(task_id, desired)
         elif known is not None:
             del self._known[task_id]
             if task_id in tasks:
@@ -279,6 +287,9 @@ class Agent:
         return {"" if name == app.service_name else name: check for name, check in checks.items() if check is not None}
 
     async def _permit(self, tasks: TaskDriver) -> None:
+        if self._dismissed:
+            self._permit_all(tasks)
+            return
         with trio.move_on_after(self._config.offline_start_after_s):
             await self._caught_up()
             self._permit_all(tasks)
@@ -309,9 +320,11 @@ class Agent:
         listed = await self._engine.list(self._own, seen=seen)
         containers = {state.labels[labels.TASK]: state for state in listed if labels.TASK in state.labels}
         self._reconcile(tasks)
+        unread = self._followed.failed
         # First the containers of unknown tasks: others may have to wait until those have ended.
         for task_id, container in containers.items():
-            if task_id not in tasks and task_id not in before:
+            # A machine that has not been told of its task would remove the container.
+            if task_id not in tasks and task_id not in before and labels.replica_of(task_id) not in unread:
                 tasks.feed(task_id, Seen(container))
         for number, machine in enumerate(tasks, 1):
             if number % _FEEDS_PER_STEP == 0:

@@ -26,7 +26,7 @@ class FrozenCluster:
         view = deps.cluster
         self.node_id, self.leader_id, self.term = view.node_id, view.leader_id, view.term
         self.last_leader_contact_s, self.voters = view.last_leader_contact_s, view.voters
-        self.unfit = view.unfit
+        self.unfit, self.failing_parts = view.unfit, view.failing_parts
         self._members = dict(view.members())
 
     def members(self) -> Mapping[str, MemberView]:

@@ -25,6 +25,7 @@ from api.views.container import out_of_sight, time_or_none
 from consensus.apply.node import health_word
 from consensus.model.alert import Severity
 from consensus.model.container_access import ContainerGone, HealthReport
+from consensus.model.part_alerts import list_failing_parts
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.state import State
 from consensus.tables import namespace_of
@@ -52,12 +53,19 @@ class AlertCounts(Struct, frozen=True):
     info: int
 
 
+class FailingPart(Struct, frozen=True):
+    """A part of a node's daemon that has met an unexpected error. Its alert names the object that caused the error."""
+
+    node_id: str
+    part: str
+
+
 class HealthAnswer(Struct, frozen=True, kw_only=True):
     """The health of the cluster.
 
     Attributes:
-        status: ``degraded`` while a component is not healthy; ``unhealthy`` without a leader, or if this node's copy of
-            the state differs from the others.
+        status: ``degraded`` while a component is not healthy or a part of a daemon fails; ``unhealthy`` without a
+            leader, or if this node's copy of the state differs from the others.
     """
 
     status: str
@@ -65,6 +73,7 @@ class HealthAnswer(Struct, frozen=True, kw_only=True):
     alerts: AlertCounts
     node_id: str
     leader: str | None
+    failing_parts: list[FailingPart] = []
 
 
 class HistoryEntry(Struct, frozen=True):
@@ -177,13 +186,17 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach) -> HealthAns
         for alert in state.alerts.values()
         if reach.everywhere or reach.holds(namespace_of(state, "alerts", alert.id))
     )
-    status = "healthy" if words == {"healthy"} else "degraded"
+    # This node knows its own parts best, also while it has no leader to report them to.
+    failing = [each for each in list_failing_parts(state.alerts.values()) if each[0] != cluster.node_id]
+    failing += [(cluster.node_id, part) for part in cluster.failing_parts]
+    status = "healthy" if words == {"healthy"} and not failing else "degraded"
     return HealthAnswer(
         status="unhealthy" if cluster.leader_id is None or cluster.unfit else status,
         components=components,
         alerts=AlertCounts(severities[Severity.CRITICAL], severities[Severity.WARNING], severities[Severity.INFO]),
         node_id=cluster.node_id,
         leader=cluster.leader_id,
+        failing_parts=[FailingPart(node_id, part) for node_id, part in sorted(failing)],
     )
 
 

@@ -19,6 +19,7 @@ scheduling.py        settings of the scheduler
 priority.py          priority classes
 move.py              moves of running replicas
 image_settings.py    settings of the removal of unused images; observability_settings.py: of exported metrics
+part_alerts.py       alerts about failing parts of daemons
 export.py            the state of exports to other systems on a node
 image.py             names and digests of images; image_pin.py: those in specs; architecture.py: CPU architectures
 cluster_image.py     images that the cluster itself holds; image_build.py: their builds

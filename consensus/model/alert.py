@@ -37,6 +37,7 @@ class AlertKind(enum.StrEnum):
     OVERLAY_EXHAUSTED_IPV6 = "overlay-exhausted-ipv6"
     DOMAINS_CLOSED = "domains-closed"
     CERTIFICATE_PROBLEM = "certificate-problem"
+    PART_FAILED = "part-failed"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from functools import partial
 
 import structlog
 import trio
@@ -21,6 +22,8 @@ from hivemind.exports.delivery import TargetAway, TargetRefuses
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
+from runtime.supervision.containment import explain
+from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
 
@@ -109,27 +112,33 @@ class AlertNotifier:
             self._problems.clear()
 
     async def _serve(self, receiver: AlertReceiver, scope: trio.CancelScope) -> None:
+        with scope:
+            await keep_running(f"receiver {receiver.name}", partial(self._send_notices, receiver))
+
+    async def _send_notices(self, receiver: AlertReceiver) -> None:
         pauses = Backoff(first_s=self._pace.retry_s, last_s=self._pace.last_retry_s)
         repeat_at = trio.current_time()
-        with scope:
-            while True:
-                notice = await self._due(receiver, repeat_at)
-                try:
-                    refused = await self._senders.send(receiver, notice)
-                except (TargetAway, TargetRefuses) as error:
-                    self._failed(receiver.name, str(error))
-                    asked_s = error.retry_after_s if isinstance(error, TargetAway) else 0.0
-                    await trio.sleep(max(asked_s, pauses.next_s() * self._rng.uniform(0.5, 1.0)))
-                    continue
-                if refused:
-                    log.warning("alerts_not_sent_to_all", receiver=receiver.name, reason=refused)
-                self._problems.pop(receiver.name, None)
-                self._sent += 1
-                pauses.reset()
-                repeat_at = trio.current_time() + self._pace.repeat_s
-                if notice.is_news:
-                    await self._record(receiver, notice)
-                    await trio.sleep(self._pace.pause_s)
+        while True:
+            notice = await self._due(receiver, repeat_at)
+            try:
+                refused = await self._senders.send(receiver, notice)
+            except (TargetAway, TargetRefuses) as error:
+                self._failed(receiver.name, str(error))
+                asked_s = error.retry_after_s if isinstance(error, TargetAway) else 0.0
+                await trio.sleep(max(asked_s, pauses.next_s() * self._rng.uniform(0.5, 1.0)))
+                continue
+            except Exception as error:
+                self._problems[receiver.name] = explain(error)
+                raise
+            if refused:
+                log.warning("alerts_not_sent_to_all", receiver=receiver.name, reason=refused)
+            self._problems.pop(receiver.name, None)
+            self._sent += 1
+            pauses.reset()
+            repeat_at = trio.current_time() + self._pace.repeat_s
+            if notice.is_news:
+                await self._record(receiver, notice)
+                await trio.sleep(self._pace.pause_s)
 
     async def _due(self, receiver: AlertReceiver, repeat_at: float) -> Notice:
         """What to send, as soon as there is something."""

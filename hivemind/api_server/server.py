@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable
 
 import trio
 
@@ -13,13 +13,15 @@ from hivemind.api_server.certificate import CertificateFiles
 from hivemind.api_server.tls import OwnCertificate, TlsFiles
 from hivemind.config import DaemonConfig
 from runtime.registry.door import Door
+from runtime.supervision.restarts import StartSignal
+from runtime.supervision.supervisor import Part
 
 GRACE_S = 6.0
 """How long requests in flight may go on at a stop; with the other steps of a stop, the whole stays under 10 s."""
 
 
 class ApiServer:
-    """Serves from `run` until `shutdown`; `ended` is set when the last request is over.
+    """Serves from `run` until `shutdown`.
 
     Args:
         own_certificate: the node's own, by the cluster's CA, for ``--tls auto``; None for all other settings.
@@ -36,38 +38,42 @@ class ApiServer:
         self._door = door
         self._tls: TlsFiles | None = None
         self.shutdown = trio.Event()
-        self.ended = trio.Event()
+        self._running = trio.Lock()
 
-    async def prepare(self, nursery: trio.Nursery) -> None:
-        """Loads the files for TLS, and follows their changes in `nursery`.
+    async def prepare(self) -> list[Part]:
+        """Load the files for TLS, and return the parts that follow their changes.
 
         Raises:
             StartupError: the files cannot be used.
         """
         config, own = self._config, self._own_certificate
+        parts = []
         if own is not None:
             await own.ready()
-            nursery.start_soon(own.run)
+            parts.append(Part("api-certificate", own.run, optional=False))
             files = own.files
         elif config.tls_cert is not None and config.tls_key is not None:
             files = CertificateFiles(config.tls_cert, config.tls_key)
         else:
-            return
+            return []
         self._tls = TlsFiles(files, config.tls_client_ca)
         await trio.to_thread.run_sync(self._tls.load)
-        nursery.start_soon(self._tls.run)
+        return [*parts, Part("tls-files", self._tls.run, optional=False)]
 
-    async def run(self, *, task_status: trio.TaskStatus[Any] = trio.TASK_STATUS_IGNORED) -> None:
-        """Raises OSError where the address cannot be bound."""
+    async def run(self, started: Callable[[], None]) -> None:
+        """Serve, and call `started` once the port is open. Raises OSError where the address cannot be bound."""
         self._door.answer_user = self._app.answer_registry
-        try:
+        async with self._running:
             await serve(
                 self._app,
                 bind=[(self._config.bind, self._config.api_port)],
                 shutdown=self.shutdown,
                 config=ServeConfig(grace_s=GRACE_S),
                 tls=None if self._tls is None else self._tls.context,
-                task_status=task_status,
+                task_status=StartSignal(started),
             )
-        finally:
-            self.ended.set()
+
+    async def wait_ended(self) -> None:
+        """Return when the last request is over, after `shutdown`."""
+        async with self._running:
+            return

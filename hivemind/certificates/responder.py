@@ -21,8 +21,8 @@ class ChallengeResponder:
         self.url = f"http://{host}:{self._socket.getsockname()[1]}"
 
     async def run(self) -> None:
-        """Until cancelled."""
-        listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._socket))
+        """Run until cancelled. The port stays open for the next run."""
+        listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._socket.dup()))
         await trio.serve_listeners(partial(serve_connection, handler=self._answer), [listener])
 
     async def _answer(self, request: RegistryRequest) -> RegistryAnswer:

@@ -17,12 +17,14 @@ from hivemind.settings import SETTINGS
 
 def _with_settings(command: Any) -> Any:
     for setting in reversed(SETTINGS):
+        optional_value: dict[str, Any] = {"is_flag": False, "flag_value": "true"} if setting.switch else {}
         command = click.option(
             setting.flag,
             setting.name,
             multiple=setting.repeatable,
-            metavar="VALUE",
+            metavar="[VALUE]" if setting.switch else "VALUE",
             help=f"{setting.help} [{setting.expected}; {setting.env_name}]",
+            **optional_value,
         )(command)
     return command
 

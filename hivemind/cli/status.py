@@ -38,6 +38,9 @@ def status(session: Session) -> None:
     show("table", {"status": health["status"], "leader": health["leader"], "alerts": counts or "none"})
     rows = [{"component": name, **component} for name, component in health["components"].items()]
     show("table", rows, {name.upper(): name for name in ("component", "status", "total", "healthy", "unhealthy")})
+    # Nodes of older versions do not report them.
+    if failing := health.get("failing_parts"):
+        show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
 
 
 def _condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable
+from itertools import chain, repeat
 
 import structlog
 import trio
@@ -42,6 +43,7 @@ from hivemind.cloud.user_data import cloud_config, join_script
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
+from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
 
@@ -123,7 +125,7 @@ class CloudMachines:
                 for operation, each in operations.items():
                     if operation not in served:
                         served.add(operation)
-                        nursery.start_soon(self._serve, each, unsure)
+                        nursery.start_soon(self._keep_serving, each, unsure)
                 unsure = False
                 # Only this task looks at each log entry; it wakes the others.
                 while self._machine.state.cloud_machines is machines:
@@ -146,6 +148,11 @@ class CloudMachines:
     def _row(self, operation: CloudMachine) -> CloudMachine | None:
         row = self._machine.state.cloud_machines.get(operation.name)
         return row if row is not None and row.operation == operation.operation else None
+
+    async def _keep_serving(self, machine: CloudMachine, unsure: bool) -> None:
+        # After an error, the provider may have been asked already.
+        doubts = chain([unsure], repeat(True))
+        await keep_running(f"machine {machine.name}", lambda: self._serve(machine, next(doubts)))
 
     async def _serve(self, first: CloudMachine, unsure: bool) -> None:
         """Until the machine is forgotten. `unsure`: whether it may have been asked for already."""

@@ -26,6 +26,7 @@ class ClusterView:
     """Implements `api.deps.ClusterView`.
 
     Args:
+        failing_parts: returns the names of the parts of this daemon that fail now.
         unfit: why this node's replica must not answer now; None where it may.
     """
 
@@ -37,7 +38,9 @@ class ClusterView:
         channel: PeerChannel,
         *,
         unfit: Callable[[], str | None],
+        failing_parts: Callable[[], list[str]],
     ) -> None:
+        self._failing_parts = failing_parts
         self._unfit = unfit
         self._raft = raft
         self._membership = membership
@@ -64,6 +67,10 @@ class ClusterView:
     @property
     def unfit(self) -> str | None:
         return self._unfit()
+
+    @property
+    def failing_parts(self) -> list[str]:
+        return self._failing_parts()
 
     @property
     def voters(self) -> tuple[str, ...]:

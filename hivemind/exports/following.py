@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 
 import trio
 
 from consensus.machine import Machine
+from runtime.supervision.restarts import keep_running
 
 S = TypeVar("S")
 
 
 async def follow_settings(machine: Machine, read: Callable[[], S], act: Callable[[S], Awaitable[None]]) -> None:
-    """Call `act` with the settings that `read` returns. When they change, cancel it and call it again."""
+    """Call `act` with the settings that `read` returns. When they change, cancel it and call it again.
+
+    After an error, `act` is called again with a pause; new settings are followed at once.
+    """
     while True:
         settings = read()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(act, settings)
+            nursery.start_soon(keep_running, "its settings", partial(act, settings))
             await _changed(machine, read, settings)
             nursery.cancel_scope.cancel()
 

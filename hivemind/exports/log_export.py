@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 import random
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -32,6 +33,7 @@ from hivemind.exports.log_targets import log_target
 from hivemind.exports.positions import Positions
 from runtime import labels
 from runtime.gateway.client import LocalContainers
+from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
 
@@ -153,7 +155,8 @@ class LogExport:
                     present.add(origin.id)
                     if origin.id not in known:
                         log_ = ContainerLog(origin, self._containers, courier, self._positions, begin_s=begin_s)
-                        nursery.start_soon(self._follow, task, name, log_)
+                        follow = partial(self._follow, task, name, log_)
+                        nursery.start_soon(keep_running, f"container {origin.container}", follow)
             known = present
             self._positions.keep_only(present)
             await self._machine.watch.changed(index)

@@ -5,6 +5,7 @@ parts.py              makes all parts of a node and connects them; core.py: what
                       image_parts.py, pipeline_parts.py, proxy_parts.py, export_parts.py,
                       cloud_parts.py
 daemon.py             starts and stops the parts in order
+failure_reporter.py   alerts about parts that fail
 engine.py             which engine runs this node's tasks; engine_memory.py: remembers it on disk
 facts.py              engine, sizes and addresses of this node; fact_keeper.py: reports their changes
 certificate_parts.py  certificates of domains

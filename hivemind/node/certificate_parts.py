@@ -5,8 +5,6 @@ from __future__ import annotations
 import time
 from functools import partial
 
-import trio
-
 from consensus.challenges import Challenges
 from consensus.machine import Machine
 from consensus.model.namespace import DEFAULT, split
@@ -27,6 +25,7 @@ from hivemind.node.secret_reader import SecretReader
 from hivemind.peer.ca import ClusterCA
 from hivemind.peer.errors import CertificateInvalid
 from runtime.registry.door import loopback_for
+from runtime.supervision.supervisor import Part
 
 
 class CertificateParts:
@@ -58,10 +57,9 @@ class CertificateParts:
             answering=answering(lambda: core.machine.state),
         )
 
-    def start(self, nursery: trio.Nursery) -> None:
-        nursery.start_soon(self._keeper.run)
-        if self._responder is not None:
-            nursery.start_soon(self._responder.run)
+    def list_parts(self) -> list[Part]:
+        answering = [] if self._responder is None else [Part("acme-responder", self._responder.run)]
+        return [Part("certificates", self._keeper.run), *answering]
 
 
 def _config_file(machine: Machine, reference: str) -> bytes:

@@ -27,6 +27,7 @@ from hivemind.node.core import PEER_FAILURES, NodeCore
 from hivemind.node.secret_reader import SecretReader
 from hivemind.peer.errors import TrustError
 from membership import Membership
+from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
 
 log = structlog.get_logger()
@@ -106,13 +107,14 @@ class CloudParts:
             peer_failures=PEER_FAILURES,
         )
 
-    async def run(self) -> None:
-        """Until cancelled."""
-        try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._drivers.run)
-                nursery.start_soon(self._machines.run)
-                nursery.start_soon(self._pools.run)
-        finally:
-            with trio.CancelScope(shield=True):
-                await self._drivers.aclose()
+    def list_parts(self) -> list[Part]:
+        return [
+            Part("cloud-prices", self._drivers.run),
+            Part("cloud-machines", self._machines.run),
+            Part("node-pools", self._pools.run),
+        ]
+
+    async def aclose(self) -> None:
+        """Close the connections to providers, after all parts have ended."""
+        with trio.CancelScope(shield=True):
+            await self._drivers.aclose()

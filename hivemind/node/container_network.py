@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import structlog
-import trio
 
 from consensus.machine import Machine
 from consensus.model.node import NodeStatus
@@ -21,6 +21,7 @@ from runtime.network.overlay.driver import Overlay
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.prober import Prober
 from runtime.node.reporter import NodeReporter
+from runtime.supervision.supervisor import Part
 
 log = structlog.get_logger()
 
@@ -52,14 +53,16 @@ class ContainerNetwork:
         self._packet_rules = packet_rules
         self._data_dir = data_dir
 
-    async def start(self, nursery: trio.Nursery) -> None:
-        """Returns when containers can be attached."""
-        nursery.start_soon(self._dead.run)
-        nursery.start_soon(self._names.run, self._overlay)
-        await nursery.start(self._overlay.run)
-        nursery.start_soon(self._reporter.run)
-        nursery.start_soon(self._prober.run, self._overlay)
-        nursery.start_soon(self._packet_rules.run)
+    def list_parts(self) -> list[Part]:
+        """Return the parts. When they have started, containers can be attached."""
+        return [
+            Part("dead-nodes", self._dead.run),
+            Part("dns", partial(self._names.run, self._overlay)),
+            Part("overlay", self._overlay.run),
+            Part("overlay-reports", self._reporter.run),
+            Part("overlay-probes", partial(self._prober.run, self._overlay)),
+            Part("packet-rules", self._packet_rules.run),
+        ]
 
     async def remove(self) -> None:
         """For a node that is no longer in the cluster. What cannot be removed is logged."""

@@ -1,8 +1,12 @@
-"""A running node: starts its parts in order, and stops them in order when asked to, or when the node has left."""
+"""A running node: starts its parts in order, and stops them in order when asked to, or when the node has left.
+
+Only an error of the log, the peer channel or gossip ends the daemon. Everything else is a supervised `Part`.
+"""
 
 from __future__ import annotations
 
 import gc
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import structlog
@@ -18,6 +22,8 @@ from hivemind.node.data_dir import forget_cluster
 from hivemind.node.parts import Parts, meta_of, open_gossip
 from hivemind.observability import service_manager
 from runtime import labels
+from runtime.supervision.containment import contained, current_part
+from runtime.supervision.supervisor import Part, Supervisor
 
 log = structlog.get_logger()
 
@@ -34,78 +40,96 @@ class Daemon:
     def __init__(self, core: NodeCore, steps: FirstSteps | None) -> None:
         self.core = core
         self._steps = steps
+        self._serving = trio.Event()
+        self._left = trio.Event()
+        self._refused = trio.Event()
+        self._refusal: StartupError | None = None
 
     async def run(self, stop: trio.Event) -> None:
-        """Until `stop`, or until this node has left the cluster.
+        """Run until `stop`, or until this node has left the cluster.
 
         Raises:
             StartupError, StorageError, OSError: the node cannot start, or cannot go on.
         """
         async with open_gossip(self.core) as membership:
             parts = Parts(self.core, membership)
+            # For work outside of the parts, such as answers to other nodes.
+            current_part.set(parts.failures.open_part("daemon"))
             # All else that holds the event loop for long comes before this node takes part in gossip, too.
             _exclude_objects()
-            async with trio.open_nursery() as nursery:
-                await self._start(parts, nursery)
-                left = trio.Event()
-                nursery.start_soon(self._leave_when_asked, parts, left)
-                await _first_of(stop, left)
-                await self._stop(parts, left=left.is_set())
-                nursery.cancel_scope.cancel()
+            try:
+                async with trio.open_nursery() as nursery:
+                    await self._start(parts, nursery)
+                    await _first_of(stop, self._left)
+                    await self._stop(parts, left=self._left.is_set())
+                    nursery.cancel_scope.cancel()
+            finally:
+                await parts.cloud.aclose()
 
     async def _start(self, parts: Parts, nursery: trio.Nursery) -> None:
         core, config = self.core, self.core.config
-        await nursery.start(parts.known_peers.run)
-        with listening("peer channel, --peer-port", config.bind, config.peer_port):
-            await nursery.start(core.channel.run)
-        await nursery.start(parts.membership.run)
-        await self._start_raft(nursery)
-        nursery.start_soon(self._watch_fault)
-        nursery.start_soon(self._watch_removal, parts)
-        nursery.start_soon(parts.state_check.run)
-        await nursery.start(parts.members.run)
-        nursery.start_soon(parts.presence.meet_peers, parts.membership, core.addresses)
-        serving = trio.Event()
-        first_steps_done = partial(first_steps.done, config.data_dir)
-        nursery.start_soon(parts.presence.announce_start, self._steps, first_steps_done, serving)
-        if parts.network is not None:
-            # Before the agent, which attaches containers to it.
-            await parts.network.start(nursery)
-        await nursery.start(parts.agent.run)
-        await nursery.start(parts.disk_watch.run)
-        # After the first look at the disk: conditions reported before a restart stay until they were checked again.
-        nursery.start_soon(parts.condition_reporter.run)
-        nursery.start_soon(parts.path_reporter.run)
-        nursery.start_soon(parts.fact_keeper.run)
-        await nursery.start(parts.mesh.run)
-        nursery.start_soon(parts.port_reporter.run)
-        await nursery.start(parts.orchestrator.run)
-        nursery.start_soon(parts.former_nodes.run)
-        nursery.start_soon(parts.vitals.run)
-        nursery.start_soon(parts.backup_runner.run)
-        nursery.start_soon(parts.usage.run)
-        nursery.start_soon(parts.kept_logs.run)
-        parts.certificates.start(nursery)
-        parts.images.start(nursery)
-        parts.pipelines.start(nursery)
-        parts.proxy.start(nursery)
-        parts.exports.start(nursery)
-        nursery.start_soon(parts.cloud.run)
-        nursery.start_soon(parts.renewal.run)
-        nursery.start_soon(parts.token_key_rotation.run)
-        nursery.start_soon(parts.member_key_rotation.run)
-        await parts.api.prepare(nursery)
+        supervisor = Supervisor(nursery, parts.failures, safe_mode=config.safe_mode)
+        await supervisor.start([Part("known-peers", parts.known_peers.run, optional=False)])
+        await self._start_essentials(parts, nursery)
+        await supervisor.start([*self._list_lifecycle_parts(parts), *parts.list_parts()])
+        await supervisor.start(await parts.api.prepare())
         # After a restart, the replica has the state of an earlier time. Without a leader, it is the best there is.
-        with trio.move_on_after(config.leader_wait_s):
+        with trio.move_on_after(config.leader_wait_s), contained("the key of the secrets"):
             await parts.cluster_view.caught_up()
             # The key of the secrets may have changed, too. Without it, each value given for a secret would seem new.
             await parts.member_key_rotation.in_step()
-        with listening("API, --api-port", config.bind, config.api_port):
-            await nursery.start(parts.api.run)
-        serving.set()
+        await supervisor.start([self._make_vital("api", partial(self._serve_api, parts))])
+        await self._serving.wait()
         _tune_garbage_collector()
         core.loop_lag.begin()
+        await supervisor.start([Part("leaving", partial(self._leave_when_asked, parts), optional=False)])
         service_manager.started(f"node {core.node_id} runs, its API is at port {config.api_port}")
+
+    async def _start_essentials(self, parts: Parts, nursery: trio.Nursery) -> None:
+        """Start the tasks whose errors end the daemon: without them, this node is no member of its cluster."""
+        config = self.core.config
+        with listening("peer channel, --peer-port", config.bind, config.peer_port):
+            await nursery.start(self.core.channel.run)
+        await nursery.start(parts.membership.run)
+        await self._start_raft(nursery)
+        nursery.start_soon(self._watch_fault)
+        nursery.start_soon(self._watch_refusal)
+
+    def _list_lifecycle_parts(self, parts: Parts) -> list[Part]:
+        first_steps_done = partial(first_steps.done, self.core.config.data_dir)
+        announce = partial(parts.presence.announce_start, self._steps, first_steps_done, self._serving)
+        meet = partial(parts.presence.meet_peers, parts.membership, self.core.addresses)
+        return [
+            self._make_vital("removal", partial(self._watch_removal, parts)),
+            Part("gossip-join", meet, optional=False),
+            self._make_vital("presence", announce),
+        ]
+
+    def _make_vital(self, name: str, run: Callable[[], Awaitable[None]]) -> Part:
+        """Make a part that ends the daemon on purpose by a StartupError, as when the cluster refuses this node."""
+
+        async def run_or_end() -> None:
+            try:
+                await run()
+            except StartupError as error:
+                self._refusal = error
+                self._refused.set()
+
+        return Part(name, run_or_end, optional=False)
+
+    async def _watch_refusal(self) -> None:
+        await self._refused.wait()
+        assert self._refusal is not None
+        raise self._refusal
+
+    async def _serve_api(self, parts: Parts) -> None:
+        """Serve the API. A port that is taken ends the daemon only at its start."""
+        config = self.core.config
+        if self._serving.is_set():
+            await parts.api.run(self._serving.set)
+            return
+        with listening("API, --api-port", config.bind, config.api_port):
+            await parts.api.run(self._serving.set)
 
     async def _start_raft(self, nursery: trio.Nursery) -> None:
         raft = self.core.raft
@@ -140,9 +164,9 @@ class Daemon:
         await self._clean_up(parts)
         raise StartupError(reason)
 
-    async def _leave_when_asked(self, parts: Parts, left: trio.Event) -> None:
+    async def _leave_when_asked(self, parts: Parts) -> None:
         await parts.leaving.run()
-        left.set()
+        self._left.set()
 
     async def _stop(self, parts: Parts, *, left: bool) -> None:
         """Accepts no more requests and finishes those in flight; a node that has left also removes its containers."""
@@ -153,7 +177,7 @@ class Daemon:
         else:
             parts.membership.set_meta(meta_of(self.core, Intent.RESTARTING))
             await parts.presence.announce_restart()
-        await parts.api.ended.wait()
+        await parts.api.wait_ended()
         if left:
             await trio.to_thread.run_sync(forget_cluster, self.core.config.data_dir)
 

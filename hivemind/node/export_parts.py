@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Collection
-
-import trio
+from functools import partial
 
 from hivemind.alerting.notifier import FAST, AlertNotifier
 from hivemind.alerting.senders import Senders
@@ -20,6 +19,7 @@ from hivemind.node.core import PEER_FAILURES, NodeCore
 from hivemind.node.secret_reader import SecretReader
 from hivemind.observability.logs import own_lines
 from runtime.gateway.client import LocalContainers
+from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
 
 
@@ -89,13 +89,15 @@ class ExportParts:
             peer_failures=PEER_FAILURES,
         )
 
-    def start(self, nursery: trio.Nursery) -> None:
-        for run in (self._metrics.run, self._alerts.run, self._send):
-            nursery.start_soon(run)
+    def list_parts(self) -> list[Part]:
+        return [
+            Part("metrics-port", self._metrics.run),
+            Part("notifications", self._alerts.run),
+            Part("log-export", partial(self._export, self._logs.run)),
+            Part("trace-export", partial(self._export, self._tracing.export.run)),
+        ]
 
-    async def _send(self) -> None:
-        """A daemon that starts applies all earlier settings again, and their targets must get nothing."""
+    async def _export(self, run: Callable[[], Awaitable[None]]) -> None:
+        """Catch up first: a daemon that starts applies all earlier settings again, whose targets must get nothing."""
         await self._caught_up()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._logs.run)
-            nursery.start_soon(self._tracing.export.run)
+        await run()

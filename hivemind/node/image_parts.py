@@ -6,8 +6,6 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-import trio
-
 from hivemind.node.core import PEER_FAILURES, NodeCore
 from hivemind.peer.channel import PeerChannel
 from runtime.builds.gateway import BuildGateway
@@ -37,6 +35,7 @@ from runtime.scanning.packages import PackageLists
 from runtime.scanning.running import RunningScans
 from runtime.scanning.server import ScanServer
 from runtime.scanning.trivy import Trivy
+from runtime.supervision.supervisor import Part
 from runtime.tasks.image_pulls import ImagePulls
 
 
@@ -132,9 +131,15 @@ class ImageParts:
         ContentServer(self._content, peer_failures=PEER_FAILURES).serve(channel)
         ScanServer(self._scans, self._watch, peer_failures=PEER_FAILURES).serve(channel)
 
-    def start(self, nursery: trio.Nursery) -> None:
-        for part in (self.cleaner, self.registry, self.upkeep, self._scans, self._running_scans):
-            nursery.start_soon(part.run)
+    def list_parts(self) -> list[Part]:
+        return [
+            Part("image-cleaner", self.cleaner.run),
+            # The daemon does not wait for the registry's port, which another program may hold.
+            Part("registry", lambda: self.registry.run()),
+            Part("registry-upkeep", self.upkeep.run),
+            Part("image-scans", self._scans.run),
+            Part("scheduled-scans", self._running_scans.run),
+        ]
 
 
 def _registry_obstacle(core: NodeCore) -> str:

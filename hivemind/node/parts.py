@@ -79,6 +79,7 @@ from hivemind.node.core import PEER_FAILURES, NodeCore
 from hivemind.node.data_values import DataValues
 from hivemind.node.export_parts import ExportParts, Tracing
 from hivemind.node.fact_keeper import FactKeeper
+from hivemind.node.failure_reporter import FailureReporter
 from hivemind.node.image_parts import ImageParts
 from hivemind.node.pipeline_parts import PipelineParts
 from hivemind.node.proxy_parts import ProxyParts
@@ -88,6 +89,7 @@ from hivemind.observability.container_metrics import of_usage
 from hivemind.observability.dns_metrics import of_names
 from hivemind.observability.export_metrics import of_exports
 from hivemind.observability.loop_lag import LoopLag
+from hivemind.observability.part_metrics import collect_part_metrics
 from hivemind.observability.request_metrics import of_requests
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
@@ -131,6 +133,8 @@ from runtime.node.former_nodes import FormerNodes
 from runtime.node.vitals import VitalsSampler
 from runtime.pipelines.gateway import PipelineGateway
 from runtime.proxy.gateway import RequestGateway
+from runtime.supervision.failures import Failures
+from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
 from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.volume_backups import VolumeBackups
@@ -222,7 +226,7 @@ def meta_of(core: NodeCore, intent: Intent) -> bytes:
 
 
 class Parts:
-    """All parts of a node, connected. The daemon starts those that have a `run`, in its order."""
+    """All parts of a node, connected. The daemon supervises those of `list_parts`."""
 
     def __init__(self, core: NodeCore, membership: Membership) -> None:
         config, node_id, machine, channel = core.config, core.node_id, core.machine, core.channel
@@ -231,7 +235,18 @@ class Parts:
         self.known_peers = PeerKeeper(config.data_dir, machine, core.addresses.known_peers)
         self.state_check = _state_check(core, membership)
         core.raft.image_failed = self.state_check.report_damage
-        self.cluster_view = ClusterView(core.raft, membership, machine, channel, unfit=lambda: self.state_check.unfit)
+        self.cluster_view = ClusterView(
+            core.raft,
+            membership,
+            machine,
+            channel,
+            unfit=lambda: self.state_check.unfit,
+            failing_parts=lambda: self.failure_reporter.list_parts(),
+        )
+        self.failures = Failures()
+        self.failure_reporter: FailureReporter = FailureReporter(
+            node_id, machine, core.proposer, self.failures, self.cluster_view.caught_up, safe_mode=config.safe_mode
+        )
         self.members = GossipMembers(membership)
         self.leaving = Leaving(
             node_id, machine, core.proposer, core.raft, membership, hand_over=lambda: self.images.upkeep.hand_over()
@@ -386,6 +401,7 @@ class Parts:
         self.orchestrator = _orchestrator(core, self.members, ping, containers)
         cluster_upkeep = Upkeep(core.raft, channel, folder=config.data_dir)
         figures = _metrics(core, membership)
+        figures.add("health", collect_part_metrics(self.failures))
         figures.add("node", metrics.of_vitals(lambda: self.vitals.newest))
         figures.add("node", metrics.of_images(self.images.cleaner.counts))
         figures.add("container", of_usage(lambda: self.usage.newest))
@@ -450,6 +466,39 @@ class Parts:
         usage.serve(channel)
         self.proxy.requests.serve(channel)
         VolumeServer(volume_data, backups, volumes, peer_failures=PEER_FAILURES).serve(channel)
+
+    def list_parts(self) -> list[Part]:
+        """Return the parts that start before the API, in order."""
+        return [
+            Part("failure-reports", self.failure_reporter.run, optional=False),
+            Part("state-check", self.state_check.run, optional=False),
+            Part("members", self.members.run, optional=False),
+            # Before the agent, which attaches containers to the network.
+            *(() if self.network is None else self.network.list_parts()),
+            Part("agent", self.agent.run),
+            # Before the reports: conditions from before a restart stay until they were checked again.
+            Part("disk-watch", self.disk_watch.run),
+            Part("condition-reports", self.condition_reporter.run),
+            Part("path-reports", self.path_reporter.run),
+            Part("fact-reports", self.fact_keeper.run),
+            Part("published-ports", self.mesh.run),
+            Part("port-reports", self.port_reporter.run),
+            Part("orchestrator", self.orchestrator.run),
+            Part("former-nodes", self.former_nodes.run),
+            Part("vitals", self.vitals.run),
+            Part("backups", self.backup_runner.run),
+            Part("usage-history", self.usage.run),
+            Part("kept-logs", self.kept_logs.run),
+            *self.certificates.list_parts(),
+            *self.images.list_parts(),
+            *self.pipelines.list_parts(),
+            *self.proxy.list_parts(),
+            *self.exports.list_parts(),
+            *self.cloud.list_parts(),
+            Part("node-certificate", self.renewal.run, optional=False),
+            Part("token-key", self.token_key_rotation.run),
+            Part("member-key", self.member_key_rotation.run, optional=False),
+        ]
 
     def _leads_to_apps(self, port: int) -> bool:
         """Whether this node has opened a TCP port for apps."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-import trio
-
 from consensus.image_policy import policies_for
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
@@ -25,6 +23,7 @@ from runtime.pipelines.poller import PipelinePoller
 from runtime.pipelines.poster import Poster
 from runtime.pipelines.runner import PipelineRunner, insist
 from runtime.pipelines.tools import Tools
+from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
 
 
@@ -51,9 +50,8 @@ class PipelineParts:
         self._runner = PipelineRunner(machine, tools, notifier, caught_up)
         self._poller = PipelinePoller(machine, tools, core.proposer, caught_up)
 
-    def start(self, nursery: trio.Nursery) -> None:
-        nursery.start_soon(self._runner.run)
-        nursery.start_soon(self._poller.run)
+    def list_parts(self) -> list[Part]:
+        return [Part("pipelines", self._runner.run), Part("pipeline-polling", self._poller.run)]
 
 
 def _tools(

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-import trio
-
 from consensus.model.namespace import split
 from hivemind.node.certificate_parts import CertificateParts
 from hivemind.node.core import PEER_FAILURES, NodeCore
@@ -17,6 +15,7 @@ from runtime.node.conditions import NodeConditions
 from runtime.proxy.access_log import AccessLog
 from runtime.proxy.driver import ProxyDriver
 from runtime.proxy.gateway import RequestGateway
+from runtime.supervision.supervisor import Part
 
 
 class ProxyParts:
@@ -61,9 +60,8 @@ class ProxyParts:
     def has_opened(self, port: int) -> bool:
         return port in self._driver.open_ports
 
-    def start(self, nursery: trio.Nursery) -> None:
-        nursery.start_soon(self._driver.run)
-        nursery.start_soon(self._log.run)
+    def list_parts(self) -> list[Part]:
+        return [Part("proxy", self._driver.run), Part("access-log", self._log.run)]
 
     async def remove(self) -> None:
         """For a node that is no longer in the cluster."""

@@ -4,6 +4,7 @@ logs.py            structured events on standard error
 metrics.py         the metrics; gossip_metrics.py, dns_metrics.py, container_metrics.py, request_metrics.py,
                    export_metrics.py: those of gossip, of names, of what containers use, of requests to the domains of
                    apps, and of what other systems get
+part_metrics.py    the metrics of parts that fail
 loop_lag.py        how long single steps hold the event loop
 service_manager.py tells systemd how far the daemon is
 """

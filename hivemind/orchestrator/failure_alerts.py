@@ -15,6 +15,7 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.node import ConditionKind, NodeStatus
+from consensus.model.part_alerts import list_failing_parts, name_subject
 from consensus.model.task import Health, Task, TaskState
 from consensus.state import State
 from hivemind.orchestrator.alerts import raise_alert
@@ -65,6 +66,10 @@ def plan(state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = Tr
     raised = {(kind, node_id) for kind, node_id in topics if kind is not None and kind in _OF_NODES}
     for kind, node_id in sorted(raised | problems.keys()):
         commands += update(state, kind, node_id, problems.get((kind, node_id)), wall_s, refresh=refresh)
+    # Each node resolves the alerts about its own parts, unless it is gone.
+    for node_id, part in list_failing_parts(state.alerts.values()):
+        if node_id not in state.nodes:
+            commands.append(ResolveAlert(AlertKind.PART_FAILED.id_of(name_subject(node_id, part))))
     return commands
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import trio
@@ -12,7 +12,9 @@ from consensus.model.task import Health
 from runtime.engine.base import Engine
 from runtime.health.checkup import HISTORY_LENGTH, CheckName, Checkup, Verdict
 from runtime.health.plan import Checks
-from runtime.health.probes import Probes
+from runtime.health.probes import ProbeResult, Probes
+from runtime.supervision.containment import contain, explain
+from runtime.supervision.restarts import keep_running
 
 _MIN_PAUSE_S = 0.1
 _RETRY_S = 1.0
@@ -28,6 +30,15 @@ _WORST_FIRST = (
 
 Changed = Callable[[Verdict], None]
 """Called with each new verdict on a container."""
+
+
+async def contain_probe(task_id: str, probe: Awaitable[ProbeResult | None]) -> ProbeResult | None:
+    """Await a probe. An unexpected error is reported, and counts as a failure: nothing was seen to be healthy."""
+    try:
+        return await probe
+    except Exception as error:
+        contain(f"container {task_id}", error)
+        return ProbeResult(explain(error))
 
 
 class Prober:
@@ -64,7 +75,7 @@ class Prober:
         history = () if before is None else before.history
         checkup = checkups[service] = Checkup(checks, since=since, now_s=self._now_s(), history=history)
         scope = self._scopes.setdefault(task_id, {})[service] = trio.CancelScope()
-        nursery.start_soon(self._follow, scope, checkup, checks, changed)
+        nursery.start_soon(self._follow, task_id, scope, checkup, checks, changed)
 
     def note(self, task_id: str, health: Health, message: str) -> None:
         """Record a health that no probe found: the task runs without a check, or its run has failed."""
@@ -114,34 +125,39 @@ class Prober:
             history=history[:HISTORY_LENGTH],
         )
 
-    async def _follow(self, scope: trio.CancelScope, checkup: Checkup, checks: Checks, changed: Changed) -> None:
+    async def _follow(
+        self, task_id: str, scope: trio.CancelScope, checkup: Checkup, checks: Checks, changed: Changed
+    ) -> None:
         with scope:
-            if checkup.awaits_post_start and not await self._post_start(checkup, checks, changed):
-                return
-            while due := checkup.due:
-                if len(due) == 1:
-                    await self._probe(checkup, due[0], changed)
-                    continue
-                async with trio.open_nursery() as nursery:
-                    for name in due:
-                        nursery.start_soon(partial(self._probe, checkup, name, changed))
+            await keep_running(f"container {task_id}", partial(self._check, task_id, checkup, checks, changed))
 
-    async def _post_start(self, checkup: Checkup, checks: Checks, changed: Changed) -> bool:
+    async def _check(self, task_id: str, checkup: Checkup, checks: Checks, changed: Changed) -> None:
+        if checkup.awaits_post_start and not await self._post_start(task_id, checkup, checks, changed):
+            return
+        while due := checkup.due:
+            if len(due) == 1:
+                await self._probe(task_id, checkup, due[0], changed)
+                continue
+            async with trio.open_nursery() as nursery:
+                for name in due:
+                    nursery.start_soon(partial(self._probe, task_id, checkup, name, changed))
+
+    async def _post_start(self, task_id: str, checkup: Checkup, checks: Checks, changed: Changed) -> bool:
         """Whether `post_start` has succeeded. Without an answer of the engine, it runs again."""
         assert checks.post_start is not None
         while True:
-            result = await self.probes.run(checks.post_start, awaits_server=True)
+            result = await contain_probe(task_id, self.probes.run(checks.post_start, awaits_server=True))
             if result is not None:
                 changed(checkup.record_post_start(result.message, self._now_s()))
                 return result.passed
             await trio.sleep(_RETRY_S)
 
-    async def _probe(self, checkup: Checkup, name: CheckName, changed: Changed) -> None:
+    async def _probe(self, task_id: str, checkup: Checkup, name: CheckName, changed: Changed) -> None:
         """Run one check as long as it is due."""
         plan = checkup.plan(name)
         while name in checkup.due:
             await trio.sleep(max(_MIN_PAUSE_S, checkup.pause_s(name, self._now_s())))
-            result = await self.probes.probe(plan.target, timeout_s=plan.rules.timeout_s)
+            result = await contain_probe(task_id, self.probes.probe(plan.target, timeout_s=plan.rules.timeout_s))
             if result is None:
                 continue
             before = checkup.verdict

@@ -32,6 +32,7 @@ from runtime.network.routes import Frontend, Route, ServiceAddress
 from runtime.network.tcp_port import Allows, TcpPort, listen_tcp
 from runtime.network.udp_port import UdpPort, bind_udp
 from runtime.peers.channel import PeerCalls, PeerFailures, PeerServices
+from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
 
@@ -144,6 +145,10 @@ class Mesh:
                         index = await self._machine.watch.changed(index)
         finally:
             self._machine.off_touch(self._touch)
+            # The listeners have ended with the nursery, so a new run opens all ports again.
+            self._table, self._listeners, self._overlay = RouteTable(), {}, None
+            for frontend in list(self.problems):
+                self._clear_problem(frontend)
 
     def _touch(self, apps: Set[str]) -> None:
         self._touched_apps |= apps
@@ -187,13 +192,17 @@ class Mesh:
 
     async def _keep_open(self, frontend: Frontend, listener: _Listener, nursery: trio.Nursery) -> None:
         backoff = Backoff(first_s=self._config.rebind_first_s, last_s=self._config.rebind_last_s)
-        with listener.scope:
+
+        async def open_again_and_again() -> None:
             while True:
                 try:
                     await self._open(frontend, listener, nursery)
                 except OSError as error:
                     self._add_problem(frontend, error)
                     await trio.sleep(backoff.next_s())
+
+        with listener.scope:
+            await keep_running(f"port {frontend}", open_again_and_again)
         # If the frontend was published again meanwhile, its new listener owns the problem.
         if frontend not in self._listeners:
             self._clear_problem(frontend)

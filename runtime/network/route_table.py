@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from consensus.state import State
 from runtime.network.routes import Frontend, Route, service_routes
+from runtime.supervision.containment import Units
 
 _INPUT_TABLES = ("tasks", "apps", "services", "nodes", "deployments", "network_policies", "tenants", "cluster")
 
@@ -22,6 +23,7 @@ class RouteTable:
         self.routes: dict[Frontend, Route] = {}
         self._state = State()
         self._by_service: dict[str, dict[Frontend, Route]] = {}
+        self._services = Units("service")
 
     def update(self, state: State, touched_apps: Iterable[str]) -> set[Frontend]:
         """Recompute the services that may have changed and return the frontends that were added, removed or changed.
@@ -33,7 +35,7 @@ class RouteTable:
         recompute_all = _nodes_holding_tasks(before) != _nodes_holding_tasks(state)
         names = set(state.services) | set(self._by_service) if recompute_all else self._affected(before, touched_apps)
         changed: set[Frontend] = set()
-        for name in names:
+        for name in names | self._services.failed:
             changed |= self._recompute(name)
         return changed
 
@@ -55,7 +57,11 @@ class RouteTable:
     def _recompute(self, name: str) -> set[Frontend]:
         service = self._state.services.get(name)
         old = self._by_service.pop(name, {})
-        new = {} if service is None else service_routes(self._state, service)
+        new: dict[Frontend, Route] = {}
+        # A service whose routes cannot be made has none.
+        with self._services.guard(name):
+            if service is not None:
+                new = service_routes(self._state, service)
         if new:
             self._by_service[name] = new
         changed = {frontend for frontend in old.keys() | new.keys() if old.get(frontend) != new.get(frontend)}

@@ -15,6 +15,7 @@ from runtime.network.balancer import Balancer
 from runtime.network.dial import Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend, Frontend, ServiceAddress
+from runtime.supervision.containment import contained
 
 log = structlog.get_logger()
 
@@ -98,8 +99,9 @@ class TcpPort:
     async def _handle_connection(self, stream: trio.SocketStream, token: object) -> None:
         self._connections += 1
         try:
-            async with stream:
-                await self._proxy(stream)
+            with contained(f"port {self._frontend}"):
+                async with stream:
+                    await self._proxy(stream)
         finally:
             self._connections -= 1
             self._slots.release_on_behalf_of(token)

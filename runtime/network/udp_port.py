@@ -10,6 +10,7 @@ from runtime.network.datagrams import DATAGRAM_BYTES, exchange
 from runtime.network.dial import Dialer, DialFailed
 from runtime.network.routes import Frontend
 from runtime.network.tcp_port import IP_FREEBIND, Allows
+from runtime.supervision.containment import contained
 
 log = structlog.get_logger()
 
@@ -94,7 +95,8 @@ class UdpPort:
 
     async def _handle_flow(self, client: _Client) -> None:
         try:
-            await self._proxy(client)
+            with contained(f"port {self._frontend}"):
+                await self._proxy(client)
         finally:
             del self._clients[client.address]
 

@@ -136,6 +136,9 @@ class ProxyDriver:
                 await self._follow(nursery)
         finally:
             self._machine.off_touch(self._touch)
+            # An error may have come in the middle of an update, so a new run loads the whole configuration.
+            self._table, self._seen, self._serving, self._again_at_s = TargetTable(), State(), None, -math.inf
+            self._relays.forget()
 
     async def remove(self) -> None:
         """End HAProxy for good and remove its files, when this node has left the cluster."""

@@ -15,6 +15,7 @@ from consensus.model.service import Service, Strategy
 from consensus.state import State
 from runtime.network.routes import Backend, backend_of
 from runtime.network.weights import weights_of
+from runtime.supervision.containment import Units
 
 PLAIN = "plain"
 """The last part of the names of backends whose domains have no certificate."""
@@ -117,6 +118,7 @@ class TargetTable:
     def __init__(self) -> None:
         self._state = State()
         self._by_app: dict[str, tuple[RouteTarget, ...]] = {}
+        self._apps = Units("app")
 
     @property
     def targets(self) -> tuple[RouteTarget, ...]:
@@ -125,7 +127,7 @@ class TargetTable:
     def affected(self, state: State, touched_apps: Iterable[str]) -> set[str]:
         """The apps to `update`: `touched_apps`, those written to since the last call, and some others."""
         before, self._state = self._state, state
-        apps = set(touched_apps)
+        apps = {*touched_apps, *self._apps.failed}
         if before.nodes is not state.nodes and _holding_tasks(before) != _holding_tasks(state):
             apps |= self._by_app.keys()
         if before.services is not state.services or before.deployments is not state.deployments:
@@ -137,7 +139,11 @@ class TargetTable:
         changed = False
         for name in apps:
             app = state.apps.get(name)
-            targets = () if app is None else app_targets(state, app)
+            targets: tuple[RouteTarget, ...] = ()
+            # An app whose targets cannot be made has none.
+            with self._apps.guard(name):
+                if app is not None:
+                    targets = app_targets(state, app)
             if targets == self._by_app.get(name, ()):
                 continue
             changed = True

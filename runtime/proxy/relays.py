@@ -14,6 +14,7 @@ import trio
 from runtime.network.dial import Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend
+from runtime.supervision.containment import contained
 
 log = structlog.get_logger()
 
@@ -54,6 +55,10 @@ class Relays:
                 scope = self._scopes[path] = trio.CancelScope()
                 nursery.start_soon(self._serve, listener, backend, scope, nursery)
 
+    def forget(self) -> None:
+        """Note that the nursery has ended, so that the next update opens all sockets again."""
+        self._scopes.clear()
+
     async def _listen(self, path: Path) -> trio.SocketListener:
         listening = trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_STREAM)
         try:
@@ -90,11 +95,15 @@ class Relays:
                     nursery.start_soon(self._connect, stream, backend)
 
     async def _connect(self, stream: trio.SocketStream, backend: Backend) -> None:
-        async with stream:
-            try:
-                async with self._dialer.dial(backend) as remote:
-                    await pump(SocketBytes(stream), remote, broken=self._dialer.broken, idle_s=self._idle_s)
-            except DialFailed as error:
-                log.info("relay_failed", reason=str(error))
-            except self._dialer.broken:
-                return
+        with contained(f"container {backend.task_id}"):
+            async with stream:
+                await self._relay(stream, backend)
+
+    async def _relay(self, stream: trio.SocketStream, backend: Backend) -> None:
+        try:
+            async with self._dialer.dial(backend) as remote:
+                await pump(SocketBytes(stream), remote, broken=self._dialer.broken, idle_s=self._idle_s)
+        except DialFailed as error:
+            log.info("relay_failed", reason=str(error))
+        except self._dialer.broken:
+            return

@@ -34,6 +34,7 @@ from runtime.scanning.database import VulnerabilityDatabase
 from runtime.scanning.packages import PackageLists
 from runtime.scanning.report import read_report
 from runtime.scanning.trivy import Trivy
+from runtime.supervision.containment import contain, explain
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 
 log = structlog.get_logger()
@@ -100,7 +101,10 @@ class NodeScans:
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             self._started.set()
-            await trio.sleep_forever()
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._started = trio.Event()
 
     @property
     def obstacle(self) -> str:
@@ -125,7 +129,8 @@ class NodeScans:
 
     async def scan(self, request: ScanRequest) -> ScanReport:
         """Scan an image and record the result. Raises ScannerMissing, ImageNotScanned, EngineTrouble."""
-        await self._started.wait()
+        while not self._started.is_set():
+            await self._started.wait()
         assert self._nursery is not None
         scan = self._scans.get(request)
         if scan is None:
@@ -134,7 +139,8 @@ class NodeScans:
         await scan.done.wait()
         if isinstance(scan.result, ScanReport):
             return scan.result
-        assert scan.result is not None
+        if scan.result is None:
+            raise ImageNotScanned(f"the scan of image {request.image} was interrupted")
         raise type(scan.result)(*scan.result.args) from scan.result
 
     async def _carry_out(self, request: ScanRequest, scan: _Scan) -> None:
@@ -144,6 +150,9 @@ class NodeScans:
             scan.result = error
         except (OSError, msgspec.MsgspecError) as error:
             scan.result = ImageNotScanned(f"image {request.image} cannot be scanned: {error}")
+        except Exception as error:
+            scan.result = ImageNotScanned(f"image {request.image} cannot be scanned: {explain(error)}")
+            contain(f"image {request.image}", error)
         finally:
             del self._scans[request]
             scan.done.set()

@@ -14,7 +14,8 @@ from consensus.model.wait import AwaitsWriter, sentence
 from runtime import labels
 from runtime.health.checkup import Verdict
 from runtime.health.plan import Action
-from runtime.health.prober import Prober
+from runtime.health.prober import Prober, contain_probe
+from runtime.supervision.containment import contain, contained, explain
 from runtime.tasks.effects import (
     Cancel,
     Create,
@@ -59,6 +60,8 @@ log = structlog.get_logger()
 
 LEAST_GRACE_S = 2.0
 """The time between the stop signal and the kill if `pre_stop` has used up the grace period, as in Kubernetes."""
+RETRY_AFTER_ERROR_S = 5.0
+"""The pause before a machine that has raised an error gets another try."""
 
 
 class TaskDriver:
@@ -79,6 +82,7 @@ class TaskDriver:
         self._turns = turns
         self._unwanted_changed = trio.Event()
         self._awaiting_volume: set[str] = set()
+        self._retrying: set[TaskMachine] = set()
         self._operations = operations
         self._prober = prober
         self._reporter = reporter
@@ -114,7 +118,8 @@ class TaskDriver:
         else:
             self._feed(machine, item)
         if isinstance(item, Desired | Unassigned) and not labels.is_beside(task_id):
-            self._replicas.follow(task_id, item)
+            with contained(f"container {task_id}"):
+                self._replicas.follow(task_id, item)
 
     def run_again(self, task_id: str, desired: Desired) -> None:
         """Replace the machine of a container that has ended by one that starts the container again."""
@@ -160,8 +165,19 @@ class TaskDriver:
 
     def _feed(self, machine: TaskMachine, item: Input) -> None:
         before = machine.status
-        for effect in machine.handle(item, trio.current_time()):
-            self._perform(machine, effect)
+        try:
+            effects = machine.handle(item, trio.current_time())
+        except Exception as error:
+            contain(f"container {machine.task_id}", error)
+            effects = machine.salvage(explain(error))
+            if machine not in self._retrying:
+                self._retrying.add(machine)
+                self._nursery.start_soon(self._retry, machine)
+        for effect in effects:
+            try:
+                self._perform(machine, effect)
+            except Exception as error:
+                contain(f"container {machine.task_id}", error)
         if machine.status.state is TaskState.FAILED and machine.status != before:
             log.warning("task_failed", task=machine.task_id, reason=machine.status.message)
         if not machine.wanted:
@@ -218,23 +234,32 @@ class TaskDriver:
     async def _operate(self, machine: TaskMachine, operation: Operation, scope: trio.CancelScope) -> None:
         answer: Input = Cancelled(operation.number)
         with scope:
-            turn = await self._replicas.turn(machine, operation)
-            if isinstance(turn, Stop) and turn.pre_stop is not None:
-                turn = await self._run_pre_stop(machine.task_id, turn, turn.pre_stop)
-            if isinstance(turn, Failed):
-                answer = turn
-            elif turn is not None and (
-                not isinstance(turn, Start) or await self._await_volumes(machine, operation.number)
-            ):
-                answer = await self._operations.perform(turn, lambda progress: self._feed(machine, progress))
+            try:
+                answer = await self._take_turn(machine, operation) or answer
+            except Exception as error:
+                contain(f"container {machine.task_id}", error)
+                self._awaiting_volume.discard(machine.task_id)
+                # The fault is not the container's, so its restart policy must not give it up.
+                answer = Failed(operation.number, explain(error), unready=True)
         del self._scopes[machine.task_id, operation.number]
         self._feed(machine, answer)
+
+    async def _take_turn(self, machine: TaskMachine, operation: Operation) -> Input | None:
+        """Wait until the operation may be performed, and perform it. None if the task is no longer wanted."""
+        turn = await self._replicas.turn(machine, operation)
+        if isinstance(turn, Stop) and turn.pre_stop is not None:
+            turn = await self._run_pre_stop(machine.task_id, turn, turn.pre_stop)
+        if turn is None or isinstance(turn, Failed):
+            return turn
+        if isinstance(turn, Start) and not await self._await_volumes(machine, operation.number):
+            return None
+        return await self._operations.perform(turn, lambda progress: self._feed(machine, progress))
 
     async def _run_pre_stop(self, task_id: str, stop: Stop, action: Action) -> Stop:
         """Run the action, and return the stop with the rest of its time. A failure does not prevent the stop."""
         assert stop.grace_s is not None
         started_at_s = trio.current_time()
-        result = await self._prober.probes.run(action)
+        result = await contain_probe(task_id, self._prober.probes.run(action))
         if result is not None and not result.passed:
             log.warning("pre_stop_failed", task=task_id, reason=result.message)
         rest_s = stop.grace_s - (trio.current_time() - started_at_s)
@@ -253,6 +278,11 @@ class TaskDriver:
     def _possible_writers(self) -> list[TaskMachine]:
         """The machines whose containers may write to volumes: all but those that wait for others."""
         return [machine for task_id, machine in self._machines.items() if task_id not in self._awaiting_volume]
+
+    async def _retry(self, machine: TaskMachine) -> None:
+        await trio.sleep(RETRY_AFTER_ERROR_S)
+        self._retrying.discard(machine)
+        self.feed_known(machine, Due())
 
     async def _wake_at(self, machine: TaskMachine, at_s: float) -> None:
         await trio.sleep_until(at_s)

@@ -144,6 +144,18 @@ class TaskMachine:
             self._effects.append(Report(self.status, self._awaited.waits_for if self._awaited and waits else None))
         return self._effects
 
+    def salvage(self, message: str) -> list[Effect]:
+        """Return the effects of a `handle` that raised, and a report with `message`.
+
+        The effects must be performed: the machine waits for the answer to an operation that it has begun.
+        """
+        effects, self._effects = self._effects, []
+        self._update(message=message)
+        if self.status != self._reported and self._task is not None and self._permitted.start:
+            self._reported = self.status
+            effects.append(Report(self.status, None))
+        return effects
+
     # -- knowledge
 
     def _apply(self, item: Input, now_s: float) -> None:

@@ -12,6 +12,7 @@ from consensus.commands import TaskReport
 from consensus.model.task import DesiredState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
+from runtime.supervision.containment import contained
 from runtime.tasks.effects import Create, Operation, Remove, Report, Start, Stop
 from runtime.tasks.inputs import ContainerEvent, Desired, Failed, Input, Progressed, Succeeded, Unassigned
 from runtime.tasks.machine import TaskMachine
@@ -100,7 +101,8 @@ class Replicas:
             changed, self._changed = self._changed, {}
             for task_id in changed:
                 if task_id in self._kept:
-                    self._look(task_id, self._kept[task_id])
+                    with contained(f"container {task_id}"):
+                        self._look(task_id, self._kept[task_id])
             self._looked.set()
             self._looked = trio.Event()
 
@@ -134,7 +136,9 @@ class Replicas:
     async def _halt(self, task_id: str, engine_id: str) -> None:
         """Stop a container whose network is gone. Its machine then restarts it."""
         log.info("network_gone", container=task_id)
-        answer = await self._operations.perform(Stop(0, engine_id, None), lambda _: None)
+        answer = None
+        with contained(f"container {task_id}"):
+            answer = await self._operations.perform(Stop(0, engine_id, None), lambda _: None)
         self._halting.discard(engine_id)
         if isinstance(answer, Succeeded) and self._machines.get(task_id) is not None:
             self._machines.feed(task_id, ContainerEvent(engine_id, "die"))

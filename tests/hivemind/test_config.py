@@ -116,6 +116,7 @@ _VALUES: dict[str, tuple[str, object]] = {
     "token": ("hm1.a.b", "hm1.a.b"),
     "cluster_secret": ("0123456789abcdef" * 2, "0123456789abcdef" * 2),
     "runtime": ("process", "process"),
+    "safe_mode": ("true", True),
     "docker_host": ("tcp://h:2375", "tcp://h:2375"),
     "label": ("k=v,l=w", {"k": "v", "l": "w"}),
     "trivy": ("/opt/trivy/trivy", "/opt/trivy/trivy"),

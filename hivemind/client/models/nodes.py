@@ -304,12 +304,19 @@ class Component(Struct, frozen=True, kw_only=True):
     unhealthy: int
 
 
+class FailingPart(Struct, frozen=True, kw_only=True):
+    """A part of a node's daemon that has met an unexpected error. Its alert names the object that caused the error."""
+
+    node_id: str
+    part: str
+
+
 class Health(Struct, frozen=True, kw_only=True):
     """The health of the cluster.
 
     Attributes:
-        status: ``degraded`` while a component is not healthy; ``unhealthy`` without a leader, or if this node's copy of
-            the state differs from the others.
+        status: ``degraded`` while a component is not healthy or a part of a daemon fails; ``unhealthy`` without a
+            leader, or if this node's copy of the state differs from the others.
     """
 
     status: str
@@ -317,6 +324,7 @@ class Health(Struct, frozen=True, kw_only=True):
     alerts: dict[str, int]
     node_id: str | None = None
     leader: str | None = None
+    failing_parts: list[FailingPart] = field(default_factory=list)
 
 
 class HealthCheckResult(Struct, frozen=True, kw_only=True):

@@ -77,6 +77,7 @@ class PacketRules:
         self._caught_up = caught_up
         self._nft = nft or Nft()
         self._config = config or PacketRulesConfig()
+        self._node_id = node_id
         self._compiler = Compiler(node_id)
         self._touched_apps: set[str] = set()
         self._in_kernel: Ruleset | None = None
@@ -88,6 +89,7 @@ class PacketRules:
         self._own_networks: tuple[OwnNetwork, ...] = ()
         self._changed = trio.Event()
         self._scope = trio.CancelScope()
+        self._is_removed = False
         self.problem: str | None = None
         self.enforced: State | None = None
         self._enforced_changed = trio.Event()
@@ -104,6 +106,11 @@ class PacketRules:
 
     async def run(self) -> None:
         """Runs until cancelled. Leaves the tables in place, so that connections continue."""
+        if self._is_removed:
+            return
+        # An error may have left the compiler half updated, so each run compiles and writes all rules.
+        self._scope, self._compiler = trio.CancelScope(), Compiler(self._node_id)
+        self._in_kernel = self._in_kernel6 = None
         self._machine.on_touch(self._touch)
         self._touched_apps |= set(self._machine.state.apps)
         backoff = Backoff(first_s=self._config.retry_first_s, last_s=self._config.retry_last_s)
@@ -183,6 +190,7 @@ class PacketRules:
 
     async def remove(self) -> None:
         """Stops `run` and removes the tables. Raises NftError."""
+        self._is_removed = True
         self._scope.cancel()
         await self._nft.apply([*remove_table(), *(() if self._in_kernel6 is None else remove_table(IPV6))])
 

@@ -108,7 +108,8 @@ class Overlay:
         self._reconcile_due = trio.Event()
         self._next_report = trio.Event()
         self._scope = trio.CancelScope()
-        self._ended = trio.Event()
+        self._ended: trio.Event | None = None
+        self._is_removed = False
         self._capabilities: tuple[Capability, ...] = ()
         self.plan: OverlayPlan | None = None
         self.mtu: int | None = None
@@ -142,6 +143,9 @@ class Overlay:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Runs until cancelled. Leaves everything in place."""
+        if self._is_removed:
+            return
+        self._scope, self._ended = trio.CancelScope(), trio.Event()
         try:
             with self._scope:
                 await self._iptables.load()
@@ -299,8 +303,10 @@ class Overlay:
         Raises:
             OverlayError, EngineError: a part could not be removed.
         """
+        self._is_removed = True
         self._scope.cancel()
-        await self._ended.wait()
+        if self._ended is not None:
+            await self._ended.wait()
         ipv6 = any(capability.name == IPV6 and capability.available for capability in self._capabilities)
         await self._iptables.remove(ipv6=ipv6)
         await self._network.remove()

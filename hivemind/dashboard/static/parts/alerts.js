@@ -19,6 +19,7 @@ export const REMEDIES = {
   "mass-node-loss": ["The network between the machines is the likely cause. Nothing is moved until a majority is back.", ""],
   "engine-unavailable": ["Start the container engine on the machine: systemctl start docker.", "nodes"],
   "disk-full": ["Free space on the machine: hivemind image prune removes images that nothing uses.", "nodes"],
+  "part-failed": ["Correct or delete the object that the alert names. The node's log has the traceback for a bug report.", ""],
   "port-closed": ["Another program has the port. Stop it, or publish another port.", "nodes"],
   "domains-closed": ["Install HAProxy on the machine, or free its ports 80 and 443.", "nodes"],
   "certificate-problem": ["Let the domain lead to the nodes, with port 80 open, or upload a certificate.", "certificates"],

@@ -6,13 +6,14 @@ import "time"
 
 // Health is the health of the cluster.
 type Health struct {
-	// Status: degraded while a component is not healthy; unhealthy without a leader, or if this node's copy of the
-	// state differs from the others.
-	Status     string               `json:"status"`
-	Components map[string]Component `json:"components"`
-	Alerts     map[string]int       `json:"alerts"`
-	NodeID     string               `json:"node_id"`
-	Leader     string               `json:"leader"`
+	// Status: degraded while a component is not healthy or a part of a daemon fails; unhealthy without a leader, or if
+	// this node's copy of the state differs from the others.
+	Status       string               `json:"status"`
+	Components   map[string]Component `json:"components"`
+	Alerts       map[string]int       `json:"alerts"`
+	NodeID       string               `json:"node_id"`
+	Leader       string               `json:"leader"`
+	FailingParts []FailingPart        `json:"failing_parts"`
 }
 
 // Component is the health of all nodes, all containers or all services.
@@ -21,6 +22,13 @@ type Component struct {
 	Total     int    `json:"total"`
 	Healthy   int    `json:"healthy"`
 	Unhealthy int    `json:"unhealthy"`
+}
+
+// FailingPart is a part of a node's daemon that has met an unexpected error. Its alert names the object that caused the
+// error.
+type FailingPart struct {
+	NodeID string `json:"node_id"`
+	Part   string `json:"part"`
 }
 
 // ContainerHealthReport is the health of a container with its history.

@@ -1,0 +1,113 @@
+"""Keeps an alert raised for each part of this daemon that fails.
+
+The node proposes these alerts itself, because the leader's orchestrator may be the part that fails.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+
+import structlog
+import trio
+
+from consensus.commands import RaiseAlert, ResolveAlert
+from consensus.errors import ConsensusError
+from consensus.machine import Machine
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.part_alerts import SAFE_MODE, list_failing_parts, name_subject
+from consensus.outcomes import Refusal
+from consensus.proposer import Proposer
+from consensus.state import State
+from hivemind.orchestrator.failure_alerts import Problem, update
+from runtime.backoff import Backoff
+from runtime.supervision.failures import Failure, Failures
+
+log = structlog.get_logger()
+
+_UNITS_NAMED = 3
+_PAUSE_S = 1.0
+"""The least time between two reports, so that a flood of errors does not become a flood of log entries."""
+
+
+class FailureReporter:
+    """Makes the cluster's alerts about this node's parts match `failures`.
+
+    Args:
+        caught_up: returns once the replica has caught up with a leader.
+        safe_mode: whether the daemon runs without its optional parts, which is an alert, too.
+    """
+
+    def __init__(
+        self,
+        node_id: str,
+        machine: Machine,
+        proposer: Proposer,
+        failures: Failures,
+        caught_up: Callable[[], Awaitable[None]],
+        *,
+        safe_mode: bool = False,
+    ) -> None:
+        self._node_id = node_id
+        self._machine = machine
+        self._proposer = proposer
+        self._failures = failures
+        self._caught_up = caught_up
+        self._safe_mode = safe_mode
+
+    def list_parts(self) -> list[str]:
+        """Return the names of the parts that fail now. They are known without a leader, too."""
+        return list(self._word_problems(self._failures.list_current()))
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await self._caught_up()
+        pauses = Backoff(first_s=_PAUSE_S, last_s=10.0)
+        while True:
+            state = self._machine.state
+            if self._node_id not in state.nodes:
+                await self._machine.watch.changed(self._machine.watch.index)
+            elif commands := list(self._plan(state)):
+                if await self._propose(commands):
+                    pauses.reset()
+                await trio.sleep(pauses.next_s())
+            else:
+                await self._failures.wait_changed()
+
+    def _plan(self, state: State) -> Iterator[RaiseAlert | ResolveAlert]:
+        problems = self._word_problems(self._failures.list_current())
+        raised = {part for node_id, part in list_failing_parts(state.alerts.values()) if node_id == self._node_id}
+        for part in sorted(raised | problems.keys()):
+            subject = name_subject(self._node_id, part)
+            yield from update(state, AlertKind.PART_FAILED, subject, problems.get(part), time.time(), refresh=True)
+
+    def _word_problems(self, current: Mapping[str, Sequence[Failure]]) -> dict[str, Problem]:
+        node = f"node {self._node_id}"
+        resource, problems = f"node/{self._node_id}", {}
+        for part, failures in current.items():
+            causes = [f"{each.unit}: {each.cause}" if each.unit else each.cause for each in failures[:_UNITS_NAMED]]
+            if len(failures) > _UNITS_NAMED:
+                causes.append(f"{len(failures) - _UNITS_NAMED} more")
+            severity = Severity.WARNING if all(each.unit for each in failures) else Severity.CRITICAL
+            message = f"{node}: part {part} fails ({'; '.join(causes)}); the node's log has the traceback"
+            problems[part] = Problem(severity, resource, message)
+        if self._safe_mode:
+            message = (
+                f"{node} runs in safe mode: it does not start, stop or check containers, and schedules nothing while it"
+                " leads; start it again without --safe-mode"
+            )
+            problems[SAFE_MODE] = Problem(Severity.CRITICAL, resource, message)
+        return problems
+
+    async def _propose(self, commands: Sequence[RaiseAlert | ResolveAlert]) -> bool:
+        """Return whether the cluster has accepted all commands."""
+        for command in commands:
+            try:
+                outcome = (await self._proposer.propose(command)).outcome
+            except ConsensusError as error:
+                log.info("part_report_delayed", reason=str(error))
+                return False
+            if isinstance(outcome, Refusal):
+                log.info("part_report_delayed", reason=outcome.message)
+                return False
+        return True

@@ -1,0 +1,27 @@
+"""The metrics of the daemon's supervised parts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+from prometheus_client.metrics_core import Metric
+
+from hivemind.observability.metrics import Source
+from runtime.supervision.failures import Failures
+
+
+def collect_part_metrics(failures: Failures) -> Source:
+    """Return the source that counts the errors of each part, and its units that fail now."""
+
+    def collect() -> Iterator[Metric]:
+        failing = GaugeMetricFamily("hivemind_part_failing", "Units of a part that fail now", labels=["part"])
+        errors = CounterMetricFamily("hivemind_part_errors", "Unexpected errors in a part", labels=["part"])
+        current = failures.list_current()
+        for part, count in sorted(failures.counts.items()):
+            failing.add_metric([part], len(current.get(part, ())))
+            errors.add_metric([part], count)
+        yield failing
+        yield errors
+
+    return collect

@@ -1,0 +1,113 @@
+"""The parts and units of this daemon that fail now."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from contextlib import suppress
+
+import structlog
+import trio
+from msgspec import Struct
+
+from runtime.supervision.containment import describe
+
+log = structlog.get_logger()
+
+QUIET_S = 60.0
+"""How long an error must not recur before its unit counts as working again."""
+_LOG_AGAIN_S = 60.0
+"""An error that keeps recurring is logged at most this often."""
+
+
+class Failure(Struct, frozen=True):
+    """The last error of a unit. `unit` is "" for a whole part, and `cause` names the error without its text."""
+
+    unit: str
+    cause: str
+
+
+class _Entry(Struct):
+    cause: str
+    logged_at_s: float
+    until_s: float
+
+
+class Failures:
+    """Logs and remembers the unexpected errors of all parts.
+
+    Attributes:
+        counts: the number of errors since the daemon's start, for each part.
+    """
+
+    def __init__(self) -> None:
+        self._entries: dict[tuple[str, str], _Entry] = {}
+        self._changed = trio.Event()
+        self._token = trio.lowlevel.current_trio_token()
+        self.counts: Counter[str] = Counter()
+
+    def open_part(self, part: str) -> PartFailures:
+        """Return the record into which a part reports."""
+        self.counts[part] += 0
+        return PartFailures(self, part, self._token)
+
+    def list_current(self) -> dict[str, list[Failure]]:
+        """Return what fails now, by part, sorted by the names of parts and units."""
+        self._drop_expired()
+        current: dict[str, list[Failure]] = {}
+        for part, unit in sorted(self._entries):
+            current.setdefault(part, []).append(Failure(unit, self._entries[part, unit].cause))
+        return current
+
+    async def wait_changed(self) -> None:
+        """Return when the result of `list_current` may have changed since its last call."""
+        with trio.move_on_at(min((entry.until_s for entry in self._entries.values()), default=math.inf)):
+            await self._changed.wait()
+        self._changed = trio.Event()
+
+    def add(self, part: str, unit: str, error: BaseException, lasting: bool) -> None:
+        """Record an error, and log it with its traceback unless the same one was logged a moment ago."""
+        now_s, cause = trio.current_time(), describe(error)
+        self.counts[part] += 1
+        entry = self._entries.get((part, unit))
+        if entry is None or entry.cause != cause or now_s >= entry.logged_at_s + _LOG_AGAIN_S:
+            log.error("part_failed", part=part, **({"unit": unit} if unit else {}), exc_info=error)
+            entry = self._entries[part, unit] = _Entry(cause, logged_at_s=now_s, until_s=now_s)
+            self._changed.set()
+        entry.until_s = math.inf if lasting else now_s + QUIET_S
+
+    def clear(self, part: str, unit: str) -> None:
+        """Forget the error of a unit."""
+        if self._entries.pop((part, unit), None) is not None:
+            self._changed.set()
+
+    def release(self, part: str) -> None:
+        """Let the lasting errors of a part expire. A part that starts again does not know which ones to clear."""
+        for (name, _), entry in self._entries.items():
+            if name == part:
+                entry.until_s = min(entry.until_s, trio.current_time() + QUIET_S)
+        self._changed.set()
+
+    def _drop_expired(self) -> None:
+        now_s = trio.current_time()
+        for part, unit in [key for key, entry in self._entries.items() if entry.until_s <= now_s]:
+            log.info("part_recovered", part=part, **({"unit": unit} if unit else {}))
+            self.clear(part, unit)
+
+
+class PartFailures:
+    """The `FailureSink` of one part. Worker threads may call it, too: the event loop does the recording."""
+
+    def __init__(self, failures: Failures, part: str, token: trio.lowlevel.TrioToken) -> None:
+        self._failures = failures
+        self._part = part
+        self._token = token
+
+    def add(self, unit: str, error: BaseException, *, lasting: bool) -> None:
+        # An abandoned thread may outlive the event loop.
+        with suppress(trio.RunFinishedError):
+            self._token.run_sync_soon(self._failures.add, self._part, unit, error, lasting)
+
+    def clear(self, unit: str) -> None:
+        with suppress(trio.RunFinishedError):
+            self._token.run_sync_soon(self._failures.clear, self._part, unit)

@@ -1,0 +1,50 @@
+"""Runs long-lived work again after an unexpected error."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import trio
+
+from runtime.backoff import Backoff
+from runtime.supervision.containment import contain, current_part
+
+FIRST_PAUSE_S = 0.5
+LAST_PAUSE_S = 30.0
+"""Shorter than `failures.QUIET_S`, so that the alert about work that keeps failing is not resolved between attempts."""
+
+
+async def keep_running(unit: str, run: Callable[[], Awaitable[object]]) -> None:
+    """Call `run` until it returns. Each error is reported as the failure of `unit`, and followed by a growing pause.
+
+    A unit that is cancelled, because its object was changed or deleted, no longer counts as failing.
+    """
+    pauses, has_failed = Backoff(first_s=FIRST_PAUSE_S, last_s=LAST_PAUSE_S), False
+    try:
+        while True:
+            started_s = trio.current_time()
+            try:
+                await run()
+            except Exception as error:
+                contain(unit, error)
+            else:
+                return
+            has_failed = True
+            if trio.current_time() - started_s > LAST_PAUSE_S:
+                pauses.reset()
+            await trio.sleep(pauses.next_s())
+    except trio.Cancelled:
+        if has_failed and (part := current_part.get()) is not None:
+            part.clear(unit)
+        raise
+
+
+class StartSignal(trio.TaskStatus[Any]):
+    """A `task_status` that calls a function. Unlike the one of `Nursery.start`, it may be used by each new attempt."""
+
+    def __init__(self, on_start: Callable[[], None]) -> None:
+        self._on_start = on_start
+
+    def started(self, value: Any = None) -> None:
+        self._on_start()
