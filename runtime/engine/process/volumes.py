@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import stat
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -23,6 +24,7 @@ from runtime.engine.process.command import UserIds, inside
 from runtime.trees import remove_tree
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
+_TMPFS_MODE = 0o1777
 
 
 class VolumeFile(Struct, frozen=True, kw_only=True):
@@ -85,13 +87,15 @@ class Volumes:
 
         Raises:
             PathNotFound: a bind mount's source does not exist.
-            InvalidSpec: a target is not a path in a container.
+            InvalidSpec: a target is not a path in a container, or another mount has files there.
         """
         paths: dict[str, Path] = {}
         linked: set[Path] = set()
         for mount in mounts:
             target = inside(root, mount.target)
             _remove_links_before(target, root, linked)
+            if not linked.isdisjoint(target.parents):
+                _refuse_hiding(mount, target)
             if mount.kind == "volume":
                 source = Path(self.create(mount.source, {}, "local", now_s).path)
                 paths[mount.source] = source
@@ -101,7 +105,7 @@ class Volumes:
             elif mount.kind == "tmpfs":
                 shutil.rmtree(target, ignore_errors=True)
                 target.mkdir(parents=True)
-                target.chmod(0o1777)
+                target.chmod(_TMPFS_MODE)
                 if mount.name:
                     paths[mount.name] = target
                 continue
@@ -131,6 +135,23 @@ class Volumes:
             path=str(folder / "data"),
             created_at_s=document.created_at_s,
         )
+
+
+def _refuse_hiding(mount: Mount, target: Path) -> None:
+    """Raise InvalidSpec if `target`, which is inside another mount, has files that `mount` would delete.
+
+    Links, empty files and empty directories have no data. A directory of _TMPFS_MODE is the tmpfs of an earlier run.
+    """
+    if target.is_symlink() or not target.exists():
+        return
+    status = target.stat()
+    if target.is_dir():
+        is_tmpfs = mount.kind == "tmpfs" and stat.S_IMODE(status.st_mode) == _TMPFS_MODE
+        has_data = not is_tmpfs and any(target.iterdir())
+    else:
+        has_data = status.st_size > 0
+    if has_data:
+        raise InvalidSpec(f"mount {mount.target}: the process engine cannot hide {target.resolve()}; move it away")
 
 
 def _remove_links_before(target: Path, root: Path, linked: set[Path]) -> None:

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from runtime.engine.base import Mount
+from runtime.engine.errors import InvalidSpec
 from runtime.engine.process.volumes import Volumes
 from tests.support.deep_tree import nest
 
@@ -39,3 +42,28 @@ def test_a_volume_of_any_depth_is_removed(tmp_path: Path) -> None:
     nest(tmp_path / "volumes" / "deep" / "data")
     volumes.remove("deep")
     assert [path.name for path in (tmp_path / "volumes").iterdir()] == ["other"]
+
+
+@pytest.mark.parametrize(
+    "inner", [Mount(kind="tmpfs", source="", target="/app/cache"), Mount(kind="bind", source="/", target="/app/config")]
+)
+def test_a_mount_inside_another_one_deletes_none_of_its_files(tmp_path: Path, inner: Mount) -> None:
+    """Docker only hides them. Here the outer mount is a link, so its files would be replaced."""
+    root, app = tmp_path / "root", tmp_path / "app"
+    root.mkdir()
+    (app / "cache").mkdir(parents=True)
+    files = [app / "cache/file", app / "config"]
+    for file in files:
+        file.write_text("precious")
+    mounts = [Mount(kind="bind", source=str(app), target="/app"), inner]
+    volumes = Volumes(tmp_path / "volumes")
+    with pytest.raises(InvalidSpec, match=inner.target):
+        volumes.link(root, mounts, 1.0, None)
+    assert [file.read_text() for file in files] == ["precious", "precious"]
+
+    for file in files:
+        file.unlink()
+    volumes.link(root, mounts, 1.0, None)
+    (app / "cache/of the first run").touch()
+    volumes.link(root, mounts, 1.0, None)
+    assert (app / "cache/of the first run").exists() is (inner.kind == "bind")
