@@ -125,7 +125,8 @@ class NodeBuilder:
             await engine.push(name, self._door.login)
         # From now on, the engine's copy is one that the cluster could pull again.
         pulled = replace(await engine.image(names[0]), pulled=True)
-        await self._keeper.note_pull(pulled, request.namespace, names[0], login=True)
+        for name in names:
+            await self._keeper.note_pull(pulled, request.namespace, name, login=True)
         return digest_in(self._pulls.name_on_engine(request.images[0], request.namespace))
 
     async def _with_bases(

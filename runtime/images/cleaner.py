@@ -187,7 +187,7 @@ class ImageCleaner:
             record = self.records.get(image.image_id)
             if image.containers or record is None or HOLDER_IMAGE in image.names:
                 continue
-            if record.pulled or foreign:
+            if foreign or record.owns(image):
                 unused.append(image)
         return sorted(unused, key=self._used_at_s)
 

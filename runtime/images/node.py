@@ -50,7 +50,7 @@ class NodeImages:
                     size_bytes=image.size_bytes,
                     created_at_s=image.created_at_s,
                     containers=image.containers,
-                    pulled=record is not None and record.pulled,
+                    pulled=record is not None and record.owns(image),
                     used_at_s=image.created_at_s if record is None else record.used_at_s,
                 )
             )

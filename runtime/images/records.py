@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from consensus import durable
 from consensus.model.image import digest_in, repository
 from runtime.engine.base import StoredImage
+from runtime.images.needs import reference
 
 log = structlog.get_logger()
 
@@ -32,6 +33,7 @@ class ImageRecord(Struct, frozen=True, omit_defaults=True):
         login: whether its registry gave it only with a login.
         namespaces: those whose logins got it.
         repositories: those that gave it with a login.
+        tags: the names without a digest under which Hivemind pulled it; None in records of earlier versions.
     """
 
     used_at_s: float
@@ -39,6 +41,14 @@ class ImageRecord(Struct, frozen=True, omit_defaults=True):
     login: bool = False
     namespaces: tuple[str, ...] = ()
     repositories: tuple[str, ...] = ()
+    tags: tuple[str, ...] | None = None
+
+    def owns(self, image: StoredImage) -> bool:
+        """Whether the image is only Hivemind's: it was pulled, and nobody else has given it a name."""
+        names = [name for name in image.names if not digest_in(name)]
+        if self.tags is None:
+            return self.pulled and set(map(repository, names)) <= set(map(repository, image.digests))
+        return self.pulled and set(map(reference, names)) <= set(self.tags)
 
     def may_use(self, namespace: str, image: str) -> bool:
         """Whether containers of `namespace` may use the image under the name `image` without asking a registry.
@@ -85,12 +95,16 @@ class ImageRecords:
         if login:
             namespaces = tuple(sorted({*namespaces, namespace}))
             repositories = tuple(sorted({*repositories, repository(image)}))
+        tags = known.tags if known.pulled else ()
+        if tags is not None and new and not digest_in(image):
+            tags = tuple(sorted({*tags, reference(image)}))
         self._records[image_id] = ImageRecord(
             used_at_s=now_s,
             pulled=known.pulled or new,
             login=login and (known.login or new),
             namespaces=namespaces,
             repositories=repositories,
+            tags=tags,
         )
         await self._save(now_s)
 

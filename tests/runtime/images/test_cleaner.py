@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -58,7 +59,7 @@ class Bench:
         )
         self.engine.layers[name] = (BASE, ImageLayer(name, 10))
         ref = ImageRef(image_id=name, digest=None, architecture="amd64", pulled=pulled)
-        await self.cleaner.note_pull(ref, "default", name, login=False)
+        await self.cleaner.note_pull(ref, "default", f"{name}:1", login=False)
 
     @property
     def left(self) -> list[str]:
@@ -88,6 +89,31 @@ async def test_images_go_when_they_were_unused_for_long(bench: Bench) -> None:
     await bench.cluster.do(SetSetting("images.max_unused_s", 0))
     await bench.cleaner.look()
     assert bench.left == ["used"]
+
+
+@pytest.mark.parametrize("own_name", ["db:before-upgrade", "my-db:1"])
+async def test_a_pulled_image_stays_while_it_has_a_name_of_the_user(bench: Bench, own_name: str) -> None:
+    """The user tagged it, or built it here before the same image came from a registry under another name."""
+    await bench.add("db")
+    pulled = bench.engine.images["db"]
+    bench.engine.images["db"] = replace(pulled, names=(*pulled.names, own_name))
+    bench.now_s += WEEK_S
+    await bench.cleaner.look()
+    assert bench.left == ["db"]
+    bench.engine.images["db"] = pulled
+    await bench.cleaner.look()
+    assert bench.left == []
+
+
+async def test_records_of_earlier_versions_tell_own_names_by_their_repositories(bench: Bench) -> None:
+    for name, names in (("plain", ("plain:1",)), ("tagged", ("tagged:1", "mine:1"))):
+        await bench.add(name)
+        digests = (f"{name}@sha256:{'a' * 64}",)
+        bench.engine.images[name] = replace(bench.engine.images[name], names=names, digests=digests)
+    record = {"used_at_s": 0.0, "pulled": True}
+    (bench.folder / "images.json").write_text(json.dumps({"plain": record, "tagged": record}))
+    await bench.again().look()
+    assert bench.left == ["tagged"]
 
 
 async def test_a_full_disk_takes_the_longest_unused_first(bench: Bench) -> None:
@@ -166,6 +192,8 @@ async def test_images_that_the_cluster_holds_have_another_name_on_the_engine(ben
         stored = name_at("127.0.0.1:4484", "default", f"{name}:1")
         pulled = replace(bench.engine.images[name], names=(stored,), digests=(f"{stored.removesuffix(':1')}@{digest}",))
         bench.engine.images[name] = pulled
+        built = ImageRef(image_id=name, digest=None, architecture="amd64", pulled=True)
+        await bench.cleaner.note_pull(built, "default", stored, login=False)
         version = ImageVersion(digest=digest, size_bytes=1, blobs=[digest], holders=[])
         await bench.cluster.do(PushImage(namespace="default", image=f"{name}:1", version=version))
     pinned = JobSpec(name="a", image="pinned:1", image_digest=f"sha256:{0:064}", schedule="@daily")
