@@ -10,6 +10,7 @@ import click
 from hivemind.cli.app_spec import given, merge
 from hivemind.cli.listing import all_rows
 from hivemind.cli.output import show
+from hivemind.cli.own_namespace import change_own
 from hivemind.cli.session import Session, session_options
 from hivemind.cli.spec_file import BODY_FILE, read_body
 from hivemind.cli.verbs import add_list, add_request
@@ -189,7 +190,8 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
     async def work(client: AsyncRequests) -> Any:
         target = volume
         if target is None or "/" not in target:
-            schedule = await client.get(f"/backup-schedules/{path_part(name)}")
+            path = f"/backup-schedules/{path_part(name)}"
+            schedule = await change_own(client, path, lambda: client.get(path))
             target = schedule["volume"] if target is None else target
             target = f"{schedule['namespace']}/{target}" if "namespace" in schedule else target
         body = {"schedule": name, "backup": backup, "node": node}

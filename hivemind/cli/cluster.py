@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
+from urllib.parse import urlsplit
+
 import click
 
 from hivemind.cli.cluster_keys import keys
@@ -48,7 +52,8 @@ add_request(
 def leave(session: Session, yes: bool) -> None:
     """Drain this machine's node, remove it from the cluster, and stop its daemon.
 
-    With --server, or on a machine without a node of the cluster, the node at the server leaves.
+    With --server or HIVEMIND_SERVER, or on a machine that never had a node, the node at the server leaves. The data of
+    named volumes stays on the machine: move it first with `hivemind volume move`.
     """
     info = session.ask(lambda client: client.get("/cluster"))
     node_id, address = _leaving(session, info["node_id"])
@@ -60,14 +65,32 @@ def leave(session: Session, yes: bool) -> None:
 
 
 def _leaving(session: Session, asked: str) -> tuple[str, str]:
-    """The id and the address of the node that leaves. `asked`: the node at the server."""
-    addresses = {node["id"]: node["address"] for node in all_rows(session, "/nodes", "nodes")}
-    if not session.server_is_given:
-        # Imported here, as no other command of this module needs it.
-        import psutil
+    """The id and the address of the node that leaves. `asked`: the node at the server.
 
-        own = {each.address for found in psutil.net_if_addrs().values() for each in found}
-        here = [node_id for node_id, address in addresses.items() if address in own]
-        if len(here) == 1:
-            return here[0], addresses[here[0]]
+    Raises click.UsageError if the user may mean a node of this machine, and it is not known which member that is.
+    """
+    addresses = {node["id"]: node["address"] for node in all_rows(session, "/nodes", "nodes")}
+    if session.server_is_given:
+        return asked, addresses[asked]
+    # Imported here, as no other command of this module needs it.
+    import psutil
+
+    own = {each.address for found in psutil.net_if_addrs().values() for each in found}
+    here = [node_id for node_id, address in addresses.items() if address in own]
+    if len(here) == 1:
+        return here[0], addresses[here[0]]
+    hosts = {urlsplit(server if "://" in server else f"//{server}").hostname for server in session.servers}
+    is_local = asked in here or hosts <= {"localhost", *own}
+    if not is_local and (here or any(map(os.path.exists, _data_dirs()))):
+        raise click.UsageError(
+            "this machine has or had a node, and no single member of the cluster has its address. Name the node that"
+            f" leaves: `--server {session.servers[0]}` is node {asked}"
+        )
     return asked, addresses[asked]
+
+
+def _data_dirs() -> list[Path]:
+    """The default data-dirs of the service and of this user's daemon. They stay when their node leaves."""
+    from hivemind.config import default_data_dir
+
+    return [Path("/var/lib/hivemind"), default_data_dir()]

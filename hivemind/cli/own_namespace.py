@@ -32,6 +32,8 @@ _FIRST_VERSION = {
     ("volume", "restore"),
     ("volume", "rollback"),
 }
+_ASKING = {("certificate", "rm"), ("volume", "backup-schedule", "restore")}
+"""Later commands that were released without this check, so that scripts rely on it as on those of the first version."""
 
 
 async def change_own(
@@ -73,7 +75,7 @@ async def change_own(
     name = path.rpartition("/")[2]
     place = f"{name!r} is in namespace {namespace!r}, not in {DEFAULT!r}"
     context = click.get_current_context()
-    if context.meta.get(TYPED, ())[:2] not in _FIRST_VERSION:
+    if context.meta.get(TYPED, ())[:2] not in _FIRST_VERSION and _words(context) not in _ASKING:
         missing.args = (f"{place}: `{context.command_path} -n {namespace} {typed or name}`",)
         raise missing
     if sys.stdin.isatty():
@@ -81,6 +83,11 @@ async def change_own(
     else:
         remark(f"note: {place}")
     return await _within(client, namespace, change)
+
+
+def _words(context: click.Context) -> tuple[str | None, ...]:
+    """The names of the command and its groups, without that of the program."""
+    return () if context.parent is None else (*_words(context.parent), context.command.name)
 
 
 async def _within(client: AsyncRequests, namespace: str, change: Callable[[], Coroutine[Any, Any, T]]) -> T:

@@ -9,9 +9,11 @@ import threading
 from typing import TYPE_CHECKING, Any
 
 import click
+from msgspec.structs import replace
 
 from hivemind.cli.exits import Exit
 from hivemind.cli.session import Session
+from hivemind.client import ApiError
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -45,6 +47,10 @@ def run_once(session: Session, body: dict[str, Any], *, interactive: bool, termi
     name = body["name"]
     _heed_signals()
     try:
+        if session.namespace is None:
+            # Once the app is gone, its bare name would mean an app of another namespace.
+            app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
+            session = replace(session, namespace=app.get("namespace"))
         container = session.run(lambda client: _started(client, name))
         if interactive:
             from hivemind.cli.exec_terminal import run
@@ -52,7 +58,16 @@ def run_once(session: Session, body: dict[str, Any], *, interactive: bool, termi
             return run(session, container, command, interactive=True, terminal=terminal)
         return _follow(session, container)
     finally:
+        _delete(session, name)
+
+
+def _delete(session: Session, name: str) -> None:
+    """Delete the app, unless the user has done that already."""
+    try:
         session.ask(lambda client: client.delete(f"/apps/{path_part(name)}"))
+    except ApiError as error:
+        if error.status != 404:
+            raise
 
 
 def _heed_signals() -> None:

@@ -24,7 +24,15 @@ SEVERAL: dict[str, Any] = {"nargs": -1, "required": True}
 _OF_SEVERAL = ("info", "delete", "rm", "suspend", "resume", "usage")
 _NAMESPACED = {
     f"{path}/{{name}}"
-    for path in ("/apps", "/services", "/security/secrets", "/config-files", "/cicd/pipelines", "/backup-schedules")
+    for path in (
+        "/apps",
+        "/services",
+        "/security/secrets",
+        "/config-files",
+        "/cicd/pipelines",
+        "/backup-schedules",
+        "/certificates",
+    )
 }
 _VERSIONS = {"VERSION": "version", "CREATED": "created_at", "CREATED BY": "created_by", "IN USE": "in_use"}
 

@@ -26,7 +26,7 @@ Installs Hivemind on this machine. Run again, it upgrades the program to the nod
   --program SOURCE  the program's archive, or the address of a node that gives it
   --dry-run         only print what would be done
   --uninstall       leave the cluster, and remove the program; the settings stay
-  --purge           remove them and the data of volumes, too
+  --purge           remove the settings and /var/lib/hivemind, too, with the process engine's volumes; Docker's stay
   --force           remove the program without leaving the cluster
 
 Without --token, --found and --config, a new machine gets only the command line.
@@ -226,7 +226,8 @@ uninstall() {
   [ -e "$link" ] || fail "$link does not exist: this script has not installed Hivemind here"
   if [ -z "$force" ] && [ -d /run/systemd/system ] && systemctl -q is-active hivemind.service; then
     # Its containers move to other nodes first.
-    run "$link" leave --yes --server "$(own_server)" >&2 ||
+    own=$(own_server) || fail "the address of this machine's node is unknown: mend $settings, or use --force"
+    run "$link" leave --yes --server "$own" >&2 ||
       fail "this node has not left its cluster: see \`hivemind login\`, or use --force"
   fi
   if [ -e "$unit" ]; then run "$link" admin uninstall-service >/dev/null; fi

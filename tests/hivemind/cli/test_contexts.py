@@ -84,6 +84,27 @@ def test_a_token_file_without_contexts_is_read(hivemind: Any, tmp_path: Path) ->
     assert not (tmp_path / ".hivemind/token").exists()
 
 
+@pytest.fixture
+def data_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Where a daemon of this machine would have its data."""
+    monkeypatch.setattr("hivemind.cli.cluster._data_dirs", lambda: [tmp_path / "data"])
+    return tmp_path / "data"
+
+
+def test_no_other_node_leaves_in_place_of_this_one(
+    hivemind: Any, data_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This machine's node has left already, is in another cluster, or is known by the address of a NAT."""
+    data_dir.mkdir()
+    monkeypatch.setattr("psutil.net_if_addrs", lambda: {"lo": [types.SimpleNamespace(address="127.0.0.1")]})
+    hivemind("login", "--server", "http://10.0.0.1:4483", "--username", "admin", "--password", "x")
+    result, *_ = hivemind("leave", "--yes")
+    assert (result.exit_code, "--server http://10.0.0.1:4483" in result.output) == (Exit.USAGE, True), result.output
+    hivemind("login", "--server", "http://localhost:4483", "--username", "admin", "--password", "x")
+    assert "Node far at 10.0.0.1 is draining" in hivemind("leave", "--yes")[0].output
+
+
+@pytest.mark.usefixtures("data_dir")
 def test_the_node_of_this_machine_leaves(hivemind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """The last login may be at another machine. With --server, its node is meant."""
     address = types.SimpleNamespace(address="10.0.0.2")

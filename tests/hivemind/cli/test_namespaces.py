@@ -134,13 +134,14 @@ def named_commands() -> Iterator[str]:
 @pytest.mark.parametrize("how", ["word", "flag", "flag before", "environment"])
 @pytest.mark.parametrize("command", list(named_commands()))
 async def test_a_command_reaches_the_row_of_the_namespace(
-    world: Any, bridge: Bridge, hivemind: Hivemind, command: str, how: str, tmp_path: Path
+    world: Any, bridge: Bridge, hivemind: Hivemind, command: str, how: str, tmp_path: Path, monkeypatch: Any
 ) -> None:
     """Rows of the same names are in `default` and `dev`, so a bare name in any request would reach one of these."""
     others = ("default", "dev")
     shop = [await Alike(world, namespace).make() for namespace in (*others, "shop")][-1]
     before = {namespace: rows(world, namespace) for namespace in others}
     world.volumes.held["node-1", "shop/db"] = b"data"
+    monkeypatch.setattr("hivemind.cli.volume_files.check_archive", lambda reader: reader.read())
     (tmp_path / "data").write_bytes(b"data")
     name = "new" if command in CREATES else shop.job if command.startswith("job") else "db"
     word = f"shop/{name}" if how == "word" else name
@@ -264,6 +265,26 @@ async def test_what_is_in_another_namespace_is_not_deleted_by_its_bare_name(worl
     result = await hivemind("app", "delete", "db")
     assert (result.exit_code, result.stderr) == (0, "note: 'db' is in namespace 'shop', not in 'default'\n")
     assert (await hivemind("rm", "db")).stderr == "hivemind: there is no app 'db'\n"
+
+
+async def test_a_restore_says_that_its_schedule_is_in_another_namespace(world: Any, hivemind: Hivemind) -> None:
+    await Alike(world, "shop").make()
+    result = await hivemind("volume", "backup-schedule", "restore", "db")
+    assert "note: 'db' is in namespace 'shop', not in 'default'" in result.stderr
+
+
+async def test_run_deletes_only_its_own_app(world: Any, hivemind: Hivemind, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The user ended the container by `hivemind rm db` in another terminal."""
+
+    async def removed_meanwhile(client: Client, name: str) -> str:
+        await client.delete("/apps/db", namespace="default")
+        raise click.ClickException("the app is gone")
+
+    await world.deploy("db", namespace="shop")
+    monkeypatch.setattr("hivemind.cli.run_once._started", removed_meanwhile)
+    result = await hivemind("run", "--rm", "--name", "db", "x")
+    assert [app.spec.namespace for app in world.machine.state.apps.values()] == ["shop"]
+    assert "the app is gone" in result.output
 
 
 async def test_quiet_lists_print_names_that_commands_find(world: Any, hivemind: Hivemind) -> None:
