@@ -1,28 +1,84 @@
-"""Replaces a file so that a crash leaves either the old or the new one. Only the owner can read it (mode 0600)."""
+"""Replaces a file so that a crash leaves either the old or the new one. By default, only its owner can read it."""
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
 
+def private_file(path: Path) -> AbstractContextManager[BinaryIO]:
+    """Open a new file of mode 0600 that durably replaces `path` at the end of the block. Raises OSError."""
+    return replacing(path, 0o600)
+
+
 @contextmanager
-def private_file(path: Path) -> Iterator[BinaryIO]:
-    """Open a new file that durably replaces `path` at the end of the block. Raises OSError."""
+def replacing(path: Path, mode: int) -> Iterator[BinaryIO]:
+    """Open a new file that durably replaces `path` at the end of the block, unless the block raises.
+
+    Writers of one path take turns, also those of different processes. The umask applies to `mode`. Raises OSError.
+    """
+    # /dev/stdout is a link, which leads to a regular file if the output is redirected.
+    if path.exists() and (not path.is_file() or path.absolute().parent == Path("/dev")):
+        raise OSError(errno.EINVAL, "expected a regular file", str(path))
     unfinished = path.with_name(f".{path.name}.unfinished")
-    unfinished.unlink(missing_ok=True)
-    try:
-        with os.fdopen(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    with _create_locked(unfinished, mode) as file:
+        try:
             yield file
             file.flush()
             os.fsync(file.fileno())
-        unfinished.replace(path)
-    finally:
-        unfinished.unlink(missing_ok=True)
+            unfinished.replace(path)
+        except BaseException:
+            unfinished.unlink(missing_ok=True)
+            raise
     sync_directory(path.parent)
+
+
+def _create_locked(path: Path, mode: int) -> BinaryIO:
+    """Create `path`, locked until it is closed. Only the holder of a file's lock may rename or remove it."""
+    while True:
+        try:
+            file = os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb")
+        except FileExistsError:
+            _remove_abandoned(path)
+            continue
+        if _lock(file.fileno(), path):
+            return file
+        file.close()
+
+
+def _remove_abandoned(path: Path) -> None:
+    """Wait for the writer of `path`, and remove the file if that writer was killed."""
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    except FileNotFoundError:
+        return
+    except OSError:
+        # A link, or the file of another user.
+        path.unlink(missing_ok=True)
+        return
+    try:
+        if _lock(descriptor, path):
+            path.unlink(missing_ok=True)
+    finally:
+        os.close(descriptor)
+
+
+def _lock(descriptor: int, path: Path) -> bool:
+    """Wait for the lock of an open file. Returns whether `path` still names that file."""
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+    except OSError as error:
+        # Some network file systems have no locks, and backups must be possible there.
+        if error.errno not in (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP):
+            raise
+    with suppress(FileNotFoundError):
+        return os.path.samestat(os.fstat(descriptor), os.lstat(path))
+    return False
 
 
 def write(path: Path, data: bytes) -> None:

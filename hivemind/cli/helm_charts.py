@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from api.helm.charts import ChartError
+from consensus import durable
 from hivemind.cli.exits import Exit
 from hivemind.cli.helm_chart import packed, send, source_of, source_options, values_of, values_options
 from hivemind.cli.helm_flags import GoFlags, HelmCommands, helm_flags
@@ -185,25 +186,41 @@ def pull(session: Session, charts: Sequence[str], untar: bool, untardir: str, de
         try:
             folder.mkdir(parents=True, exist_ok=True)
             if untar:
-                _unpack(archive, folder, found.name)
+                _unpack(archive, folder / _file_name(found.name))
                 continue
-            path = folder / f"{found.name}-{found.version}.tgz"
-            path.write_bytes(archive)
+            path = _save(archive, folder)
         except OSError as error:
             raise click.UsageError(f"{error.filename or folder}: {error.strerror}") from None
         click.echo(str(path))
 
 
-def _unpack(archive: bytes, folder: Path, name: str) -> None:
-    """Raises OSError, click.UsageError."""
+def _save(archive: bytes, folder: Path) -> Path:
+    """Write a chart as NAME-VERSION.tgz, and return its path. Raises OSError, click.UsageError."""
+    chart = _opened(archive)
+    path = folder / _file_name(f"{chart.name}-{chart.version}.tgz")
+    with durable.replacing(path, 0o666) as file:
+        file.write(archive)
+    return path
+
+
+def _file_name(text: str) -> str:
+    """Refuse a text of Chart.yaml that would lead out of the folder. Raises click.UsageError."""
+    if "/" in text or "\0" in text or text in (".", ".."):
+        raise click.UsageError(f"Chart.yaml: expected a name and a version that are no path, got {text!r}")
+    return text
+
+
+def _unpack(archive: bytes, target: Path) -> None:
+    """Write a chart to the new folder `target`, whatever the archive calls it. Raises OSError, click.UsageError."""
     from hivemind.helm.chart import archived_files
 
-    if (folder / name).exists():
-        raise click.UsageError(f"{folder / name} exists already")
-    for path, content in archived_files(archive).items():
-        (folder / path).parent.mkdir(parents=True, exist_ok=True)
-        (folder / path).write_bytes(content)
-    click.echo(str(folder / name))
+    if target.exists():
+        raise click.UsageError(f"{target} exists already")
+    for name, content in archived_files(archive).items():
+        path = target.joinpath(*name.split("/")[1:])
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+    click.echo(str(target))
 
 
 @click.command(cls=GoFlags)
@@ -256,12 +273,10 @@ def package(paths: Sequence[str], destination: str) -> None:
     """Pack the chart in the folder PATH as .tgz."""
     for path in paths:
         archive = packed(Path(path))
-        chart = _opened(archive)
-        target = Path(destination) / f"{chart.name}-{chart.version}.tgz"
         try:
-            target.write_bytes(archive)
+            target = _save(archive, Path(destination))
         except OSError as error:
-            raise click.UsageError(f"{target}: {error.strerror}") from None
+            raise click.UsageError(f"{destination}: {error.strerror}") from None
         click.echo(str(target))
 
 
@@ -308,10 +323,8 @@ def update_dependencies(session: Session, path: str) -> None:
         else:
             raise click.UsageError(f"Chart.yaml: dependency {each['name']!r}: expected a repository")
         archive = base64.b64decode(send(session, "POST", "/helm/charts/fetch", body)["archive"])
-        target = folder / "charts" / f"{each['name']}-{_opened(archive).version}.tgz"
-        target.parent.mkdir(exist_ok=True)
-        target.write_bytes(archive)
-        click.echo(str(target))
+        (folder / "charts").mkdir(exist_ok=True)
+        click.echo(str(_save(archive, folder / "charts")))
 
 
 dependency.add_command(update_dependencies, "build")

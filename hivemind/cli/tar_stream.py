@@ -120,12 +120,25 @@ def unpack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str, target: P
             directories.append(member)
             member = _changed(member, mode=0o700)
         place = os.path.join(top, member.name)
-        if os.path.islink(place) or (os.path.isfile(place) and not member.isdir()):
+        if not member.isdir() and (os.path.islink(place) or os.path.isfile(place)):
+            _replace(archive, member, top)
+            continue
+        if os.path.islink(place):
             os.unlink(place)
         archive.extract(member, top, numeric_owner=True)
     for member in reversed(directories):
         os.chmod(os.path.join(top, member.name), member.mode)
         os.utime(os.path.join(top, member.name), (member.mtime, member.mtime))
+
+
+def _replace(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str) -> None:
+    """Replace an existing file only when all of `member` has arrived."""
+    beside = posixpath.join(posixpath.dirname(member.name), f".hivemind-cp-{os.urandom(4).hex()}")
+    try:
+        archive.extract(_changed(member, name=beside), top, numeric_owner=True)
+        os.replace(os.path.join(top, beside), os.path.join(top, member.name))
+    finally:
+        Path(top, beside).unlink(missing_ok=True)
 
 
 def _changed(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:

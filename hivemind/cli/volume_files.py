@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from contextlib import aclosing
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import IO, Any, BinaryIO, cast
 
 import click
 import trio
@@ -12,21 +13,36 @@ import trio
 from consensus.durable import private_file
 from hivemind.client import Client
 from hivemind.client.address import path_part
+from runtime.volumes.archive import ArchiveError, check_archive
 from runtime.volumes.sealing import MAGIC, PIECE_BYTES, SealBroken, Sealer, opened
-from runtime.volumes.thread_streams import in_turn
+from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 
 async def write_backup(client: Client, name: str, file: Path, compression: str, passphrase_file: Path | None) -> int:
-    """Writes a complete backup or no file. Returns its size in bytes. Raises ClientError, OSError."""
+    """Replaces `file` by a backup whose checksum is right, or leaves it as it was. Returns the size in bytes.
+
+    Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
+    """
     sealer = None if passphrase_file is None else Sealer(_passphrase(passphrase_file))
     with private_file(file) as out:
 
         def write(piece: bytes) -> None:
             out.write(piece if sealer is None else sealer.seal(piece))
 
-        async with client.backup_volume(name, compression=compression) as pieces:
+        async def written(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
             async for piece in pieces:
                 await trio.to_thread.run_sync(write, piece)
+                yield piece
+
+        damage = None
+        async with client.backup_volume(name, compression=compression) as pieces, aclosing(written(pieces)) as passed:
+            # HTTP does not always tell: a proxy may end a broken answer like a whole one.
+            try:
+                await trio.to_thread.run_sync(check_archive, cast(IO[bytes], ThreadReader(passed)))
+            except ArchiveError as error:
+                damage = error
+        if damage is not None:
+            raise click.ClickException(f"{file} was not written: {damage}")
         if sealer is not None:
             out.write(sealer.finish())
         return out.tell()

@@ -15,9 +15,9 @@ import stat
 import tarfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, BinaryIO, cast
+from typing import IO, BinaryIO, Self, cast
 
 import zstandard
 
@@ -108,22 +108,38 @@ def read_archive(root: Path, read: IO[bytes]) -> VolumeContents:
         ArchiveError: the archive is damaged, truncated or not a tar, or one of its names leads out of `root`.
         OSError: the disk is full or failed.
     """
-    try:
+    with _archive_errors():
         plain = _decompressor(read)
-        with _Unpacker.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES) as tar:
+        with _Unpacker.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
             # As the filter "fully_trusted", which Debian 12's Python does not have.
             tar.extraction_filter = lambda member, _: member
             of_folders: dict[str, dict[str, bytes]] = {}
             tar.extractall(root, members=_checked(tar, str(root), of_folders), numeric_owner=True)
+            # tarfile does not read to the very end, where the checksum is.
+            rest = cast(IO[bytes], tar.fileobj)
+            while padding := rest.read(PIECE_BYTES):
+                if padding.strip(b"\0"):
+                    raise tarfile.ReadError("there is data after the end of the tar")
         # Only now: files inherit a default access control list from their directory.
         for path, given in of_folders.items():
             set_attributes(path, given)
-        # tarfile does not read to the very end, where the checksum is.
+    return contents(root)
+
+
+def check_archive(read: IO[bytes]) -> None:
+    """Read an archive to its end, and compare its checksum. Raises ArchiveError, and the errors of `read`."""
+    with _archive_errors():
+        plain = _decompressor(read)
         while plain.read(PIECE_BYTES):
             pass
+
+
+@contextmanager
+def _archive_errors() -> Iterator[None]:
+    try:
+        yield
     except (tarfile.TarError, EOFError, zlib.error, zstandard.ZstdError, gzip.BadGzipFile) as error:
         raise ArchiveError(f"not a whole archive: {error}") from error
-    return contents(root)
 
 
 def _add(tar: tarfile.TarFile, path: str, name: str) -> list[str]:
@@ -240,6 +256,19 @@ def _decompressor(read: IO[bytes]) -> IO[bytes]:
     if start.startswith(_ZSTD):
         return cast(IO[bytes], _ZstdReader(ahead))
     raise ArchiveError("expected a tar compressed by gzip or zstd")
+
+
+class _StrictMember(tarfile.TarInfo):
+    """Ends an archive only at its block of zeros. tarfile also takes a missing or damaged header for the end."""
+
+    @classmethod
+    def fromtarfile(cls, tar: tarfile.TarFile, /) -> Self:  # type: ignore[override]
+        try:
+            return super().fromtarfile(tar)
+        except tarfile.HeaderError as error:
+            if isinstance(error, tarfile.EOFHeaderError):  # type: ignore[attr-defined]
+                raise
+            raise tarfile.ReadError(f"{error} at byte {tar.offset} of the tar") from error
 
 
 class _Unpacker(tarfile.TarFile):

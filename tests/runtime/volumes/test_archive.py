@@ -227,3 +227,22 @@ def test_nothing_is_written_or_linked_outside(tmp_path: Path, members: list[Any]
 def test_an_absolute_name_is_extracted_as_a_relative_one(tmp_path: Path) -> None:
     read_archive(tmp_path, io.BytesIO(evil(("/etc/inside", tarfile.REGTYPE, ""))))
     assert (tmp_path / "etc/inside").exists()
+
+
+@pytest.mark.parametrize("damage", ["no end", "half a header", "wrong header", "second archive", "disk image"])
+def test_a_damaged_tar_in_a_whole_gzip_file_is_rejected(tmp_path: Path, damage: str) -> None:
+    """As from `tar -c . | gzip` when tar was killed. tarfile takes all these for the end of the archive."""
+    plain = io.BytesIO()
+    with tarfile.open(fileobj=plain, mode="w", format=tarfile.USTAR_FORMAT) as tar:
+        for name in ("a", "b"):
+            tar.addfile(tarfile.TarInfo(name))
+    whole = plain.getvalue()
+    data = {
+        "no end": whole[:512],
+        "half a header": whole[:700],
+        "wrong header": whole[:512] + b"x" * 512 + whole[1024:],
+        "second archive": whole + whole,
+        "disk image": bytes(1024) + b"superblock" * 1000,
+    }[damage]
+    with pytest.raises(ArchiveError, match="not a whole archive"):
+        read_archive(tmp_path, io.BytesIO(gzip.compress(data)))
