@@ -1,6 +1,6 @@
 """``hivemind leave``: drains this node, gives up its vote, and removes it from the cluster.
 
-Named volumes stay on the machine, because they have the user's data.
+Named volumes stay on the machine, because they have the user's data. So do images that no other node took.
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ log = structlog.get_logger()
 
 SERVICE = "node.leave"
 DRAIN_TIMEOUT_S = 300.0
-HAND_OVER_TIMEOUT_S = 300.0
 VOTE_WARNING_S = 30.0
 TRANSFER_TIMEOUT_S = 2.0
 GOODBYE_TIMEOUT_S = 3.0
@@ -83,10 +82,7 @@ class Leaving:
             log.warning(
                 "leaving_undrained", tasks=[task.id for task in self._machine.state.tasks_on_node(self._node_id)]
             )
-        with trio.move_on_after(HAND_OVER_TIMEOUT_S) as scope:
-            await self._hand_over()
-        if scope.cancelled_caught:
-            log.warning("leaving_with_images")
+        await self._hand_over()
         await self._until_another_leads()
         await self._until_agreed(RemoveNode(node_id=self._node_id, force=True))
         await self._until_voteless()

@@ -179,7 +179,8 @@ class Daemon:
             await parts.presence.announce_restart()
         await parts.api.wait_ended()
         if left:
-            await trio.to_thread.run_sync(forget_cluster, self.core.config.data_dir)
+            core = self.core
+            await trio.to_thread.run_sync(forget_cluster, core.config.data_dir, core.machine.state, core.node_id)
 
     async def _clean_up(self, parts: Parts) -> None:
         """Returns when this node's containers and networks are gone from the machine, or after a time limit."""

@@ -25,6 +25,8 @@ log = structlog.get_logger()
 INTERVAL_S = 10.0
 COLLECT_INTERVAL_S = 900.0
 RETRY_S = 1.0
+HAND_OVER_PATIENCE_S = 300.0
+"""How long a node that leaves offers images that no other node takes. Copies under way are finished."""
 RETRY_COPY_S = 300.0
 """How long an image that no other node took is not offered to the same nodes again. There may be thousands of them."""
 
@@ -68,17 +70,27 @@ class RegistryUpkeep:
     async def hand_over(self) -> None:
         """Before this node leaves the cluster, give its copies of images to others.
 
-        Tries again until another node has each image, except for images that are not complete here.
+        Tries again until another node has each image that is complete here, for HAND_OVER_PATIENCE_S. Images that no
+        node took stay in this node's data-dir.
         """
+        end_s = trio.current_time() + HAND_OVER_PATIENCE_S
         while True:
             try:
-                refused = await self._copy(collection.handed_over(self._machine.state, self._node_id))
-                stored = await self._stored()
-                if not any(not copy.holders and stored.issuperset(copy.blobs) for copy in refused):
+                await self._copy(collection.handed_over(self._machine.state, self._node_id))
+                if not await self._has_images_to_offer():
                     return
             except (ConsensusError, OSError) as error:
                 log.warning("images_not_handed_over", reason=str(error))
+            if trio.current_time() >= end_s:
+                return
             await trio.sleep(RETRY_S)
+
+    async def _has_images_to_offer(self) -> bool:
+        """Whether only this node has an image, and there is a node that could still take it. Raises OSError."""
+        stored, state = await self._stored(), self._machine.state
+        if all(node.draining for node in state.nodes.values() if node.id != self._node_id):
+            return False
+        return any(stored.issuperset(version.blobs) for _, version in collection.sole_copies(state, self._node_id))
 
     async def _forget(self) -> None:
         """Forget the images that nothing uses, if this is the node that does it."""

@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
+from consensus.commands import RemoveNode
+from consensus.model.node import NodeStatus
+from hivemind.node.data_dir import forget_cluster
 from runtime.registry.blobs import SPARED_S, digest_of
 from runtime.registry.collection import LOST_S
 from tests.runtime.registry.registries import Registries
@@ -74,6 +77,32 @@ async def test_a_node_waits_until_another_one_has_room(cluster: Registries, monk
     monkeypatch.setattr(trio, "sleep", make_room)
     await cluster.nodes["n1"].upkeep.hand_over()
     assert _holders(cluster) == dict.fromkeys(IMAGES, "n2")
+
+
+async def test_a_node_waits_for_one_that_restarts(cluster: Registries, monkeypatch: pytest.MonkeyPatch) -> None:
+    await cluster.join("n2")
+    await cluster.set_status("n2", NodeStatus.RESTARTING)
+    monkeypatch.setattr(trio, "sleep", lambda pause_s: cluster.set_status("n2", NodeStatus.READY))
+    await cluster.nodes["n1"].upkeep.hand_over()
+    assert _holders(cluster) == dict.fromkeys(IMAGES, "n2")
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+async def test_a_node_that_left_keeps_the_images_that_no_other_has(
+    cluster: Registries, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, has_room: bool
+) -> None:
+    """The time limit ends only the waiting: copies that take longer are finished."""
+    monkeypatch.setattr("runtime.registry.upkeep.HAND_OVER_PATIENCE_S", 0.0)
+    await cluster.join("n2")
+    cluster.nodes["n2"].min_free = 0.0 if has_room else 1.0
+    await cluster.nodes["n1"].upkeep.hand_over()
+    assert _holders(cluster) == dict.fromkeys(IMAGES, "n2" if has_room else "n1")
+    await cluster.proposer.propose(RemoveNode("n1"))
+    data_dir = tmp_path / "data"
+    data_dir.mkdir()
+    (tmp_path / "n1").rename(data_dir / "registry")
+    forget_cluster(data_dir, cluster.machine.state, "n1")
+    assert (data_dir / "registry/blobs" / digest_of(b"a").removeprefix("sha256:")).exists() is not has_room
 
 
 async def test_a_full_disk_keeps_only_what_was_just_uploaded(
