@@ -8,7 +8,7 @@ without the client. If it stops, the release counts as failed, and the next upgr
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
 import structlog
@@ -20,13 +20,14 @@ from api.batch import Operation, run_atomically
 from api.call import Call
 from api.errors import ApiError, Conflict, InvalidRequest, PreconditionFailed, Timeout, Unavailable, translate
 from api.helm.hooks import Hook, is_hook, steps
-from api.helm.keeping import marking, objects_to_keep
+from api.helm.keeping import belongs_to, marking, objects_to_keep, own_part, succeeding
 from api.helm.releases import (
     OWNER,
     Progress,
     Revision,
     driver,
     is_under_way,
+    opened,
     progress_of,
     release_secret,
     storing,
@@ -36,6 +37,7 @@ from api.helm.waiting import HookFailed, until_ready, until_succeeded
 from api.kubernetes.contents import existing_contents
 from api.kubernetes.manifests import Document, metadata_of, wanted_of
 from api.stacks.changes import deletions
+from api.stacks.compose import ComposeContent
 from api.stacks.deploying import DeployedObject, delete, deploy
 from api.stacks.notes import Note
 from api.stacks.wanted import HOOK, Owner, Wanted
@@ -112,6 +114,8 @@ class Change:
         self._owner = Owner(OWNER, name)
         self._node = driver(call.state, call.deps.cluster.node_id)
         self._installs = event in ("install", "upgrade", "rollback")
+        if self._installs and before is not None:
+            self.revision = succeeding(opened(call, before, before.version), revision)
         self.number = 1 if before is None else before.version + self._installs
         first, last = ("test", "") if event == "test" else (f"pre-{event}", f"post-{event}")
         self._hooks_before = list(steps(revision.objects, first)) if options.hooks else []
@@ -150,7 +154,7 @@ class Change:
 
     async def plan(self) -> None:
         """Sets `objects` to what would become of them. Raises ApiError."""
-        wanted = self._wanted([each for each in self.revision.objects if not is_hook(each)])
+        wanted = self._objects()
         done = await deploy(self._call, self.namespace, wanted, owner=self._owner, prune=True, dry_run=True)
         self.objects = done.objects
 
@@ -238,13 +242,14 @@ class Change:
             await self._step(progress, remove)
             self._is_removed = True
             return
-        wanted = self._wanted([each for each in self.revision.objects if not is_hook(each)])
+        wanted = self._objects()
 
         async def install(call: Call) -> None:
+            state = call.state
             more = {**self._deleting(finished, "hook-succeeded", wanted), **self._recording(progress)}
             done = await deploy(call, self.namespace, wanted, owner=self._owner, prune=True, more=more)
             self.objects = done.objects
-            self.warnings = list(dict.fromkeys([*self.warnings, *done.warnings]))
+            self.warnings = list(dict.fromkeys([*self.warnings, *done.warnings, *self._replaced(state)]))
 
         await self._step(progress, install)
 
@@ -367,7 +372,33 @@ class Change:
 
     def _wanted(self, documents: Iterable[Document]) -> Wanted:
         existing = existing_contents(self._call.state, self.namespace)
-        return wanted_of(documents, self.namespace, existing).owned(self._owner)
+        wanted = wanted_of(documents, self.namespace, existing).owned(self._owner)
+
+        def labelled(contents: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:
+            return {name: replace(each, labels={**each.labels, OWNER: self.name}) for name, each in contents.items()}
+
+        return replace(wanted, secrets=labelled(wanted.secrets), configs=labelled(wanted.configs))
+
+    def _objects(self) -> Wanted:
+        """What the revision installs, without its hooks."""
+        kept = self._wanted(self.revision.kept)
+        kinds = {"app": kept.apps, "job": kept.jobs, "network-policy": kept.policies}
+        spared = frozenset((kind, name) for kind, names in kinds.items() for name in names)
+        return replace(self._wanted([each for each in self.revision.objects if not is_hook(each)]), spared=spared)
+
+    def _own_part(self, wanted: Wanted) -> Wanted:
+        """The objects of `wanted` that the release created."""
+        release = self._secret(self._call.state)
+        return self._wanted([]) if release is None else own_part(self._call.state, release, wanted)
+
+    def _replaced(self, before: State) -> Iterator[str]:
+        """Warnings about the secrets and config files of others to which the change has given a new version."""
+        release = self._secret(before)
+        for each in self.objects:
+            if each.change == "update" and (table := _TABLES.get(each.kind)):
+                row = getattr(before, table).get(key_for(homes(before, table), self.namespace, each.name))
+                if row is not None and (release is None or not belongs_to(row, release)):
+                    yield f"{each.kind} {each.name}: not of this release; its earlier value is version {row.version}"
 
     def _owned(self) -> Wanted:
         """The apps and jobs that have the label of the release."""
@@ -384,7 +415,7 @@ class Change:
         """What is deleted with the release, except objects that outlive it, and the job of `kept` and its data."""
         unwanted = [self._owned()]
         for revision in self._unwanted:
-            unwanted.append(self._wanted(revision.objects))
+            unwanted.append(self._own_part(self._wanted(revision.objects)))
             await trio.lowlevel.checkpoint()
         names = frozenset[str]() if kept is None else frozenset({kept.name.lower()})
         specs = [spec for wanted in unwanted for name, spec in wanted.jobs.items() if name in names]
@@ -413,7 +444,7 @@ class Change:
         """
         chosen = [hook.document for hook in hooks if policy in hook.policies]
         state = self._call.state
-        planned = list(deletions(state, self.namespace, self._wanted(chosen))) if chosen else []
+        planned = list(deletions(state, self.namespace, self._own_part(self._wanted(chosen)))) if chosen else []
         own = {key_for(homes(state, "jobs"), self.namespace, each.name) for each in planned if each.kind == "job"}
         specs = [] if wanted is None else [*wanted.apps.values(), *wanted.jobs.values()]
 

@@ -1,4 +1,4 @@
-"""Objects that outlive their release: those with the annotation ``helm.sh/resource-policy: keep``.
+"""Objects that outlive a release: those that it did not create, and those with ``helm.sh/resource-policy: keep``.
 
 https://helm.sh/docs/howto/charts_tips_and_tricks/#tell-helm-not-to-uninstall-a-resource
 """
@@ -6,18 +6,26 @@ https://helm.sh/docs/howto/charts_tips_and_tricks/#tell-helm-not-to-uninstall-a-
 from __future__ import annotations
 
 import base64
-from collections.abc import Collection, Iterable
-from typing import Any
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
 
 from api.batch import Operation
 from api.call import Call
-from api.helm.releases import SEE_VALUES, Revision
+from api.helm.releases import OWNER, SEE_VALUES, Revision, release_name
 from api.helm.secrets import secret_of, writing
 from api.kubernetes.contents import KEY, OBJECT
 from api.kubernetes.manifests import Document, metadata_of
+from api.stacks.wanted import Wanted
 from consensus.model.namespace import short
+from consensus.model.secret import Secret
+from consensus.model.versions import Versioned
+from consensus.names import key_for
+from consensus.namespaces import homes
 from consensus.state import State
 
+T = TypeVar("T")
 _POLICY = "helm.sh/resource-policy"
 _RELEASE = "hivemind.kept"
 """Label of the secrets that a release left behind; its value is the release's name."""
@@ -25,8 +33,52 @@ _RELEASE = "hivemind.kept"
 
 def objects_to_keep(revisions: Iterable[Revision]) -> list[Document]:
     """The objects to keep. If several of `revisions` have an object, the last one decides."""
-    newest = {(each["kind"], each["metadata"]["name"]): each for revision in revisions for each in revision.objects}
+    newest = {_place(each): each for revision in revisions for each in (*revision.kept, *revision.objects)}
     return [each for each in newest.values() if _is_kept(each)]
+
+
+def succeeding(previous: Revision, revision: Revision) -> Revision:
+    """`revision` with the objects of `previous` that it lacks and must keep."""
+    present = set(map(_place, revision.objects))
+    return replace(revision, kept=[each for each in objects_to_keep([previous]) if _place(each) not in present])
+
+
+def _place(document: Document) -> tuple[object, str]:
+    return document.get("kind"), getattr(metadata_of(document), "name", "")
+
+
+def belongs_to(row: Versioned, release: Secret) -> bool:
+    """Whether the release created a secret or config file.
+
+    Those of earlier versions lack its label. They are made from a manifest, and not older than the release, unless an
+    earlier release of its name left them.
+    """
+    owner = row.labels.get(OWNER) or row.labels.get(_RELEASE)
+    if owner is not None:
+        return owner == release_name(release)
+    return OBJECT in row.labels and row.created_at_s >= release.created_at_s
+
+
+def own_part(state: State, release: Secret, wanted: Wanted) -> Wanted:
+    """The existing objects of `wanted` that the release created. Others only have the same names."""
+    name = release_name(release)
+
+    def own(rows: Mapping[str, T], table: str, is_own: Callable[[Any], bool]) -> dict[str, T]:
+        found = (
+            (each, getattr(state, table).get(key_for(homes(state, table), release.namespace, each))) for each in rows
+        )
+        return {each: rows[each] for each, row in found if row is not None and is_own(row)}
+
+    policies = {each: state.network_policies.get(each) for each in wanted.policies}
+    return replace(
+        wanted,
+        apps=own(wanted.apps, "apps", lambda app: app.spec.labels.get(OWNER) == name),
+        jobs=own(wanted.jobs, "jobs", lambda job: job.spec.labels.get(OWNER) == name),
+        secrets=own(wanted.secrets, "secrets", lambda row: belongs_to(row, release)),
+        configs=own(wanted.configs, "config_files", lambda row: belongs_to(row, release)),
+        certificates=own(wanted.certificates, "certificates", lambda row: row.created_at_s >= release.created_at_s),
+        policies={each: row for each, row in policies.items() if row is not None and row.labels.get(OWNER) == name},
+    )
 
 
 def _is_kept(document: Document) -> bool:

@@ -24,7 +24,7 @@ SEE_VALUES = Need(Access.OPERATE, "secrets:read")
 """To see the values and objects of a release."""
 _PREFIX = "helm-release."
 OWNER = "hivemind.release"
-"""Label of the apps and jobs of a release; its value is the release's name."""
+"""Label of the objects that a release created; its value is the release's name."""
 
 
 class Revision(Struct, frozen=True, kw_only=True):
@@ -35,6 +35,7 @@ class Revision(Struct, frozen=True, kw_only=True):
         chart: with its repository, as the user named it.
         values: those that the user gave.
         description: by the user.
+        kept: objects of earlier revisions that this one lacks, and that stay because of their resource policy.
     """
 
     number: int
@@ -47,6 +48,7 @@ class Revision(Struct, frozen=True, kw_only=True):
     updated_at: str
     reason: str = "install"
     description: str = ""
+    kept: list[dict[str, Any]] = []
 
     @property
     def event(self) -> str:

@@ -24,11 +24,11 @@ from api.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, answer_logs
 from api.stacks import traefik
 from api.stacks.compose import ComposeProject
-from api.stacks.deploying import DeployedObject, deploy
+from api.stacks.deploying import DeployedObject, deploy, refuse_other_users
 from api.stacks.files import ComposeAnswer, ComposeFiles
 from api.stacks.networks import notes_on_isolation
 from api.stacks.project import wanted
-from api.stacks.stored_files import stored, storing
+from api.stacks.stored_files import own_volumes, stored, storing
 from api.stacks.wanted import LABEL, Owner, Wanted
 from api.views.stack import StackDetail, StackItem, apps_by_stack, stack_detail, stack_item
 from consensus.model.app import App
@@ -120,7 +120,7 @@ async def deploy_stack(call: Call) -> Answer:
     # As with docker compose, a deploy starts what was stopped.
     stopped = {short(app.name) for app in apps_by_stack(call.state).get(name, ()) if app.spec.replicas == 0}
     objects = replace(objects, unsized=objects.unsized - stopped)
-    more, warnings = await storing(call, name, body.source)
+    more, warnings = await storing(call, name, body.source, external=objects.external)
     done = await deploy(
         call, name, objects, owner=Owner(LABEL, name), prune=body.prune, dry_run=body.dry_run, more=more
     )
@@ -187,9 +187,9 @@ async def delete_stack(call: Call) -> Answer:
     name, apps = call.path["stack_name"], _apps(call)
     names = [f"apps/{short(app.name)}" for app in apps]
     if call.query.boolean("volumes"):
-        # Without the external ones, which were there before.
-        own = (volume for volume in call.state.volumes.values() if volume.namespace == name)
-        names += [f"volumes/{short(volume.name)}" for volume in own if volume.labels.get(LABEL) == name]
+        volumes = own_volumes(call, name)
+        refuse_other_users(call.state, volumes, {app.name for app in apps})
+        names += [f"volumes/{short(key)}" for key in volumes]
     more, _ = await storing(call, name, None)
     # `force`, because the containers of the apps still end.
     operations = [

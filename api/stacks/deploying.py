@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import trio
 from msgspec import Struct
@@ -22,6 +22,7 @@ from consensus.features import NAMES_PER_NAMESPACE
 from consensus.names import key_for
 from consensus.namespaces import homes
 from consensus.outcomes import beyond
+from consensus.state import State
 
 _CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
 """Network policies belong to no namespace, so a role for a namespace lacks it."""
@@ -88,7 +89,7 @@ async def deploy(
     def plan() -> list[Planned]:
         try:
             found = changes(call.state, namespace, wanted, owner=owner, prune=prune, same_secrets=same_secrets)
-            return list(found)
+            return [each for each in found if each.verb != "delete" or (each.kind, each.name) not in wanted.spared]
         except Misplaced as error:
             raise Conflict(str(error)) from None
 
@@ -128,7 +129,25 @@ async def delete(
     if not call.identity.reach(_CHANGE_POLICIES).holds(None):
         unwanted = [replace(wanted, policies={}) for wanted in unwanted]
     planned = [each for wanted in unwanted for each in deletions(call.state, namespace, wanted, volumes=volumes)]
-    return await _carried_out(call, list(dict.fromkeys(planned)), more)
+    planned = list(dict.fromkeys(planned))
+    state, workloads = call.state, homes(call.state, "apps", "jobs")
+    refuse_other_users(
+        state,
+        [key_for(homes(state, "volumes"), namespace, each.name) for each in planned if each.kind == "volume"],
+        {key_for(workloads, namespace, each.name) for each in planned if each.kind in ("app", "job")},
+    )
+    return await _carried_out(call, planned, more)
+
+
+def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
+    """Raises Conflict if containers use one of `volumes` whose app or job is not in `deleted`. Both are keys.
+
+    Volumes that are deleted together with their apps are deleted by force, because the containers still end.
+    """
+    for volume in volumes:
+        owners = {task.app for task in state.volume_users(volume) if not task.ended} - set(deleted)
+        if users := sorted(key for key in owners if key in state.apps or key in state.jobs):
+            raise Conflict(f"volume {volume!r} is also used by {', '.join(users[:5])}, which would lose its data")
 
 
 async def _carried_out(call: Call, planned: Sequence[Planned], more: Mapping[str, Operation]) -> list[DeployedObject]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 import trio
@@ -16,6 +16,7 @@ from api.errors import Unavailable
 from api.secret_values import has_value
 from api.stacks.files import ComposeFiles
 from api.stacks.wanted import LABEL
+from consensus.model.namespace import short
 from consensus.model.secret import Secret, SecretUnavailable
 from consensus.model.versions import MAX_BYTES
 from consensus.names import key_for
@@ -23,6 +24,8 @@ from consensus.namespaces import homes
 
 NAME = LABEL
 """Of the secret."""
+_EXTERNAL = "hivemind.external-volumes"
+"""Label of the secret: the names of the volumes that the stack created, and that its file now declares external."""
 
 
 def _secret(call: Call, stack: str) -> Secret | None:
@@ -42,25 +45,50 @@ async def stored(call: Call, stack: str) -> ComposeFiles | None:
     return await trio.to_thread.run_sync(_unpacked, value)
 
 
-async def storing(call: Call, stack: str, files: ComposeFiles | None) -> tuple[Mapping[str, Operation], list[str]]:
-    """The operations that store `files`, or forget those of an earlier deploy, by their titles; and warnings."""
+def own_volumes(call: Call, stack: str) -> list[str]:
+    """The keys of the volumes that the stack created, without those that its last deploy declared external."""
+    row = _secret(call, stack)
+    external = [] if row is None else row.labels.get(_EXTERNAL, "").split()
+    return [key for key in _created_volumes(call, stack) if short(key) not in external]
+
+
+def _created_volumes(call: Call, stack: str) -> list[str]:
+    volumes = call.state.volumes.values()
+    return sorted(each.name for each in volumes if each.namespace == stack and each.labels.get(LABEL) == stack)
+
+
+async def storing(
+    call: Call, stack: str, files: ComposeFiles | None, *, external: Collection[str] = ()
+) -> tuple[Mapping[str, Operation], list[str]]:
+    """The operations that store `files`, or forget those of an earlier deploy, by their titles; and warnings.
+
+    `external`: the names of the volumes that the files declare external.
+    """
+    given_up = " ".join(short(key) for key in _created_volumes(call, stack) if short(key) in external)
     before, path = _secret(call, stack), f"/security/secrets/{NAME}?namespace={stack}"
     data = b"" if files is None else await trio.to_thread.run_sync(_packed, files)
     problem = ""
     if len(data) > MAX_BYTES:
         problem, data = f"compressed, they exceed {MAX_BYTES // 1024} KiB", b""
-    content = {"value": base64.b64encode(data).decode(), "encoding": "base64"}
+    others = {} if before is None else {key: text for key, text in before.labels.items() if key != _EXTERNAL}
+    labels = {**others, LABEL: stack, **({_EXTERNAL: given_up} if given_up else {})}
+    content = {"value": base64.b64encode(data).decode(), "encoding": "base64", "labels": labels}
     if before is None:
-        new = {"name": NAME, "namespace": stack, "labels": {LABEL: stack}, "description": "The stack's compose file"}
+        new = {"name": NAME, "namespace": stack, "description": "The stack's compose file"}
         verb, operation = "create", Operation("POST", "/security/secrets/create", content | new)
     elif data:
         verb, operation = "update", Operation("PUT", path, content)
     else:
         verb, operation = "delete", Operation("DELETE", path)
-    needed = not has_value(call, before, data) if before is not None else bool(data)
+    needed = bool(data) if before is None else labels != before.labels or not has_value(call, before, data)
     if needed and not call.identity.reach(need := Need(Access.OPERATE, f"secrets:{verb}")).holds(stack):
         problem, needed = f"you lack the permission {need.permission}", False
     warnings = [f"the files are not kept for later changes: {problem}"] if files is not None and problem else []
+    if problem or not data:
+        warnings += [
+            f"volume {name}: the stack created it, so `stack rm --volumes` deletes it in spite of `external`"
+            for name in given_up.split()
+        ]
     return {f"secret {NAME}": operation} if needed else {}, warnings
 
 

@@ -43,6 +43,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         external: volumes that must exist already.
         repeated: the jobs that are deleted and created again by each deploy, so that they run again.
         unsized: the apps whose number of replicas the file leaves open.
+        spared: the kinds and names of apps, jobs and network policies that are not wanted, but must not be deleted.
     """
 
     apps: Mapping[str, AppSpec]
@@ -55,6 +56,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     unsized: frozenset[str]
     policies: Mapping[str, NetworkPolicy] = {}
     certificates: Mapping[str, PemBundle] = {}
+    spared: frozenset[tuple[str, str]] = frozenset()
     notes: tuple[Note, ...]
 
     def owned(self, owner: Owner) -> Wanted:
