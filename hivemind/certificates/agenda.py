@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from immutables import Map
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.certificates import CertificateChoice, wanted
 from consensus.commands import DeleteCertificate, RaiseAlert, RequestCertificate, ResolveAlert
@@ -15,6 +17,7 @@ from consensus.model.setting import section_of
 from consensus.state import State
 from hivemind.certificates import alerts
 from hivemind.certificates.public_names import is_public
+from runtime.supervision.containment import leave_out_failing
 
 _SECTION = "domains."
 _NEVER = float("inf")
@@ -37,7 +40,17 @@ class Agenda(Struct, frozen=True, kw_only=True):
 
 
 def agenda(state: State, now_s: float) -> Agenda:
-    """`now_s`: Unix time."""
+    """Plan for all domains, except those that cause an unexpected error. `now_s` is Unix time."""
+
+    def plan_for(domains: Sequence[str]) -> Agenda:
+        if len(domains) == len(state.apps_by_domain):
+            return _plan(state, now_s)
+        return _plan(replace(state, apps_by_domain=Map({each: state.apps_by_domain[each] for each in domains})), now_s)
+
+    return leave_out_failing("domain", state.apps_by_domain, plan_for)
+
+
+def _plan(state: State, now_s: float) -> Agenda:
     settings, changed_s = section_of(state.settings, DomainSettings), _changed_s(state)
     choice = CertificateChoice(state.certificates)
     domains = wanted(state, choice)

@@ -43,6 +43,7 @@ from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.peer.ca import dump_key
 from hivemind.peer.errors import CertificateInvalid
+from runtime.supervision.containment import contain
 
 log = structlog.get_logger()
 
@@ -191,9 +192,8 @@ class CertificateKeeper:
                         await self._renew_if_asked(client, row.name, _renewal_name(row))
             except (AcmeError, ConsensusError) as error:
                 log.info("renewal_times_not_read", reason=str(error))
-            except Exception:
-                # Whatever a server answers, the daemon goes on.
-                log.exception("renewal_times_not_read")
+            except Exception as error:
+                contain("renewal times", error)
 
     async def _renew_if_asked(self, client: AcmeClient, name: str, certificate: str) -> None:
         """Raises AcmeError, ConsensusError."""
@@ -217,8 +217,7 @@ class CertificateKeeper:
             except (_Overtaken, ConsensusError):
                 raise
             except Exception as error:
-                # Whatever a server answers, the daemon goes on.
-                log.exception("certificate_failed_unexpectedly", certificate=name)
+                contain(f"certificate {name}", error)
                 await self._failed(name, AcmeError(f"{type(error).__name__}: the log of the leader has more"))
         except (_Overtaken, ConsensusError) as error:
             log.info("certificate_not_recorded", certificate=name, reason=str(error))

@@ -20,6 +20,7 @@ from consensus.model.autoscale import Autoscale, Autoscaled
 from consensus.model.task import Task
 from consensus.state import State
 from hivemind.orchestrator.cpu_use import CpuUse
+from runtime.supervision.containment import contained
 
 DEFAULT_CORES = 1.0
 """The cores that `cpu_target` is a percentage of, if the app requests no CPU."""
@@ -84,14 +85,15 @@ class Autoscaling:
         """Make a recommendation for each app from the latest measurements. `now_s` is the loop's clock."""
         kept: set[str] = set()
         for name in self.apps(state):
-            app = state.apps[name]
-            tasks = measured_tasks(state, app)
-            kept.update(task.id for task in tasks)
-            watched = self._watch(app, now_s)
-            used = self.use.cores((task.id for task in tasks), now_s)
-            # Without measurements the recommendation is to change nothing.
-            new = recommend(app, used, now_s) or Recommendation(now_s, app.spec.replicas)
-            watched.add(new, max(_windows_s(app)))
+            with contained(f"app {name}"):
+                app = state.apps[name]
+                tasks = measured_tasks(state, app)
+                kept.update(task.id for task in tasks)
+                watched = self._watch(app, now_s)
+                used = self.use.cores((task.id for task in tasks), now_s)
+                # Without measurements the recommendation is to change nothing.
+                new = recommend(app, used, now_s) or Recommendation(now_s, app.spec.replicas)
+                watched.add(new, max(_windows_s(app)))
         self.use.keep_only(kept)
 
     def _watch(self, app: App, now_s: float) -> _Watched:
@@ -114,10 +116,13 @@ class Autoscaling:
             autoscale, replicas = app.spec.autoscale, app.spec.replicas
             if watched is None or autoscale is None or watched.replicas != replicas:
                 continue
-            wanted = autoscale.within(stabilised(watched.recommendations, replicas, autoscale, now_s))
-            if wanted != replicas:
-                reason = watched.recommendations[-1].reason or f"autoscale allows {autoscale.min} to {autoscale.max}"
-                commands.append(ScaleApp(name, wanted, reason, previous=replicas))
+            with contained(f"app {name}"):
+                wanted = autoscale.within(stabilised(watched.recommendations, replicas, autoscale, now_s))
+                if wanted != replicas:
+                    reason = (
+                        watched.recommendations[-1].reason or f"autoscale allows {autoscale.min} to {autoscale.max}"
+                    )
+                    commands.append(ScaleApp(name, wanted, reason, previous=replicas))
         return commands
 
 

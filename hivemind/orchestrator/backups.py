@@ -12,6 +12,7 @@ from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.node import NodeStatus
 from consensus.model.schedule import last_due_s, next_due_s
 from consensus.state import State
+from runtime.supervision.containment import contained
 
 RETRY_FIRST_S = 60.0
 RETRY_MOST_S = 3600.0
@@ -59,20 +60,21 @@ class BackupWatch:
         begun: set[str] = set()
         known, self._due = self._due, {}
         for name in sorted(state.backup_schedules):
-            schedule = state.backup_schedules[name]
-            before, at_s = known.get(name, (None, 0.0))
-            if before is not schedule:
-                at_s = due_s(schedule)
-            command: BeginBackup | EndBackup | None = None
-            if schedule.running is not None:
-                command = _ended(state, schedule, schedule.running, wall_s)
-            elif at_s <= wall_s and schedule.spec.volume not in begun:
-                command = begin = _begun(state, schedule, wall_s)
-                if begin is not None and not begin.skip:
-                    begun.add(schedule.spec.volume)
-            if command is not None:
-                commands.append(command)
-            self._due[name] = schedule, at_s
+            with contained(f"backup schedule {name}"):
+                schedule = state.backup_schedules[name]
+                before, at_s = known.get(name, (None, 0.0))
+                if before is not schedule:
+                    at_s = due_s(schedule)
+                command: BeginBackup | EndBackup | None = None
+                if schedule.running is not None:
+                    command = _ended(state, schedule, schedule.running, wall_s)
+                elif at_s <= wall_s and schedule.spec.volume not in begun:
+                    command = begin = _begun(state, schedule, wall_s)
+                    if begin is not None and not begin.skip:
+                        begun.add(schedule.spec.volume)
+                if command is not None:
+                    commands.append(command)
+                self._due[name] = schedule, at_s
         self._looked_s = wall_s
         return commands
 

@@ -19,6 +19,7 @@ from consensus.model.part_alerts import list_failing_parts, name_subject
 from consensus.model.task import Health, Task, TaskState
 from consensus.state import State
 from hivemind.orchestrator.alerts import raise_alert
+from runtime.supervision.containment import collect
 
 _OF_APPS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED)
 _OF_CONDITIONS = {
@@ -52,15 +53,17 @@ def plan(state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = Tr
 
     `wall_s` is Unix time. Without `refresh`, the messages of raised alerts stay as they are.
     """
-    commands: list[RaiseAlert | ResolveAlert] = []
-    for name in sorted({*apps, *apps_with_alerts(state)}):
+
+    def plan_app(name: str) -> Iterator[RaiseAlert | ResolveAlert]:
         app = state.apps.get(name)
         failing = None if app is None else _app_problem(state, app)
         if failing is None and app is not None and not _is_steady(state, app, wall_s):
             failing = _raised_problem(state, AlertKind.APP_FAILING, name)
         failed_rollout = None if app is None else _rollout_problem(state, app)
-        commands += update(state, AlertKind.APP_FAILING, name, failing, wall_s, refresh=refresh)
-        commands += update(state, AlertKind.ROLLOUT_FAILED, name, failed_rollout, wall_s, refresh=refresh)
+        yield from update(state, AlertKind.APP_FAILING, name, failing, wall_s, refresh=refresh)
+        yield from update(state, AlertKind.ROLLOUT_FAILED, name, failed_rollout, wall_s, refresh=refresh)
+
+    commands = collect("app", sorted({*apps, *apps_with_alerts(state)}), plan_app)
     problems = dict(_node_problems(state))
     topics = (alert.topic for alert in state.alerts.values())
     raised = {(kind, node_id) for kind, node_id in topics if kind is not None and kind in _OF_NODES}

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from consensus.commands import RestartApp
 from consensus.followed_apps import follows, must_restart
 from consensus.state import State
+from runtime.supervision.containment import collect, contained
 
 
 class Followers:
@@ -19,12 +20,13 @@ class Followers:
         """`changed` are the apps that were written since the last call."""
         changed = frozenset(changed)
         for name in changed:
-            app = state.apps.get(name)
-            if app is not None and app.spec.depends_on and (followed := follows(app.spec)):
-                self._followed[name] = frozenset(followed)
-            else:
-                self._followed.pop(name, None)
+            self._followed.pop(name, None)
+            with contained(f"app {name}"):
+                app = state.apps.get(name)
+                if app is not None and app.spec.depends_on and (followed := follows(app.spec)):
+                    self._followed[name] = frozenset(followed)
         concerned = [
             name for name, followed in self._followed.items() if name in changed or not followed.isdisjoint(changed)
         ]
-        return [RestartApp(name=name) for name in sorted(concerned) if must_restart(state, state.apps[name])]
+        due = collect("app", sorted(concerned), lambda name: [name] if must_restart(state, state.apps[name]) else [])
+        return [RestartApp(name=name) for name in due]

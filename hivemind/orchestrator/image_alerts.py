@@ -14,6 +14,7 @@ from consensus.model.app import App
 from consensus.model.image_scan import scan_key
 from consensus.state import State
 from hivemind.orchestrator.failure_alerts import Problem, update
+from runtime.supervision.containment import contained
 
 _KIND = AlertKind.VULNERABLE_IMAGE
 
@@ -23,9 +24,10 @@ def plan(state: State, apps: Collection[str], wall_s: float) -> list[RaiseAlert 
     commands: list[RaiseAlert | ResolveAlert] = []
     raised = {name for kind, name in (alert.topic for alert in state.alerts.values()) if kind is _KIND}
     for name in sorted({*apps, *raised}):
-        app = state.apps.get(name)
-        problem = None if app is None else _problem(state, app, wall_s)
-        commands += update(state, _KIND, name, problem, wall_s, refresh=True)
+        with contained(f"app {name}"):
+            app = state.apps.get(name)
+            problem = None if app is None else _problem(state, app, wall_s)
+            commands += update(state, _KIND, name, problem, wall_s, refresh=True)
     return commands
 
 

@@ -18,6 +18,7 @@ from consensus.model.app import App
 from consensus.model.deployment import Change
 from consensus.model.namespace import short
 from consensus.state import State
+from runtime.supervision.containment import collect
 
 SETTLE_S = 2.0
 """The pause after a new version. People change a user name and a password one after the other."""
@@ -46,11 +47,11 @@ class DataWatch:
 
     def plan(self, state: State, changed: Iterable[str], wall_s: float) -> list[CreateDeployment]:
         """`changed` are the apps that were written since the last call."""
-        names = {name for name in changed if self._note(state, name)}
+        names = set(collect("app", changed, lambda name: [name] if self._note(state, name) else []))
         rows = (state.secrets, state.config_files)
         if wall_s >= self.due_at_s or any(now is not before for now, before in zip(rows, self._seen, strict=True)):
             self._seen, self.due_at_s, names = rows, _INF, self._users
-        waiting = {name: news for name in names if (news := news_for(state, name)) is not None}
+        waiting = dict(collect("app", names, lambda name: [(name, news)] if (news := news_for(state, name)) else []))
         later = [news.since_s + SETTLE_S for news in waiting.values() if news.since_s + SETTLE_S > wall_s]
         self.due_at_s = min(self.due_at_s, *later, _INF)
         return [

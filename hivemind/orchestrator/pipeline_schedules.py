@@ -11,6 +11,7 @@ from consensus.commands import SchedulePipeline
 from consensus.model.pipeline import Pipeline
 from consensus.model.schedule import last_due_s, next_due_s
 from consensus.state import State
+from runtime.supervision.containment import Units, contained
 
 _NEVER = float("inf")
 
@@ -21,6 +22,7 @@ class PipelineSchedules:
     def __init__(self) -> None:
         self._pipelines: Map[str, Pipeline] = Map()
         self._due: dict[str, tuple[Pipeline, float]] = {}
+        self._units = Units("pipeline")
 
     @property
     def due_at_s(self) -> float:
@@ -33,18 +35,20 @@ class PipelineSchedules:
             self._look_at(state.pipelines)
         commands = []
         for name, (pipeline, at_s) in self._due.items():
-            triggers = pipeline.spec.trigger_config
-            if at_s <= wall_s and triggers.schedule is not None:
-                until_s = last_due_s(triggers.schedule, triggers.time_zone, pipeline.scheduled_until_s, wall_s)
-                commands.append(SchedulePipeline(name=name, scheduled_at_s=at_s if until_s is None else until_s))
+            with contained(f"pipeline {name}"):
+                triggers = pipeline.spec.trigger_config
+                if at_s <= wall_s and triggers.schedule is not None:
+                    until_s = last_due_s(triggers.schedule, triggers.time_zone, pipeline.scheduled_until_s, wall_s)
+                    commands.append(SchedulePipeline(name=name, scheduled_at_s=at_s if until_s is None else until_s))
         return commands
 
     def _look_at(self, pipelines: Map[str, Pipeline]) -> None:
         known, self._due, self._pipelines = self._due, {}, pipelines
-        for name, pipeline in pipelines.items():
-            triggers = pipeline.spec.trigger_config
-            if triggers.schedule is not None:
-                before, at_s = known.get(name, (None, 0.0))
-                if before is not pipeline:
-                    at_s = next_due_s(triggers.schedule, triggers.time_zone, pipeline.scheduled_until_s)
-                self._due[name] = pipeline, at_s
+        for name in sorted({*pipelines, *self._units.failed}):
+            with self._units.guard(name):
+                pipeline = pipelines.get(name)
+                if pipeline is not None and (triggers := pipeline.spec.trigger_config).schedule is not None:
+                    before, at_s = known.get(name, (None, 0.0))
+                    if before is not pipeline:
+                        at_s = next_due_s(triggers.schedule, triggers.time_zone, pipeline.scheduled_until_s)
+                    self._due[name] = pipeline, at_s

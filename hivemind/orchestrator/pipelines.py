@@ -21,6 +21,7 @@ from consensus.names import key_for
 from consensus.namespaces import homes
 from consensus.pipeline_turns import Turns
 from consensus.state import State
+from runtime.supervision.containment import contained
 
 RUNS_PER_NODE = 2
 """Builds take what a node has, and apps run there, too."""
@@ -41,30 +42,31 @@ def plan(state: State, wall_s: float) -> tuple[list[_Decision], float]:
     busy = Counter(run.node_id for run in state.pipeline_runs.values() if not run.status.ended and run.node_id)
     turns = Turns(state)
     for run in _current(state):
-        if run.step == DEPLOY:
-            end, at_s = _deployed(state, run, wall_s)
-            due_s = min(due_s, at_s)
-            commands += [] if end is None else [end]
-        elif run.node_id and not _is_lost(state, run.node_id):
-            end, at_s = _late(state, run, wall_s)
-            due_s = min(due_s, at_s)
-            commands += [] if end is None else [end]
-        else:
-            if run.attempt >= MOST_ATTEMPTS:
-                reason = f"{MOST_ATTEMPTS} nodes were lost during this run, the last one was {run.node_id}"
-                commands.append(EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason))
-                continue
-            node_id = _place(state, run, busy) if turns.may_begin(run) else ""
-            if node_id:
-                busy[node_id] += 1
-                turns.take(run)
-                commands.append(AssignPipelineRun(run_id=run.id, node_id=node_id))
-            elif reason := obstacle(state, run.namespace):
-                # The node of a run that has begun may come back.
-                until_s = _late_at_s(state, run) if run.attempt else _hopeless_at_s(state, run)
-                due_s = min(due_s, until_s)
-                if wall_s >= until_s:
-                    commands.append(_end(run, reason))
+        with contained(f"pipeline {run.pipeline}"):
+            if run.step == DEPLOY:
+                end, at_s = _deployed(state, run, wall_s)
+                due_s = min(due_s, at_s)
+                commands += [] if end is None else [end]
+            elif run.node_id and not _is_lost(state, run.node_id):
+                end, at_s = _late(state, run, wall_s)
+                due_s = min(due_s, at_s)
+                commands += [] if end is None else [end]
+            else:
+                if run.attempt >= MOST_ATTEMPTS:
+                    reason = f"{MOST_ATTEMPTS} nodes were lost during this run, the last one was {run.node_id}"
+                    commands.append(EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason))
+                    continue
+                node_id = _place(state, run, busy) if turns.may_begin(run) else ""
+                if node_id:
+                    busy[node_id] += 1
+                    turns.take(run)
+                    commands.append(AssignPipelineRun(run_id=run.id, node_id=node_id))
+                elif reason := obstacle(state, run.namespace):
+                    # The node of a run that has begun may come back.
+                    until_s = _late_at_s(state, run) if run.attempt else _hopeless_at_s(state, run)
+                    due_s = min(due_s, until_s)
+                    if wall_s >= until_s:
+                        commands.append(_end(run, reason))
     return commands, due_s
 
 

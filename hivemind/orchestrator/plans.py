@@ -7,9 +7,12 @@ own record of what it has seen, and no stage changes another's: see `ChangedName
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence, Set
+from functools import partial
+from typing import TypeVar
 
 from immutables import Map
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.commands import AnyCommand
 from consensus.model.node import HostPort, Node, Taint
@@ -46,8 +49,10 @@ from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.pipeline_schedules import PipelineSchedules
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from runtime.supervision.containment import contained, leave_out_failing
 
 INF = float("inf")
+T = TypeVar("T")
 
 GLOBAL_APPS, JOBS, RUNS, ALERTS, REPLICAS, ROLLING = "global apps", "jobs", "runs", "alerts", "replicas", "rolling"
 NEW_VERSIONS, IMAGE_ALERTS, FOLLOWERS = "new versions", "image alerts", "followers"
@@ -206,7 +211,7 @@ class Plans:
         changed = self._take_changed(GLOBAL_APPS, state)
         names = frozenset(name for name in changed if _is_global(state, name))
         size = len(state.nodes) * len(names)
-        return Job(GLOBAL_APPS, size, lambda: global_apps.plan(state, names)) if names else None
+        return _plan_each(GLOBAL_APPS, size, "app", names, partial(global_apps.plan, state))
 
     def _autoscaling(self, state: State, now_s: float, wall_s: float) -> Job | None:
         return _decided("autoscaling", self.autoscaling.plan(state, now_s))
@@ -222,9 +227,12 @@ class Plans:
             self._rollouts_due_at_s = INF
             return None
 
+        def judge(apps: Sequence[str]) -> tuple[Sequence[AnyCommand], float]:
+            return rollout.judge(replace(state, changing_apps=_keep(state.changing_apps, apps)), wall_s)
+
         def make() -> Sequence[AnyCommand]:
             # Only the next round reads the time, so a thread may set it.
-            commands, self._rollouts_due_at_s = rollout.judge(state, wall_s)
+            commands, self._rollouts_due_at_s = leave_out_failing("app", state.changing_apps, judge)
             return commands
 
         return Job("rollouts", _size(state, state.changing_apps), make)
@@ -232,15 +240,18 @@ class Plans:
     def _jobs(self, state: State, now_s: float, wall_s: float) -> Job | None:
         changed = self._take_changed(JOBS, state).union(self._agenda.due(wall_s))
         names = frozenset(name for name in changed if name in state.jobs)
-        return Job(JOBS, 0, lambda: jobs.plan(state, names, wall_s)) if names else None
+        return _plan_each(JOBS, 0, "job", names, lambda some: jobs.plan(state, some, wall_s))
 
     def _runs(self, state: State, now_s: float, wall_s: float) -> Job | None:
         changed = self._take_changed(RUNS, state).union(self._agenda.due(wall_s))
         for name in changed:
             job = state.jobs.get(name)
-            self._agenda.note(name, min(runs.due_s(state, name), INF if job is None else jobs.due_s(job)))
+            due_s = INF
+            with contained(f"job {name}"):
+                due_s = min(runs.due_s(state, name), INF if job is None else jobs.due_s(job))
+            self._agenda.note(name, due_s)
         owners = frozenset(name for name in changed if name in state.run_ids_by_owner)
-        return Job(RUNS, 0, lambda: runs.plan(state, owners, wall_s)) if owners else None
+        return _plan_each(RUNS, 0, "job", owners, lambda some: runs.plan(state, some, wall_s))
 
     def _backups(self, state: State, now_s: float, wall_s: float) -> Job | None:
         return _decided("backups", self._backups_due.plan(state, wall_s))
@@ -271,16 +282,16 @@ class Plans:
 
     def _replicas(self, state: State, now_s: float, wall_s: float) -> Job | None:
         apps = self._take_changed(REPLICAS, state)
-        return Job(REPLICAS, _size(state, apps), lambda: replicas.plan(state, apps)) if apps else None
+        return _plan_each(REPLICAS, _size(state, apps), "app", apps, partial(replicas.plan, state))
 
     def _rolling(self, state: State, now_s: float, wall_s: float) -> Job | None:
         apps = self._take_changed(ROLLING, state)
-        return Job(ROLLING, _size(state, apps), lambda: rolling.plan(state, apps)) if apps else None
+        return _plan_each(ROLLING, _size(state, apps), "app", apps, partial(rolling.plan, state))
 
     # -- where they run
 
     def _placement(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        basis, awaited_apps = placement.basis(state), dependencies.waiting(state)
+        basis, awaited_apps = placement.basis(state), _plan_unplaced(state, dependencies.waiting)
         unchanged = (
             self._placed_on is not None
             and all(a is b for a, b in zip(basis, self._placed_on, strict=True))
@@ -293,19 +304,51 @@ class Plans:
         unplaced = len(state.unplaced_task_ids)
         apps = min(unplaced, len(state.apps) + len(state.jobs))
         size = apps * SIZE_OF_APP + unplaced + len(state.nodes) + self._reserved.uncounted(state)
-        return Job("placement", size, lambda: placement.plan(state, node_metrics, self._reserved))
+        place = partial(placement.plan, node_metrics=node_metrics, cache=self._reserved)
+        return Job("placement", size, lambda: _plan_unplaced(state, place))
 
     def _rebalancing(self, state: State, now_s: float, wall_s: float) -> Job | None:
         apps = self._balance.look(state, now_s, wall_s)
         if apps is None:
             return None
         size, node_metrics = len(state.nodes) + _size(state, apps), self._node_metrics()
-        return Job("rebalancing", size, lambda: rebalancing.plan(state, apps, node_metrics, self._reserved, wall_s))
+
+        def balance(names: Sequence[str]) -> Sequence[AnyCommand]:
+            return rebalancing.plan(state, names, node_metrics, self._reserved, wall_s)
+
+        return Job("rebalancing", size, lambda: leave_out_failing("app", apps, balance))
 
 
 def _decided(name: str, commands: Sequence[AnyCommand]) -> Job | None:
     """For cheap reconcilers with a memory of their own, which must not run in a thread."""
     return Job(name, 0, lambda: commands) if commands else None
+
+
+def _plan_each(
+    stage: str, size: int, kind: str, names: Collection[str], plan: Callable[[Sequence[str]], Sequence[AnyCommand]]
+) -> Job | None:
+    """Return the job that plans for `names`, except those that make `plan` fail; None without names."""
+    return Job(stage, size, lambda: leave_out_failing(kind, names, plan)) if names else None
+
+
+def _plan_unplaced(state: State, plan: Callable[[State], T]) -> T:
+    """Return `plan(state)`. The tasks of an app that makes it fail are hidden from it, and so stay without a node."""
+    unplaced = state.unplaced_task_ids
+    apps = {state.tasks[task_id].app for task_id in unplaced}
+
+    def plan_for(names: Sequence[str]) -> T:
+        if len(names) == len(apps):
+            return plan(state)
+        chosen = frozenset(names)
+        task_ids = [task_id for task_id in unplaced if state.tasks[task_id].app in chosen]
+        return plan(replace(state, unplaced_task_ids=_keep(unplaced, task_ids)))
+
+    return leave_out_failing("app", sorted(apps), plan_for)
+
+
+def _keep(keys: Map[str, None], kept: Collection[str]) -> Map[str, None]:
+    """Return an index of the state with only some of its keys; the same object if these are all."""
+    return keys if len(kept) == len(keys) else Map(dict.fromkeys(kept))
 
 
 def _is_global(state: State, name: str) -> bool:

@@ -8,6 +8,7 @@ from consensus.state import State
 from consensus.writers import waits_for_node
 from hivemind.orchestrator import mass_loss
 from hivemind.orchestrator.batches import batched
+from runtime.supervision.containment import contained
 
 
 def _waits(state: State, node: Node | None, task_id: str, wall_s: float) -> bool:
@@ -38,5 +39,8 @@ def plan(state: State, wall_s: float) -> list[RescheduleTasks]:
     for node_id, task_ids in state.task_ids_by_node.items():
         node = state.nodes.get(node_id)
         if node is None or not node.holds_tasks:
-            stranded += (task_id for task_id in task_ids if not _waits(state, node, task_id, wall_s))
+            for task_id in task_ids:
+                with contained(f"container {task_id}"):
+                    if not _waits(state, node, task_id, wall_s):
+                        stranded.append(task_id)
     return [RescheduleTasks(batch) for batch in batched(sorted(stranded))]

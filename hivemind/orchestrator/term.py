@@ -25,7 +25,9 @@ from hivemind.orchestrator.deps import Deps
 from hivemind.orchestrator.failed_replicas import with_failed_replicas
 from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.pinger import Pinger
-from hivemind.orchestrator.plans import Job, Plans
+from hivemind.orchestrator.plans import Job, Plans, Stage
+from runtime.supervision.containment import contain, contained, note_failures
+from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
 
@@ -37,6 +39,9 @@ RECHECK_S = 1.0
 
 LONGEST_WAIT_S = 30.0
 """The longest wait for an instant of the wall clock, because that clock may be changed meanwhile."""
+
+RETRY_FAILED_S = 10.0
+"""The pause before the leader looks at the whole cluster again after an unexpected error about an app or a job."""
 
 VOTER_TIMEOUT_S = 10.0
 HAND_OVER_TIMEOUT_S = 2.0
@@ -54,6 +59,7 @@ class Term:
         self._cpu = CpuReader(deps, self._plans.autoscaling, config.cpu_read_s, self._wake)
         self._woken = trio.Event()
         self._changing_voters = False
+        self._retry_at_s = math.inf
 
     def _wake(self) -> None:
         self._woken.set()
@@ -65,7 +71,7 @@ class Term:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._follow_members)
                 nursery.start_soon(self._follow_replica, machine.index)
-                nursery.start_soon(self._cpu.run)
+                nursery.start_soon(keep_running, "CPU measurements", self._cpu.run)
                 while True:
                     self._woken = trio.Event()
                     pause_s = await self._round(nursery)
@@ -94,16 +100,17 @@ class Term:
         doubted = self._observer.look(machine.state.nodes.values(), self._deps.members.views(), trio.current_time())
         self._pinger.ask(doubted, nursery)
         self._cpu.look()
+        if trio.current_time() >= self._retry_at_s:
+            self._retry_at_s = math.inf
+            self._plans.everything(machine.state)
         try:
-            for stage in self._plans.stages():
-                job = stage(machine.state, trio.current_time(), self._deps.wall_s())
-                if job is not None:
-                    started_s = trio.current_time()
-                    commands = await self._make(job)
+            with note_failures() as failed:
+                for stage in self._plans.stages():
+                    planned_s, accepted = await self._run_stage(stage)
                     # Under constant changes, planning may use at most half of the time.
-                    pause_s += trio.current_time() - started_s
-                    if not await self._propose(job.name, commands):
-                        pause_s = max(pause_s, self._config.retry_pause_s)
+                    pause_s = max(pause_s + planned_s, 0.0 if accepted else self._config.retry_pause_s)
+            if failed:
+                self._retry_at_s = min(self._retry_at_s, trio.current_time() + RETRY_FAILED_S)
         except ConsensusError as error:
             log.warning("orchestrator_round_failed", reason=str(error))
             self._plans.everything(machine.state)
@@ -111,6 +118,22 @@ class Term:
             self._wake()
         self._look_at_voters(nursery)
         return pause_s
+
+    async def _run_stage(self, stage: Stage) -> tuple[float, bool]:
+        """Plan and propose. Returns the seconds of planning, and whether all commands were accepted.
+
+        A stage that fails does not keep the later ones from running. Raises ConsensusError.
+        """
+        try:
+            job = stage(self._deps.machine.state, trio.current_time(), self._deps.wall_s())
+            if job is None:
+                return 0.0, True
+            started_s = trio.current_time()
+            commands = await self._make(job)
+        except Exception as error:
+            contain(f"stage {stage.__name__.strip('_').replace('_', ' ')}", error)
+            return 0.0, False
+        return trio.current_time() - started_s, await self._propose(job.name, commands)
 
     async def _make(self, job: Job) -> Sequence[AnyCommand]:
         if job.size < THREAD_FROM_SIZE:
@@ -125,8 +148,16 @@ class Term:
         accepted = True
         for command in commands:
             if isinstance(command, AdvanceDeployment) and command.move is Move.FAIL:
-                command = await with_failed_replicas(command, self._deps.machine.state, self._deps.last_lines)
-            committed = await self._deps.proposer.propose(command, timeout_s=self._config.propose_timeout_s)
+                # The deployment must fail, also if the last lines of its replicas cannot be added.
+                with contained("last lines of failed replicas"):
+                    command = await with_failed_replicas(command, self._deps.machine.state, self._deps.last_lines)
+            try:
+                committed = await self._deps.proposer.propose(command, timeout_s=self._config.propose_timeout_s)
+            except ConsensusError:
+                raise
+            except Exception as error:
+                contain(f"command {type(command).__name__} of stage {stage}", error)
+                continue
             if isinstance(committed.outcome, Refusal):
                 # The state has changed since the plan was made, so the next round plans again.
                 log.debug("plan_refused", stage=stage, reason=committed.outcome.message)
@@ -176,4 +207,4 @@ class Term:
         deadlines_s += self._plans.deadlines_s(state, now_s, self._deps.wall_s())
         if (due_at_s := self._plans.due_at_s) < math.inf:
             deadlines_s.append(now_s + min(LONGEST_WAIT_S, max(0.0, due_at_s - self._deps.wall_s())))
-        return min(deadlines_s, default=math.inf)
+        return min([*deadlines_s, self._retry_at_s])

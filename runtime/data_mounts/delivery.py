@@ -22,6 +22,7 @@ from runtime.data_mounts.plan import NOTHING, DataFile, DataVersion, Delivered, 
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec
 from runtime.engine.process.command import user_ids
+from runtime.supervision.containment import contain
 
 log = structlog.get_logger()
 
@@ -160,7 +161,11 @@ class DataDelivery:
         while True:
             index, left = watch.index, False
             for task_id in list(self._tasks):
-                left |= await self._update(task_id, node_id, self._machine.state, container)
+                try:
+                    left |= await self._update(task_id, node_id, self._machine.state, container)
+                except Exception as error:
+                    contain(f"container {task_id}", error)
+                    left = True
             with trio.move_on_after(_RETRY_S if left or self._signals else float("inf")):
                 await watch.changed(index)
                 await trio.sleep(_BATCH_S)

@@ -20,6 +20,7 @@ from runtime.pipelines import notice as notices
 from runtime.pipelines.logs import RunLogs
 from runtime.pipelines.notice import Notice
 from runtime.pipelines.poster import NotTaken, Poster
+from runtime.supervision.containment import contain
 
 log = structlog.get_logger()
 
@@ -119,8 +120,7 @@ class Notifier:
                 if pause_s == 0:
                     await self._show(due, f"{reason}; more attempts follow")
             except Exception as error:
-                # Otherwise a strange notice would end the daemons of one node after the other.
-                log.exception("pipeline_notice_crashed", run=due.run.id)
+                contain(f"pipeline {due.run.pipeline}", error)
                 return f"{due.target}: internal error: {type(error).__name__}"
         return reason
 

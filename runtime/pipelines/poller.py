@@ -26,6 +26,7 @@ from consensus.proposer import Proposer
 from consensus.state import State
 from runtime.pipelines.checkout import CheckoutFailed, Repository
 from runtime.pipelines.tools import Tools, repository_of
+from runtime.supervision.containment import contain, contained
 
 log = structlog.get_logger()
 
@@ -75,9 +76,11 @@ class PipelinePoller:
             self._ignored = {name: looked for name, looked in self._ignored.items() if name in own}
             async with trio.open_nursery() as nursery:
                 for name, pipeline in own.items():
-                    if now_s >= self._looked_s.get(name, -float("inf")) + duration_s(pipeline.spec.poll_interval or 0):
-                        self._looked_s[name] = now_s
-                        nursery.start_soon(self.look, pipeline)
+                    with contained(f"pipeline {name}"):
+                        interval_s = duration_s(pipeline.spec.poll_interval or 0)
+                        if now_s >= self._looked_s.get(name, -float("inf")) + interval_s:
+                            self._looked_s[name] = now_s
+                            nursery.start_soon(self.look, pipeline)
             await trio.sleep(TICK_S)
 
     async def look(self, pipeline: Pipeline) -> None:
@@ -94,9 +97,8 @@ class PipelinePoller:
                     log.warning("pipeline_not_begun", pipeline=pipeline.name, reason=outcome.message)
         except (CheckoutFailed, ConsensusError, OSError) as error:
             log.warning("pipeline_not_polled", pipeline=pipeline.name, reason=str(error))
-        except Exception:
-            # Otherwise a strange repository would end the daemons of one node after the other.
-            log.exception("pipeline_poll_crashed", pipeline=pipeline.name)
+        except Exception as error:
+            contain(f"pipeline {pipeline.name}", error)
 
     async def _concerns(self, pipeline: Pipeline, found: Commit, repository: Repository) -> bool:
         """Whether files of the pipeline's paths have changed since the last commit that it has built."""

@@ -26,6 +26,7 @@ from runtime.pipelines.caches import CacheKeeper
 from runtime.pipelines.execution import Execution
 from runtime.pipelines.notifier import Notifier
 from runtime.pipelines.tools import StepFailed, Tools
+from runtime.supervision.containment import contain
 
 log = structlog.get_logger()
 
@@ -148,9 +149,8 @@ class PipelineRunner:
         except (StepFailed, OSError) as error:
             reason = str(error)[:_LONGEST_REASON]
         except Exception as error:
-            # Otherwise a strange repository would end the daemons of one node after the other.
             reason = f"internal error: {type(error).__name__}: {error}"[:_LONGEST_REASON]
-            log.exception("pipeline_run_crashed", run=run.id)
+            contain(f"pipeline {pipeline.name}", error)
         if reason:
             log.info("pipeline_run_failed", pipeline=pipeline.name, run=run.id, reason=reason)
         now = self._machine.state.pipeline_runs.get(run.id)

@@ -10,8 +10,7 @@ import errno
 import json
 import math
 import os
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Set
-from functools import partial
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence, Set
 from pathlib import Path
 from typing import Protocol
 
@@ -31,7 +30,7 @@ from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.dial import Dialer
 from runtime.network.nft.balance import LocalOverlay
 from runtime.node.conditions import NodeConditions
-from runtime.proxy.assembly import ThisNode, assemble
+from runtime.proxy.assembly import Assembled, ThisNode, assemble
 from runtime.proxy.config import Config
 from runtime.proxy.figures import RequestFigures
 from runtime.proxy.haproxy import Haproxy, ProxyError, find_program, worker_user, write_private
@@ -39,6 +38,7 @@ from runtime.proxy.live import LiveServers
 from runtime.proxy.plan import RouteTarget, TargetTable
 from runtime.proxy.ports import addresses_of, check_free
 from runtime.proxy.relays import Relays
+from runtime.supervision.containment import leave_out_failing, note_failures
 
 log = structlog.get_logger()
 
@@ -249,18 +249,18 @@ class ProxyDriver:
         folder = await trio.to_thread.run_sync(self._folder.open)
         settings = section_of(state.settings, DomainSettings)
         opened, problems = await self._ports_to_open(settings)
-        assembled = await trio.to_thread.run_sync(
-            partial(
-                assemble,
-                self._node,
-                state,
-                targets,
-                settings=settings,
-                opened=opened,
-                overlay=self._overlay,
-                bundles=await self._certificates.current(),
-            )
-        )
+        bundles, overlay = await self._certificates.current(), self._overlay
+
+        def assemble_apps(apps: Sequence[str]) -> Assembled:
+            # An app is left out with all of its routes: an open one must not get the requests of a guarded one.
+            chosen = frozenset(apps)
+            kept = [target for target in targets if target.app in chosen]
+            return assemble(self._node, state, kept, settings=settings, opened=opened, overlay=overlay, bundles=bundles)
+
+        with note_failures() as failed:
+            apps = dict.fromkeys(target.app for target in targets)
+            assembled = await trio.to_thread.run_sync(leave_out_failing, "app", apps, assemble_apps)
+        problems += [f"the domains of {unit} are left out after an unexpected error" for unit in sorted(failed)]
         await self._relays.update(assembled.relayed, nursery)
         await self._apply(assembled.config, assembled.certificates)
         if self._serving is not None and self._serving.config is assembled.config:

@@ -6,7 +6,7 @@ threads inherit. Outside of a part, as in a unit test, nobody would see the repo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Protocol, TypeVar
@@ -56,6 +56,59 @@ def collect(kind: str, names: Iterable[str], make: Callable[[str], Iterable[T]])
         except Exception as error:
             contain(f"{kind} {name}", error)
     return items
+
+
+def leave_out_failing(kind: str, names: Iterable[str], work: Callable[[Sequence[str]], T]) -> T:
+    """Return the result of `work` for all `names`; after an error, for all but the names that cause it.
+
+    This is for work that needs its units together, such as a placement. `work` must have no side effects: the failing
+    names are found by calling it with halves of them. An error that also occurs without any name is raised.
+    """
+    names = list(names)
+    try:
+        return work(names)
+    except Exception:
+        if current_part.get() is None:
+            raise
+
+    def find_working(some: list[str]) -> list[str]:
+        try:
+            work(some)
+        except Exception as error:
+            if len(some) > 1:
+                return find_working(some[: len(some) // 2]) + find_working(some[len(some) // 2 :])
+            contain(f"{kind} {some[0]}", error)
+            return []
+        return some
+
+    work([])
+    return work(find_working(names))
+
+
+class _Noting:
+    """Passes errors on to a part, and notes their units."""
+
+    def __init__(self, part: FailureSink, units: set[str]) -> None:
+        self._part = part
+        self._units = units
+
+    def add(self, unit: str, error: BaseException, *, lasting: bool) -> None:
+        self._units.add(unit)
+        self._part.add(unit, error, lasting=lasting)
+
+    def clear(self, unit: str) -> None:
+        self._part.clear(unit)
+
+
+@contextmanager
+def note_failures() -> Iterator[set[str]]:
+    """Yield a set that receives the units whose errors are contained within the block, for a loop that tries again."""
+    part, units = current_part.get(), set[str]()
+    token = current_part.set(None if part is None else _Noting(part, units))
+    try:
+        yield units
+    finally:
+        current_part.reset(token)
 
 
 class Units:

@@ -38,6 +38,9 @@ def fail_each_part(cluster: Cluster, number: int, data_dir: Path) -> list[str]:
         alert = f"part-failed.{node.name}.{part}"
         (data_dir / "parts/order").write_text(part)
         (data_dir / "parts/order").rename(data_dir / "parts/fail")
+        if part == "api":
+            # The error ends the requests in flight.
+            wait_until(lambda: count_runs(data_dir)["api"] > before["api"], 60, "the API starts again", poll_s=0.05)
 
         def is_announced(alert: str = alert) -> bool:
             assert node.is_running(), node.log_tail(60)

@@ -12,6 +12,7 @@ from consensus.model.node import HostPort, Node
 from consensus.model.resources import Resources
 from consensus.model.scheduling import SchedulerSettings
 from consensus.state import State
+from runtime.supervision.containment import contain
 
 _NONE: Map[str, None] = Map()
 _NO_PORTS: frozenset[HostPort] = frozenset()
@@ -76,11 +77,16 @@ class ReservedCache:
 def _count(state: State, task_ids: Map[str, None]) -> Reserved:
     cpu_millis = memory_bytes = nominal_millis = 0
     for task_id in task_ids:
-        resources = state.spec_of(state.tasks[task_id]).all_resources
-        own_millis = millis(resources.cpu)
+        try:
+            resources = state.spec_of(state.tasks[task_id]).all_resources
+            own_millis, own_bytes = millis(resources.cpu), resources.memory_bytes
+        except Exception as error:
+            # A task whose requests cannot be read counts as one without requests, or no other could be placed.
+            contain(f"app {state.tasks[task_id].app}", error)
+            own_millis = own_bytes = 0
         cpu_millis += own_millis
         nominal_millis += own_millis or NOMINAL_MILLIS
-        memory_bytes += resources.memory_bytes
+        memory_bytes += own_bytes
     return Reserved(cpu_millis, memory_bytes, len(task_ids), nominal_millis)
 
 

@@ -18,6 +18,7 @@ from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.volume_data import VolumeError
 from consensus.proposer import Proposer
 from runtime.backoff import Backoff
+from runtime.supervision.containment import contain
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 
@@ -88,8 +89,7 @@ class BackupRunner:
             except (StoreError, VolumeError) as failure:
                 error = str(failure)
             except Exception as failure:
-                # Otherwise the daemon would end, start the backup again after its restart, and end again.
-                log.exception("backup_crashed", schedule=name, volume=spec.volume, number=run.number)
+                contain(f"backup schedule {name}", failure)
                 error = f"unexpected error: {failure!r}"
             else:
                 log.info("backup_done", schedule=name, stored=backup.stored, size_bytes=backup.size_bytes)

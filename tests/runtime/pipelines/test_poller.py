@@ -9,7 +9,6 @@ from typing import Any, cast
 
 import pytest
 import trio
-from structlog.testing import capture_logs
 
 from consensus import commands as c
 from consensus.model.pipeline import Pipeline, PipelineSpec
@@ -19,6 +18,7 @@ from consensus.outcomes import Done, RunStarted
 from runtime.pipelines import poller
 from runtime.user_urls import UserUrls
 from tests.consensus.making import Feed
+from tests.support.contained import record_failures
 from tests.support.git_server import GitServer
 
 NEW, OLD = "2" * 40, "1" * 40
@@ -95,9 +95,9 @@ async def test_a_repository_that_crashes_the_look_ends_no_daemon(
     feed.accepted(c.CreatePipeline(Pipeline(name="web", spec=spec)))
     tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrls())
     made = poller.PipelinePoller(feed.machine, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
-    with capture_logs() as logs:
+    with record_failures() as errors:
         await made.look(feed.state.pipelines["web"])
-    assert [line["event"] for line in logs] == ["pipeline_poll_crashed"]
+    assert {unit: type(error) for unit, error in errors.items()} == {"pipeline web": UnicodeError}
 
 
 async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

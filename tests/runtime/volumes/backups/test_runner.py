@@ -17,6 +17,7 @@ from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import FinishedBackup
 from tests.consensus.apply.test_backup import feed_with, spec
+from tests.support.contained import record_failures
 
 
 class PlayedBackups:
@@ -68,7 +69,8 @@ async def world(nursery: trio.Nursery) -> Any:
         given: Any = proposer
         return BackupRunner("n1", feed.machine, given, made, caught_up)
 
-    nursery.start_soon(keeper().run)
+    with record_failures():
+        nursery.start_soon(keeper().run)
     return feed, played, proposer, keeper
 
 

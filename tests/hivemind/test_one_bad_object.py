@@ -1,0 +1,107 @@
+"""Whatever field of one object makes code raise, the loops over all objects still serve the others.
+
+Each field of each kind of spec is poisoned in turn, so that a new field, and a new stage of the leader, are included.
+"""
+
+import pytest
+from msgspec.structs import force_setattr, replace
+
+from consensus import commands as c
+from consensus.features import LEVEL
+from consensus.model.app_spec import AppSpec, Port
+from consensus.model.backup import BackupSpec, DirectoryTarget
+from consensus.model.deployment import Change
+from consensus.model.http_route import HttpRoute
+from consensus.model.job import JobSpec
+from consensus.model.network import OverlayMode
+from consensus.model.pipeline import Pipeline, PipelineSpec
+from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.volume import Volume
+from hivemind.certificates.agenda import agenda
+from hivemind.orchestrator.config import OrchestratorConfig
+from hivemind.orchestrator.observer import Observer
+from hivemind.orchestrator.plans import Plans
+from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from runtime.network.route_table import RouteTable
+from runtime.proxy.plan import TargetTable
+from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec
+from tests.support.contained import Poison, record_failures
+
+WALL_S = 3600.0
+IDENTITY = ("name", "namespace")
+"""These are the object's key, which `apply` has used already."""
+
+
+def make_cluster():
+    """Return a state in which a good and a bad object of each kind have work for the leader."""
+    feed = Feed()
+    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
+    for number in (1, 2):
+        about = replace(facts(number, feature_level=LEVEL, engine="docker"), overlay=OverlayMode.VXLAN)
+        feed.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", boot_id="b", facts=about))
+    for number, name in enumerate(("bad", "good"), 1):
+        ports, routes = [Port(container_port=80, host_port=8000 + number)], [HttpRoute(domain=f"{name}.example.com")]
+        feed.accepted(c.DeployApp(spec(name, 4, ports=ports, routes=routes)))
+        first, second, _unplaced, removed = feed.tasks(name)
+        feed.accepted(c.PlaceTasks([c.Placement(first.id, "n1"), c.Placement(second.id, "n2")]))
+        for node, task in enumerate((first, second)):
+            status = replace(running(), ip_address=f"10.244.{node}.{number + 1}")
+            feed.report(status, task.id)
+        feed.accepted(
+            c.RemoveTasks([removed.id]),
+            c.DeployApp(spec(f"{name}-update")),
+            c.CreateDeployment(app=f"{name}-update", change=Change(image="new"), execute=True),
+            c.CreateJob(JobSpec(name=f"{name}-job", image="report:1", schedule="0 * * * *")),
+            c.CreateVolume(Volume(name=f"{name}-data", node_id="n1", created_at_s=0.0)),
+            c.CreateBackupSchedule(
+                BackupSpec(name=name, volume=f"{name}-data", schedule="0 * * * *", target=DirectoryTarget(path="/b"))
+            ),
+        )
+        triggers = PipelineTriggers(schedule="0 * * * *")
+        pipeline = PipelineSpec(repository_url="https://git.invalid/a", trigger_config=triggers)
+        feed.accepted(c.CreatePipeline(Pipeline(name=name, spec=pipeline)))
+    return feed.state
+
+
+def list_bad_specs(state, kind):
+    rows = [*state.apps.values(), *state.jobs.values(), *state.backup_schedules.values(), *state.pipelines.values()]
+    specs = [row.spec for row in rows if row.name.startswith("bad")]
+    specs += [each for (name, _), each in state.specs.items() if name.startswith("bad")]
+    return [each for each in specs if isinstance(each, kind)]
+
+
+def serve_good(state):
+    """Return what the leader and the nodes do for the good objects."""
+    plans = Plans(Observer("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, state)
+    jobs = [job for stage in plans.stages() if (job := stage(state, 0.0, WALL_S)) is not None]
+    done = set()
+    for command in [*(command for job in jobs for command in job.make()), *agenda(state, WALL_S).commands]:
+        if isinstance(command, c.PlaceTasks):
+            done |= {f"placed {each.task_id}" for each in command.placements if each.node_id}
+        else:
+            done.add(repr(command))
+    plans.due_at_s, plans.deadlines_s(state, 0.0, WALL_S)
+    routes, targets = RouteTable(), TargetTable()
+    routes.update(state, state.apps)
+    done |= {f"{frontend} leads to {route}" for frontend, route in routes.routes.items()}
+    targets.update(state, targets.affected(state, state.apps))
+    done |= set(map(repr, targets.targets))
+    return {each for each in done if "good" in each}
+
+
+@pytest.mark.parametrize("kind", [AppSpec, JobSpec, BackupSpec, PipelineSpec])
+def test_no_field_of_one_object_stops_the_work_for_the_others(kind):
+    expected, reported = serve_good(make_cluster()), set()
+    for work in ("placed", "CreateTasks", "ScheduleRun", "BeginBackup", "SchedulePipeline", "RouteTarget"):
+        assert any(work in each for each in expected), work
+    for field in (name for name in kind.__struct_fields__ if name not in IDENTITY):
+        state = make_cluster()
+        for bad in list_bad_specs(state, kind):
+            force_setattr(bad, field, Poison())
+            # Derived values were computed before the field was poisoned.
+            getattr(bad, "__dict__", {}).clear()
+        with record_failures() as errors:
+            assert serve_good(state) >= expected, field
+        assert all("bad" in unit for unit in errors), (field, errors)
+        reported |= errors.keys()
+    assert reported, "no poisoned field was read"

@@ -1,0 +1,139 @@
+"""Containment of errors, restarts, and the record of what fails."""
+
+from itertools import pairwise
+
+import pytest
+import trio
+import trio.testing
+from hypothesis import given
+from hypothesis import strategies as st
+from structlog.testing import capture_logs
+
+from runtime.supervision.containment import Units, collect, contained, describe, leave_out_failing
+from runtime.supervision.failures import QUIET_S, Failures
+from runtime.supervision.restarts import LAST_PAUSE_S, keep_running
+from runtime.supervision.supervisor import Part, Supervisor
+from tests.support.contained import record_failures
+
+
+def list_units(failures):
+    return {part: [each.unit for each in units] for part, units in failures.list_current().items()}
+
+
+def test_an_error_outside_of_a_part_is_raised():
+    with pytest.raises(KeyError), contained("app web"):
+        raise KeyError
+
+
+def test_a_unit_that_fails_halfway_contributes_nothing():
+    def make(name):
+        yield name
+        yield 1 // int(name)
+
+    with record_failures() as errors:
+        assert collect("app", ["1", "0"], make) == ["1", 1]
+    assert list(errors) == ["app 0"]
+
+
+@given(st.dictionaries(st.text("abc", min_size=1), st.booleans()))
+def test_exactly_the_failing_names_are_left_out(is_bad):
+    def work(names):
+        if any(is_bad[name] for name in names):
+            raise ValueError
+        return list(names)
+
+    with record_failures() as errors:
+        assert leave_out_failing("app", is_bad, work) == [name for name, bad in is_bad.items() if not bad]
+    assert errors.keys() == {f"app {name}" for name, bad in is_bad.items() if bad}
+
+
+def test_no_name_is_blamed_for_an_error_that_occurs_without_names():
+    with record_failures() as errors, pytest.raises(ZeroDivisionError):
+        leave_out_failing("app", ["a", "b"], lambda names: 1 / 0)
+    assert not errors
+
+
+def test_the_description_of_an_error_has_its_place_but_not_its_text():
+    with record_failures() as errors:
+        collect("app", ["hunter2"], lambda name: [int(name)])
+    assert describe(ExceptionGroup("", [errors["app hunter2"]])).startswith("ValueError in containment.py:")
+
+
+async def test_a_part_that_keeps_failing_stays_shown_and_pauses_longer(nursery, autojump_clock):
+    failures, starts = Failures(), []
+
+    async def run():
+        starts.append(trio.current_time())
+        await trio.lowlevel.checkpoint()
+        if len(starts) <= 12:
+            raise KeyError
+        await trio.sleep_forever()
+
+    with capture_logs() as logs:
+        await Supervisor(nursery, failures).start([Part("proxy", run)])
+        await trio.sleep(0.1)
+        while len(starts) <= 12:
+            assert list_units(failures) == {"proxy": [""]}
+            await trio.sleep(1)
+        await trio.sleep(QUIET_S)
+        assert list_units(failures) == {}
+    pauses = [later - earlier for earlier, later in pairwise(starts)]
+    assert pauses == sorted(pauses)
+    assert (pauses[0], pauses[-1], failures.counts["proxy"]) == (0.5, LAST_PAUSE_S, 12)
+    assert 1 < sum(isinstance(line.get("exc_info"), KeyError) for line in logs) < 12
+
+
+async def test_a_part_that_fails_before_its_start_does_not_hold_up_the_next(nursery, autojump_clock):
+    order = []
+
+    async def slow(*, task_status):
+        await trio.sleep(5)
+        order.append("slow")
+        task_status.started()
+
+    async def broken(*, task_status):
+        await trio.lowlevel.checkpoint()
+        raise KeyError
+
+    async def last():
+        order.append("last")
+        await trio.lowlevel.checkpoint()
+
+    await Supervisor(nursery, Failures()).start([Part("slow", slow), Part("broken", broken), Part("last", last)])
+    assert order == ["slow", "last"]
+
+
+async def test_an_error_of_work_on_changes_is_shown_until_the_work_succeeds(nursery, autojump_clock):
+    failures, units, mended = Failures(), Units("service"), trio.Event()
+
+    def update(divisor):
+        with units.guard("web"):
+            return 1 / divisor
+
+    async def run():
+        await trio.to_thread.run_sync(update, 0)
+        await mended.wait()
+        update(1)
+
+    await Supervisor(nursery, failures).start([Part("ports", run)])
+    while not failures.list_current():
+        await failures.wait_changed()
+    await trio.sleep(10 * QUIET_S)
+    assert (list_units(failures), units.failed) == ({"ports": ["service web"]}, {"web"})
+    mended.set()
+    await trio.testing.wait_all_tasks_blocked()
+    assert (list_units(failures), units.failed) == ({}, set())
+
+
+async def test_a_unit_whose_object_is_deleted_no_longer_fails(autojump_clock):
+    async def send():
+        await trio.lowlevel.checkpoint()
+        raise KeyError
+
+    with record_failures() as errors:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(keep_running, "receiver ops", send)
+            await trio.sleep(10)
+            assert list(errors) == ["receiver ops"]
+            nursery.cancel_scope.cancel()
+    assert not errors
