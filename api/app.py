@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Iterable, Mapping, Set
 from functools import cache
 from typing import Any
@@ -73,7 +74,7 @@ class Api(QuartTrio):
             frames=Frames(),
             items=Memo(),
             order=Memo(most=1),
-            answers=Memo(most=REMEMBERED_ANSWERS),
+            answers=Memo(most=REMEMBERED_ANSWERS, one_source=True),
         )
         self.dispatcher = Dispatcher(services)
         # A path with a double slash gets 404 instead of a redirect.
@@ -107,6 +108,15 @@ class Api(QuartTrio):
         except (Exception, BaseExceptionGroup) as error:
             reply = error_reply(translate(error))
         return self._completed(reply, request, caller)
+
+    async def handle_websocket(self, websocket: Websocket) -> Any:  # type: ignore[override]
+        try:
+            return await super().handle_websocket(websocket)
+        except BaseExceptionGroup as group:
+            # quart-trio 0.13 keeps the group in variables of frames that its traceback refers to. This cycle would keep
+            # all that the WebSocket has used until the next full garbage collection.
+            traceback.clear_frames(group.__traceback__)
+            raise
 
     async def answer_registry(self, request: RegistryRequest, address: str) -> RegistryAnswer:
         """The answer to a user who reached the node's registry by another server than this one."""

@@ -137,7 +137,7 @@ class Call:
         self._identity = identity
         self._names = names
         self._read_body = read_body
-        self._propose = propose or self._propose_now
+        self._propose = propose
         self._pieces = pieces
         self._state_before = state_before
         self._own_guard: Guard | None = None
@@ -270,10 +270,10 @@ class Call:
             trace=self.span if self.state.feature_level >= TRACES else "",
         )
         # The operations of an atomic batch are proposed together, and then wait together, too.
-        may_wait = self._propose == self._propose_now
+        may_wait = self._propose is None
         self.image_warnings += await image_checks.check(self.deps, self.state, reach, command, may_wait=may_wait)
         with self.deps.tracer.span("commit", self.span):
-            outcome = await self._propose(command, origin)
+            outcome = await (self._propose or self._propose_now)(command, origin)
         self._state_before = None
         return outcome
 

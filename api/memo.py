@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
+from itertools import islice
 from typing import Generic, TypeVar
 
 S = TypeVar("S")
@@ -14,11 +15,16 @@ class Memo(Generic[S, T]):
     """Keeps one value by key. If the key's source is another object than before, the value is made again.
 
     Rows of the replicated state never change, so the same object always gives the same value.
+
+    Args:
+        one_source: for sources that replace each other, such as States. A new one drops the values of the earlier one,
+            which would keep it in memory.
     """
 
-    def __init__(self, *, most: int = REMEMBERED) -> None:
+    def __init__(self, *, most: int = REMEMBERED, one_source: bool = False) -> None:
         self._made: dict[Hashable, tuple[S, T]] = {}
         self._most = most
+        self._one_source = one_source
 
     def get(self, key: Hashable, source: S, make: Callable[[], T]) -> T:
         known = self.find(key, source)
@@ -29,7 +35,14 @@ class Memo(Generic[S, T]):
         return known[1] if known is not None and known[0] is source else None
 
     def keep(self, key: Hashable, source: S, made: T) -> T:
+        if self._one_source and self._made and next(iter(self._made.values()))[0] is not source:
+            self._made.clear()
         if key not in self._made and len(self._made) >= self._most:
             del self._made[next(iter(self._made))]
         self._made[key] = (source, made)
         return made
+
+    def trim(self, most: int) -> None:
+        """Drop the oldest values until at most `most` are left."""
+        for key in list(islice(self._made, max(0, len(self._made) - most))):
+            del self._made[key]

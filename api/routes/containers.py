@@ -104,6 +104,8 @@ async def list_containers(call: Call) -> Answer:
     """List the containers."""
     state, items = call.state, call.services.items
     tasks = call.services.order.get("tasks", state.tasks, lambda: in_order(state))
+    # Otherwise the items of deleted tasks would stay until the cache is full.
+    items.trim(2 * len(tasks))
 
     def item(task: Task) -> ContainerItem:
         # An item depends on its task and on these two values, which come from other rows.

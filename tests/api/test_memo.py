@@ -19,6 +19,17 @@ def test_a_new_source_is_computed_again_and_the_cache_is_bounded() -> None:
     assert len(memo._made) == 2
 
 
+def test_values_of_an_earlier_source_and_beyond_a_trim_are_dropped() -> None:
+    memo: Memo[list[int], int] = Memo(one_source=True)
+    one, other = [1], [1]
+    memo.keep("old", one, 1)
+    for key in "abc":
+        memo.keep(key, other, 2)
+    assert memo.find("old", one) is None
+    memo.trim(2)
+    assert [memo.find(key, other) for key in "abc"] == [None, 2, 2]
+
+
 async def test_the_container_list_shows_each_change_of_status(admin: Any, world: Any) -> None:
     (task_id,) = await world.deploy("web", replicas=1, running=False)
     assert (await admin.get("/containers"))["containers"][0]["status"] == "pending"
