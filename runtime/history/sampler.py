@@ -152,6 +152,7 @@ class UsageSampler:
                 self._store.add(
                     round(now_s / SLOT_S) - 1, node, replicas, _rates(state, earlier, requests, now_s - before.at_s)
                 )
+                self._store.forget_deleted(lambda owner: owner.app in state.apps or owner.app in state.jobs)
 
     async def _usage_of(self, containers: Iterable[ContainerState]) -> dict[str, ContainerUsage]:
         """What the containers have used, by engine id. Raises OSError."""

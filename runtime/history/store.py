@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from array import array
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import TypeVar
 
 import msgspec
@@ -22,6 +22,8 @@ MAX_SAMPLES = 600_000
 MAX_REQUEST_SAMPLES = 300_000
 """Those of the requests to single replicas, which may run on all nodes: 4 MB. With more, only their history is
 shorter."""
+MAX_OF_DELETED = 200
+"""The number of containers of deleted apps and jobs whose samples are kept."""
 _SERIES_COST = 20
 """The memory that a series takes beside its samples, as a number of samples."""
 
@@ -94,6 +96,17 @@ class UsageStore:
         for replica, (owner, sample) in requests.replicas.items():
             _put(self._replica_requests, (replica, owner), slot, sample)
         self._drop_old(slot)
+
+    def forget_deleted(self, exists: Callable[[Owner], bool]) -> None:
+        """Drop the containers of deleted apps and jobs, except for the `MAX_OF_DELETED` that were sampled last.
+
+        Otherwise, where each deploy or job has a new name, they would displace the history of the running ones.
+        """
+        deleted = [name for name, owner in self._owners.items() if not exists(owner)]
+        for name in _oldest(self._containers, deleted):
+            del self._containers[name], self._owners[name]
+        for key in _oldest(self._replica_requests, [key for key in self._replica_requests if not exists(key[1])]):
+            del self._replica_requests[key]
 
     def _drop_old(self, slot: int) -> None:
         first = _first_kept(slot, self._replica_requests.values(), MAX_REQUEST_SAMPLES)
@@ -172,6 +185,11 @@ def _put(all_series: dict[_Key, Series], key: _Key, slot: int, sample: Sample) -
     if series is None or slot - series.end > KEPT_SLOTS:
         series = all_series[key] = Series(slot, count=len(sample))
     series.put(slot, sample)
+
+
+def _oldest(all_series: dict[_Key, Series], keys: list[_Key]) -> list[_Key]:
+    """The keys beyond the `MAX_OF_DELETED` whose series end last."""
+    return sorted(keys, key=lambda key: all_series[key].end)[:-MAX_OF_DELETED]
 
 
 def _first_kept(slot: int, known: Collection[Series], most_samples: int) -> int:

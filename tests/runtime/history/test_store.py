@@ -27,6 +27,16 @@ def query(first: int, last: int, slots: int = 1, **more: str) -> UsageQuery:
     return UsageQuery(by="container", step_s=slots * SLOT_S, **times, **more)  # type: ignore[arg-type]
 
 
+def test_only_the_last_containers_of_deleted_apps_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stores, "MAX_OF_DELETED", 2)
+    store = UsageStore("node")
+    store.add(0, NODE, {"web.1": (WEB, sample(1.0))})
+    for slot in range(1, 6):
+        store.add(slot, NODE, {f"gone.{slot}": (Owner(f"gone-{slot}", "default"), sample(1.0))})
+        store.forget_deleted(lambda owner: owner == WEB)
+    assert [series.name for series in store.read(query(0, 5))] == ["gone.4", "gone.5", "web.1"]
+
+
 def test_an_app_has_the_sum_of_its_containers_while_they_ran() -> None:
     """A replica is replaced in the middle of an interval, and the next interval was not sampled."""
     store = UsageStore("n1")
