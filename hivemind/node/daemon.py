@@ -5,7 +5,6 @@ Only an error of the log, the peer channel or gossip ends the daemon. Everything
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -17,6 +16,7 @@ from hivemind.lifecycle import first_steps, leaving
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import FirstSteps, StartAsFounder, StartAsLearner, StartFromBackup
 from hivemind.lifecycle.listening import listening
+from hivemind.node import heap
 from hivemind.node.core import NodeCore
 from hivemind.node.data_dir import forget_cluster
 from hivemind.node.parts import Parts, meta_of, open_gossip
@@ -56,7 +56,7 @@ class Daemon:
             # For work outside of the parts, such as answers to other nodes.
             current_part.set(parts.failures.open_part("daemon"))
             # All else that holds the event loop for long comes before this node takes part in gossip, too.
-            _exclude_objects()
+            heap.exclude_objects()
             try:
                 async with trio.open_nursery() as nursery:
                     await self._start(parts, nursery)
@@ -80,7 +80,7 @@ class Daemon:
             await parts.member_key_rotation.in_step()
         await supervisor.start([self._make_vital("api", partial(self._serve_api, parts))])
         await self._serving.wait()
-        _tune_garbage_collector()
+        heap.tune_garbage_collector()
         core.loop_lag.begin()
         await supervisor.start([Part("leaving", partial(self._leave_when_asked, parts), optional=False)])
         service_manager.started(f"node {core.node_id} runs, its API is at port {config.api_port}")
@@ -192,25 +192,6 @@ class Daemon:
             await parts.agent.scratch.remove_all()
             if parts.network is not None:
                 await parts.network.remove()
-
-
-def _exclude_objects() -> None:
-    """Excludes all objects that exist now from garbage collection."""
-    gc.collect()
-    gc.freeze()
-
-
-def _tune_garbage_collector() -> None:
-    """Keeps full collections from holding the event loop.
-
-    Objects that exist now stay until the end, and are excluded from all collections. Entries of the log make
-    long-lived objects, too: with 11,000 apps a full collection held the loop for 200 ms, and another began whenever
-    their number had grown by a quarter. So full collections become very rare; garbage in cycles dies young here, and
-    the two younger generations find it. These are small: with 5,000 objects a collection took up to 90 ms while 10,000
-    tasks were created, with 1,000 up to 17 ms, and both took the same time in total.
-    """
-    _exclude_objects()
-    gc.set_threshold(1_000, 2, 50_000)
 
 
 async def _first_of(*events: trio.Event) -> None:

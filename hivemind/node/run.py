@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import resource
 import sys
@@ -27,7 +26,7 @@ from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import StartAsLearner
 from hivemind.lifecycle.obtain import obtain_identity
-from hivemind.node import engine_memory, facts, signals
+from hivemind.node import engine_memory, facts, heap, signals
 from hivemind.node.daemon import Daemon
 from hivemind.node.engine import EngineInUse, NodeEngine, find_engine
 from hivemind.node.lockfile import AlreadyRunning, locked
@@ -43,7 +42,6 @@ from runtime.network.overlay.choice import Choice, Claim, choose
 log = structlog.get_logger()
 
 VERSION = version("hivemind")
-_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # malloc.h
 _STARTUP_ERRORS = (StartupError, AlreadyRunning, EngineInUse, StorageError, EngineError, MembershipError, OSError)
 
 
@@ -63,7 +61,7 @@ def run_daemon(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> 
         config = read_again()
     reload = signals.SettingsReload(config, read_again, threshold)
     _raise_file_limit()
-    _set_up_heap()
+    heap.tune_malloc()
     lag = LoopLag()
     try:
         trio.run(_main, config, lag, reload, instruments=[lag], strict_exception_groups=True)
@@ -89,18 +87,6 @@ def _raise_file_limit() -> None:
     """Every peer, client and container needs open files, and the soft limit is often 1,024."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-
-
-def _set_up_heap() -> None:
-    """Let all threads use one heap of glibc. Each further one would keep some MB after a burst of work.
-
-    The heap keeps the memory of a few pieces of bulk data: new memory for each one costs as much as to hash it.
-    """
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    if mallopt is not None:
-        mallopt(_M_ARENA_MAX, 1)
-        mallopt(_M_MMAP_THRESHOLD, 4 << 20)
-        mallopt(_M_TRIM_THRESHOLD, 16 << 20)
 
 
 async def _main(config: DaemonConfig, lag: LoopLag, reload: Callable[[], None]) -> None:

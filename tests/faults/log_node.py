@@ -9,7 +9,6 @@ A request is ``[number, operation, *arguments]``, its response ``[number, status
 
 from __future__ import annotations
 
-import gc
 import json
 import random
 import resource
@@ -36,6 +35,7 @@ from consensus.outcomes import Refusal
 from consensus.proposer import ClusterProposer
 from consensus.raft import OutcomeUnknown, RaftConfig, RaftError, RaftNode
 from hivemind.cluster.forwarding import SERVICE, Forwarding
+from hivemind.node import heap
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.errors import PeerError
@@ -107,9 +107,7 @@ class LogNode:
         async with trio.open_nursery() as nursery:
             await nursery.start(self.channel.run)
             await nursery.start(self.raft.run)
-            gc.collect()
-            gc.freeze()
-            gc.set_threshold(1_000, 2, 50_000)
+            heap.tune_garbage_collector()
             self.lag.begin()
             host, port = self.config["client_host"], self.config["client_port"]
             await nursery.start(partial(trio.serve_tcp, self._serve, port, host=host))

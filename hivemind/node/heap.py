@@ -1,0 +1,65 @@
+"""The settings of the daemon's two memory managers: glibc's malloc and Python's garbage collector."""
+
+from __future__ import annotations
+
+import ctypes
+import gc
+import time
+from collections.abc import Callable, Mapping
+
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # malloc.h
+_YOUNG_OBJECTS = 1_000
+"""With 5,000, a collection took up to 90 ms while 10,000 tasks were created, and with 1,000 up to 17 ms. Both took the
+same time in total."""
+_OLDEST_GENERATION = 2
+FULL_COLLECTION_S = 0.006
+"""The CPU time of a full collection above which its survivors are excluded from later ones."""
+
+
+def tune_malloc() -> None:
+    """Let all threads use one heap of glibc. Each further one would keep some MB after a burst of work.
+
+    The heap keeps the memory of a few pieces of bulk data: new memory for each one costs as much as to hash it.
+    """
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None:
+        mallopt(_M_ARENA_MAX, 1)
+        mallopt(_M_MMAP_THRESHOLD, 4 << 20)
+        mallopt(_M_TRIM_THRESHOLD, 16 << 20)
+
+
+def exclude_objects() -> None:
+    """Exclude all objects that exist now from garbage collection. They are still freed with their last reference."""
+    gc.collect()
+    gc.freeze()
+
+
+def tune_garbage_collector() -> None:
+    """Make full collections frequent and short. Call it when the daemon has started.
+
+    A full collection visits all objects, which held the event loop for 200 ms with 11,000 apps. But without full
+    collections, every reference cycle that has lived for a moment stays for good. So they run often, and as soon as one
+    takes long, its survivors are excluded: most are rows of the state, which have no cycles.
+    """
+    exclude_objects()
+    # Python delays a full collection until the survivors of the last one have grown by a quarter. Now there are none.
+    gc.collect()
+    gc.set_threshold(_YOUNG_OBJECTS, 0, 0)
+    if not any(isinstance(callback, FullCollections) for callback in gc.callbacks):
+        gc.callbacks.append(FullCollections())
+
+
+class FullCollections:
+    """A callback of `gc` that excludes the survivors of a slow full collection. `cpu_time` returns seconds."""
+
+    def __init__(self, cpu_time: Callable[[], float] = time.thread_time) -> None:
+        self._cpu_time = cpu_time
+        self._began_s = 0.0
+
+    def __call__(self, phase: str, info: Mapping[str, int]) -> None:
+        if info["generation"] != _OLDEST_GENERATION:
+            return
+        if phase == "start":
+            self._began_s = self._cpu_time()
+        elif self._cpu_time() - self._began_s > FULL_COLLECTION_S:
+            gc.freeze()
