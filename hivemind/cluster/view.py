@@ -121,7 +121,7 @@ class ClusterView:
         """
         if node_id not in self._machine.state.removed_nodes:
             return None
-        return f"node {node_id} was removed from the cluster; empty its data-dir and join it again with a token"
+        return f"node {node_id} was removed from the cluster; move its data-dir aside and join it again with a token"
 
     async def caught_up(self) -> None:
         """Returns when this replica has caught up with a leader once."""

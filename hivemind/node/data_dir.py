@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 
@@ -9,10 +10,30 @@ import structlog
 
 from consensus.state import State
 from hivemind.cluster import known_peers
+from hivemind.lifecycle.errors import StartupError
 from hivemind.node import engine_memory
+from hivemind.peer import identity
 from runtime.registry.collection import sole_copies
 
 log = structlog.get_logger()
+
+_EMPTIED = ("identity", "kept-logs", "membership", "pipeline-logs", "pipelines", "registry")
+"""The folders whose contents a daemon deletes sooner or later."""
+
+
+def refuse_foreign_files(data_dir: Path) -> None:
+    """Raises StartupError if no daemon has used `data_dir` yet, and it has files that one would delete as its own.
+
+    A project with a folder `pipelines` would lose it to `hivemind daemon --data-dir .`.
+    """
+    if (data_dir / "lock").exists() or (data_dir / identity.FOLDER / identity.FILE).exists():
+        return
+    for name in _EMPTIED:
+        folder = data_dir / name
+        # A registry may be brought along from an earlier data-dir, for the images that only it has.
+        own = {"blobs", "uploads"} if name == "registry" else set()
+        if folder.is_dir() and not set(os.listdir(folder)) <= own:
+            raise StartupError(f"data_dir: expected a directory of its own; the files in {folder} would be deleted")
 
 
 def forget_cluster(data_dir: Path, state: State, node_id: str) -> None:

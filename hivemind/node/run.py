@@ -28,6 +28,7 @@ from hivemind.lifecycle.first_steps import StartAsLearner
 from hivemind.lifecycle.obtain import obtain_identity
 from hivemind.node import engine_memory, facts, heap, signals
 from hivemind.node.daemon import Daemon
+from hivemind.node.data_dir import refuse_foreign_files
 from hivemind.node.engine import EngineInUse, NodeEngine, find_engine
 from hivemind.node.lockfile import AlreadyRunning, locked
 from hivemind.node.parts import make_core
@@ -91,6 +92,7 @@ def _raise_file_limit() -> None:
 
 async def _main(config: DaemonConfig, lag: LoopLag, reload: Callable[[], None]) -> None:
     config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    refuse_foreign_files(config.data_dir)
     with locked(config.data_dir):
         async with trio.open_nursery() as nursery:
             stop = trio.Event()

@@ -262,7 +262,7 @@ class _StrictMember(tarfile.TarInfo):
     """Ends an archive only at its block of zeros. tarfile also takes a missing or damaged header for the end."""
 
     @classmethod
-    def fromtarfile(cls, tar: tarfile.TarFile, /) -> Self:  # type: ignore[override]
+    def fromtarfile(cls, tar: tarfile.TarFile, /) -> Self:
         try:
             return super().fromtarfile(tar)
         except tarfile.HeaderError as error:
