@@ -15,7 +15,7 @@ SERVER = ["httpd", "-f", "-p", "8080", "-h", "/etc"]
 
 def deploy_web(cluster, name, port):
     ports, routes = [{"container_port": 8080, "host_port": port}], [{"domain": f"{name}.example.com", "tls": "off"}]
-    return cluster.deploy(1, name, 2, command=SERVER, ports=ports, routes=routes)
+    return cluster.deploy(1, name, 3, command=SERVER, ports=ports, routes=routes)
 
 
 def list_runs(containers):
@@ -23,7 +23,7 @@ def list_runs(containers):
 
 
 def wait_reached(cluster, name, port):
-    """Wait until node 2 reaches both replicas by the domain and the port, and a container there by the name."""
+    """Wait until node 2 reaches all replicas by the domain and the port, and a container there by the name."""
     node = cluster.node(2)
     replicas = cluster.containers(2, name)
     names = {each["engine_id"][:12] for each in replicas}
@@ -31,10 +31,10 @@ def wait_reached(cluster, name, port):
 
         def is_reached(url=url):
             headers = {"host": f"{name}.example.com"}
-            answers = (httpx2.get(url, headers=headers, trust_env=False, verify=False) for _ in range(6))
+            answers = (httpx2.get(url, headers=headers, trust_env=False, verify=False) for _ in range(9))
             return {answer.text.strip() for answer in answers} == names
 
-        wait_until(is_reached, 60, f"both replicas at {url}", errors=NOT_YET)
+        wait_until(is_reached, 60, f"all replicas at {url}", errors=NOT_YET)
     [local] = [each["id"] for each in replicas if each["node_id"] == node.name]
     fetched = cluster.cli(2, "exec", local, "--", "wget", "-qO-", f"http://{name}:8080/hostname")
     assert fetched.stdout.strip() in names, fetched.stderr
@@ -42,7 +42,7 @@ def wait_reached(cluster, name, port):
 
 def test_each_part_works_again_and_no_container_notices(lab, clusters, tmp_path):
     clusters.stop()
-    with LabCluster(lab, data_dir=tmp_path, nodes=2, program=PROGRAM) as cluster:
+    with LabCluster(lab, data_dir=tmp_path, program=PROGRAM) as cluster:
         node, before = cluster.node(2), deploy_web(cluster, "old", 8081)
         wait_reached(cluster, "old", 8081)
 
