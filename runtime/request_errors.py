@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import h11
 import httpx2
 
-REQUEST_ERRORS = (httpx2.HTTPError, httpx2.InvalidURL, OSError, UnicodeError)
-"""The last one means a host name or header that cannot be sent, such as a name with two dots in a row."""
+REQUEST_ERRORS = (httpx2.HTTPError, httpx2.InvalidURL, OSError, UnicodeError, OverflowError, h11.LocalProtocolError)
+"""The last three mean a request that cannot be sent: with two dots in a row in its host name, a port of thirty digits,
+or a Content-Length without a body."""

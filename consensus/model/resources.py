@@ -7,7 +7,7 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
 
-from consensus.model.quantity import Memory, memory_bytes, unreadable
+from consensus.model.quantity import MOST_BYTES, Memory, memory_bytes, unreadable
 
 N = TypeVar("N", int, float)
 
@@ -59,13 +59,20 @@ class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
 
 
 def together(containers: Sequence[Resources]) -> Resources:
-    """The sum of each resource. Without a limit of one, there is no limit."""
+    """The sum of each resource. Without a limit of one, there is no limit.
+
+    Sums of memory end at the largest size, which no node has: earlier versions have stored specs that exceed it.
+    """
     return Resources(
         cpu=sum(each.cpu for each in containers),
-        memory=sum(each.memory_bytes for each in containers),
+        memory=_total_bytes(each.memory_bytes for each in containers),
         cpu_limit=_limit(sum, [each.cpu_limit for each in containers]),
-        memory_limit=_limit(sum, [each.memory_limit_bytes for each in containers]),
+        memory_limit=_limit(_total_bytes, [each.memory_limit_bytes for each in containers]),
     )
+
+
+def _total_bytes(sizes: Iterable[int]) -> int:
+    return min(sum(sizes), MOST_BYTES)
 
 
 def _limit(combine: Callable[[Iterable[N]], N], limits: Sequence[N | None]) -> N | None:

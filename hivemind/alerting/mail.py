@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import smtplib
 import ssl
 from collections.abc import Mapping, Sequence
@@ -10,6 +11,7 @@ from email.message import EmailMessage
 from consensus.model.alert_receiver import EmailTarget
 
 TIMEOUT_S = 15.0
+_LOGGED_IN, _GO_ON = 235, 334
 
 
 def submit(message: EmailMessage, target: EmailTarget, addresses: Sequence[str], login: bytes | None) -> str:
@@ -31,13 +33,34 @@ def submit(message: EmailMessage, target: EmailTarget, addresses: Sequence[str],
         if target.tls == "starttls":
             server.starttls(context=ssl.create_default_context())
         if login is not None:
-            user, _, password = login.decode("utf-8", "replace").strip().partition(":")
-            server.login(user, password)
+            _log_in(server, login.strip())
         try:
             refused = server.send_message(message)
         except smtplib.SMTPRecipientsRefused as error:
             raise smtplib.SMTPException(_refusals(error.recipients)) from error
         return _refusals(refused)
+
+
+def _log_in(server: smtplib.SMTP, login: bytes) -> None:
+    """Log in with `login`, which is ``user:password``. smtplib sends only ASCII, although SASL allows UTF-8."""
+    user, _, password = login.partition(b":")
+    if login.isascii():
+        server.login(user.decode(), password.decode())
+        return
+    server.ehlo_or_helo_if_needed()
+    offered = server.esmtp_features.get("auth", "").upper().split()
+    if "PLAIN" in offered:
+        # RFC 4616
+        code, answer = server.docmd("AUTH PLAIN", base64.b64encode(b"\0" + user + b"\0" + password).decode())
+    elif "LOGIN" in offered:
+        code, answer = server.docmd("AUTH LOGIN")
+        for part in (user, password):
+            if code == _GO_ON:
+                code, answer = server.docmd(base64.b64encode(part).decode())
+    else:
+        raise smtplib.SMTPException("the login is not ASCII, and the server offers neither AUTH PLAIN nor AUTH LOGIN")
+    if code != _LOGGED_IN:
+        raise smtplib.SMTPAuthenticationError(code, answer)
 
 
 def _refusals(recipients: Mapping[str, tuple[int, bytes]]) -> str:

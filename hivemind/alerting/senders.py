@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import smtplib
 from collections.abc import Callable, Mapping
+from email.errors import HeaderParseError
 from typing import Any
 
 import httpx2
@@ -82,11 +83,15 @@ class Senders:
             await taken(name, client.post(url, content=msgspec.json.encode(body), headers=dict(headers)))
 
     async def _mail(self, target: EmailTarget, notice: Notice, login: bytes | None) -> str:
-        message = messages.email(notice, target, self._now_s())
+        try:
+            message = messages.email(notice, target, self._now_s())
+        except (ValueError, AttributeError, IndexError, HeaderParseError) as error:
+            # Python's parser raises all of these for broken addresses, which earlier versions have stored.
+            raise TargetAway("`from` or `to` has an address that cannot be written in a message") from error
         try:
             addresses = [str(address) for address in await self._urls.addresses(target.host, target.port)]
             return await trio.to_thread.run_sync(mail.submit, message, target, addresses, login, abandon_on_cancel=True)
-        except (OSError, smtplib.SMTPException, httpx2.ConnectError) as error:
+        except (OSError, UnicodeError, smtplib.SMTPException, httpx2.ConnectError) as error:
             raise TargetAway(f"{target.server}: {_reason(error)}") from error
 
 

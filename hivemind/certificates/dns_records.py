@@ -18,6 +18,7 @@ import structlog
 import trio
 
 from hivemind.certificates.acme import AcmeAway
+from hivemind.exports.delivery import TargetAway
 from hivemind.exports.http_target import authorization
 from runtime.request_errors import REQUEST_ERRORS
 
@@ -43,7 +44,7 @@ class DnsHook:
 
     def __init__(self, url: str, login: bytes | None, visible: Visible) -> None:
         self._url = url.rstrip("/")
-        self._headers = {} if login is None else {"Authorization": authorization(login)}
+        self._login = login
         self._visible = visible
 
     @asynccontextmanager
@@ -69,11 +70,12 @@ class DnsHook:
     async def _ask(self, verb: str, body: dict[str, str]) -> None:
         url = f"{self._url}/{verb}"
         try:
+            headers = {} if self._login is None else {"Authorization": authorization(self._login)}
             # In a thread, because it takes 20 ms.
             context = await trio.to_thread.run_sync(ssl.create_default_context)
             async with httpx2.AsyncClient(timeout=TIMEOUT_S, verify=context) as client:
-                answer = await client.post(url, json=body, headers=self._headers)
-        except REQUEST_ERRORS as error:
+                answer = await client.post(url, json=body, headers=headers)
+        except (*REQUEST_ERRORS, TargetAway) as error:
             raise AcmeAway(f"the DNS hook {url}: {str(error) or type(error).__name__}") from error
         if answer.is_error:
             text = (answer.text.strip().splitlines() or [""])[0][:200]

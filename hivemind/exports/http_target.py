@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 import ssl
 from collections.abc import Awaitable, Callable
 from types import TracebackType
@@ -89,13 +90,15 @@ def refused_by(answer: httpx2.Response) -> Refused:
 
 
 def authorization(login: bytes) -> str:
-    """The header for a secret: `user:password`, a token, or a whole header such as `ApiKey …`."""
+    """The header for a secret: `user:password`, a token, or a whole header such as `ApiKey …`. Raises TargetAway."""
     text = login.decode("utf-8", "replace").strip()
-    if " " in text.partition(":")[0]:
-        return text
-    if ":" in text:
+    is_header = " " in text.partition(":")[0]
+    if ":" in text and not is_header:
         return f"Basic {base64.b64encode(text.encode()).decode()}"
-    return f"Bearer {text}"
+    if not re.fullmatch(r"[\t -~]+", text):
+        # The HTTP client's own error would show the secret.
+        raise TargetAway("the secret with the login cannot be sent: a token or a header must be one line of ASCII")
+    return text if is_header else f"Bearer {text}"
 
 
 def retry_after_s(header: str) -> float:

@@ -33,9 +33,14 @@ class LogTarget(Protocol):
 @asynccontextmanager
 async def log_target(endpoint: str, index: str, login: Callable[[], bytes | None]) -> AsyncIterator[LogTarget]:
     """`login`: see HttpTarget."""
-    url = urlsplit(endpoint)
+    try:
+        url = urlsplit(endpoint)
+        port = url.port
+    except ValueError as error:
+        yield Unusable(f"{endpoint} is no valid URL: {error}")
+        return
     if url.scheme.startswith("syslog"):
-        target = Syslog(url.scheme, url.hostname or "", url.port, index)
+        target = Syslog(url.scheme, url.hostname or "", port, index)
         try:
             yield target
         finally:
@@ -48,6 +53,17 @@ async def log_target(endpoint: str, index: str, login: Callable[[], bytes | None
             yield Receiver(http, log_formats.otlp, index, PROTOBUF)
         else:
             yield Elasticsearch(http, index)
+
+
+class Unusable:
+    """Stands for an endpoint that an earlier version has stored. Lines wait until it is corrected."""
+
+    def __init__(self, reason: str) -> None:
+        self._reason = reason
+
+    async def send(self, parts: Sequence[LogPart]) -> Refused:
+        await trio.lowlevel.checkpoint()
+        raise TargetAway(self._reason)
 
 
 class Elasticsearch:

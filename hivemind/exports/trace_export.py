@@ -98,7 +98,10 @@ class TraceExport:
         return HttpTarget(settings.endpoint, lambda: self._login(settings.secret) if settings.secret else None)
 
     async def _send(self, target: HttpTarget, settings: TracingSettings, spans: Sequence[Span]) -> Refused:
-        where, path = settings.endpoint, urlsplit(settings.endpoint).path
+        try:
+            where, path = settings.endpoint, urlsplit(settings.endpoint).path
+        except ValueError as error:
+            raise TargetAway(f"{settings.endpoint} is no valid URL: {error}") from None
         encode, content_type = trace_formats.otlp, PROTOBUF
         if path.rstrip("/").endswith(JAEGER_PATH):
             encode, content_type = trace_formats.jaeger, "application/x-thrift"

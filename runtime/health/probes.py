@@ -14,6 +14,7 @@ from runtime.engine.base import Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, EngineUnavailable
 from runtime.health import grpc_health
 from runtime.health.plan import Action, CommandTarget, GrpcTarget, HttpTarget, Target, TcpTarget
+from runtime.request_errors import REQUEST_ERRORS
 
 _MESSAGE_BYTES = 512
 _CONNECT_PAUSE_S = 0.2
@@ -95,11 +96,14 @@ class Probes:
 
     async def _http(self, target: HttpTarget) -> ProbeResult:
         url = f"{target.scheme}://{_host(target.address)}:{target.port}{target.path}"
+        if odd := [name for name, value in target.headers.items() if not (name + value).isascii()]:
+            # Earlier versions have stored such headers.
+            return ProbeResult(f"GET {target.path}: the header {odd[0]} cannot be sent, because it is not ASCII")
         try:
             # Only the status counts, so the body is not read.
             async with self._client.stream("GET", url, headers=dict(target.headers)) as answer:
                 status = answer.status_code
-        except (httpx2.HTTPError, httpx2.InvalidURL) as error:
+        except REQUEST_ERRORS as error:
             unsent = isinstance(error, httpx2.ConnectError)
             return ProbeResult(f"GET {target.path}: {error or type(error).__name__}", unsent)
         if any(low <= status <= high for low, high in target.statuses):

@@ -25,6 +25,7 @@ class SmtpServer:
         context: the certificate; None: it offers no encryption.
         login: the only one that it accepts, `user:password`; "" if it asks for none.
         from_the_start: whether it encrypts before its greeting, instead of by STARTTLS.
+        mechanism: of the login: PLAIN or LOGIN.
     """
 
     def __init__(
@@ -34,6 +35,7 @@ class SmtpServer:
         *,
         from_the_start: bool = False,
         host: str = "127.0.0.1",
+        mechanism: str = "PLAIN",
     ) -> None:
         self.messages: list[EmailMessage] = []
         self.recipients: list[list[str]] = []
@@ -49,6 +51,7 @@ class SmtpServer:
         self.context = context
         self.from_the_start = from_the_start
         self.login = login
+        self.mechanism = mechanism
         self._server = socketserver.ThreadingTCPServer((host, 0), Session)
         self._server.daemon_threads = True
         self.port = self._server.server_address[1]
@@ -84,13 +87,17 @@ class SmtpServer:
             match word.upper():
                 case "EHLO":
                     offers = ["STARTTLS"] * (self.context is not None and not is_encrypted)
-                    offers += ["AUTH PLAIN"] * bool(self.login and (is_encrypted or self.context is None))
+                    offers += [f"AUTH {self.mechanism}"] * bool(self.login and (is_encrypted or self.context is None))
                     say("250-mail.test", *(f"250-{offer}" for offer in offers), "250 8BITMIME")
                 case "STARTTLS" if self.context is not None:
                     say("220 go ahead")
                     encrypt()
                 case "AUTH":
-                    given = ":".join(base64.b64decode(rest.split()[1]).decode().split("\0")[1:])
+                    parts = rest.split()[1:]
+                    while rest.startswith("LOGIN") and len(parts) < 2:
+                        say("334 ")
+                        parts.append(stream.readline().decode())
+                    given = b"\0".join(map(base64.b64decode, parts)).decode().removeprefix("\0").replace("\0", ":")
                     is_logged_in = given == self.login
                     if is_logged_in:
                         self.logins.append(given)

@@ -48,3 +48,10 @@ def test_a_replica_needs_the_sum_of_its_containers_or_more_for_an_init_container
     assert spec.all_resources == Resources(cpu=1.5, memory=2 * GIB, memory_limit=4 * GIB)
     spec = replace(spec, init_containers=[side("b", cpu=4), side("c", memory="1Gi")])
     assert spec.all_resources == Resources(cpu=4, memory=2 * GIB)
+
+
+def test_a_stored_sum_beyond_the_largest_size_fits_on_no_node() -> None:
+    huge = Resources(memory="1073741824G", memory_limit="1073741824G")
+    spec = AppSpec(name="web", image="i", resources=huge, sidecars=[SideContainer(name="s", image="i", resources=huge)])
+    assert [name for name, _ in spec.problems()] == ["resources.memory", "resources.memory_limit"]
+    assert spec.all_resources.memory_bytes == spec.all_resources.memory_limit_bytes == 1 << 60

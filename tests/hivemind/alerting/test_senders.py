@@ -145,3 +145,31 @@ async def test_mail(tls: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert message["Subject"] == "[Hivemind] critical: n1 n2 does not answer"
     assert message["From"] == "hivemind@example.com"
     assert "CRITICAL: n1\nn2 does not answer\n    node/n1" in message.get_content().replace("\r\n", "\n")
+
+
+def _mail_to(server: SmtpServer, address: str = "ops@example.com") -> AlertReceiver:
+    target = EmailTarget(to=[address], sender=address, server=f"127.0.0.1:{server.port}", tls="off", secret="login")
+    return AlertReceiver(name="mail", email=target)
+
+
+@pytest.mark.parametrize("mechanism", ["PLAIN", "LOGIN"])
+async def test_a_login_to_a_mail_server_need_not_be_ascii(mechanism: str) -> None:
+    with SmtpServer(login="jörg:pä:ss", mechanism=mechanism) as server:
+        assert await senders(login="jörg:pä:ss").test(_mail_to(server)) == ""
+        assert "535 wrong password" in await senders(login="jörg:wröng").test(_mail_to(server))
+    assert len(server.messages) == 1
+
+
+async def test_a_stored_address_that_cannot_be_written_is_explained() -> None:
+    with SmtpServer() as server:
+        receiver = _mail_to(server, "ops@[example.com")
+        assert "email.from" in dict(receiver.problems())
+        assert "an address that cannot be written" in await senders(login="a:b").test(receiver)
+
+
+@pytest.mark.parametrize("token", ["hidden\ntoken", "hiddenä"])
+async def test_a_token_that_cannot_be_sent_is_not_shown(target: Target, token: str) -> None:
+    receiver = AlertReceiver(name="hook", webhook=WebhookTarget(url=target.url, secret="login"))
+    reason = await senders(login=token).test(receiver)
+    assert "must be one line of ASCII" in reason
+    assert "hidden" not in reason

@@ -141,6 +141,30 @@ async def test_the_state_says_why_a_target_takes_nothing(feed: Feed, target: Fak
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.parametrize(
+    "endpoint", ["syslog://host:5l4", "syslog+tcp://[x", "http://[", "http://127.0.0.1:" + "9" * 30]
+)
+async def test_a_stored_endpoint_that_is_no_url_fails_until_it_is_corrected(
+    feed: Feed, target: FakeElasticsearch, tmp_path: Path, endpoint: str
+) -> None:
+    logs = FakeLogs()
+    export = _export(feed, logs, OwnLines(), tmp_path)
+    task = _start(feed)
+    feed.accepted(c.ChangeSettings({"logging.endpoint": endpoint}))
+    logs.write(task, LogLine("stdout", 1e9, b"one"))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(export.run)
+
+        async def fails() -> bool:
+            return export.status().state == "failing"
+
+        await wait_until_async(fails, 10)
+        assert f"{endpoint} is no valid URL" in export.status().message
+        feed.accepted(c.ChangeSettings({"logging.endpoint": target.url}))
+        await _arrived(target, "one")
+        nursery.cancel_scope.cancel()
+
+
 async def test_exports_may_end_before_they_have_begun(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
     export = _export(feed, FakeLogs(), OwnLines(), tmp_path)
     async with trio.open_nursery() as nursery:

@@ -129,6 +129,22 @@ async def test_headers_are_sent_and_an_invalid_answer_fails() -> None:
     assert result.message.startswith("GET /: ")
 
 
+@pytest.mark.parametrize(
+    ("headers", "reason"),
+    [
+        ({"Host": "müller.test"}, "the header Host cannot be sent"),
+        ({"A b": "c"}, "Illegal header name"),
+        ({"Content-Length": "5"}, "Content-Length"),
+    ],
+)
+async def test_a_stored_header_that_cannot_be_sent_fails_the_probe(headers: dict[str, str], reason: str) -> None:
+    assert list(HealthCheck(http=HttpProbe(headers=headers)).problems(has_tcp_port=True))
+    async with _server(None) as port:
+        result = await Probes(FakeEngine()).probe(_target(port, headers=headers), timeout_s=5.0)
+    assert result is not None
+    assert reason in result.message
+
+
 async def test_a_probe_without_an_answer_in_time_fails(autojump_clock: MockClock) -> None:
     async with _server(None) as port:
         result = await Probes(FakeEngine()).probe(_target(port), timeout_s=2.0)
