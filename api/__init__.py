@@ -10,7 +10,7 @@ dispatch.py         the steps from request to reply; call.py: a request as handl
 latest.py           catches up with the leader before something is refused as unknown
 noun.py             how REST and GraphQL read a noun (routes/nouns.py lists them); plain_noun.py: routes of simple nouns
 views/              the nouns as Structs for answers, a file per noun
-body.py             decodes request bodies; data_body.py: files in them
+body.py             decodes request bodies; data_body.py: files in them; body_values.py: values that cannot work
 query.py            query parameters; times.py: timestamps
 names.py            resolves names in requests to keys of rows; container_names.py: short names of containers
 listing.py          pagination, filters, sorting and selection of fields, for all lists; memo.py: caches converted rows

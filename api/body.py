@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct, inspect, structs
 
+from api.body_values import Problems, near_json_problems, value_problems
 from api.errors import InvalidRequest
 from consensus.model.namespace import NAME_PATTERN, REFERENCE_PATTERN
 
@@ -30,25 +31,36 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
     a client can get a resource, change it and send it back.
 
     Raises:
-        InvalidRequest: the body is not JSON, or not a `kind`. The message names the position or the field.
+        InvalidRequest: the body is not JSON, not a `kind`, or has a value that cannot work. The message names the
+            position or the field.
     """
     if not data.strip():
         raise InvalidRequest("expected a JSON body, got none")
     try:
-        return msgspec.json.decode(data, type=kind)
+        value = msgspec.json.decode(data, type=kind)
     except msgspec.ValidationError as error:
         if answer is not None and (body := _without_answered(data, kind, answer)) is not None:
             return decode(body, kind)
         raise InvalidRequest(explain(str(error), kind)) from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise InvalidRequest(_not_json(data, error)) from None
+        raise InvalidRequest(_first(near_json_problems(data)) or _not_json(data, error)) from None
     except RecursionError:
         raise InvalidRequest("the body is nested too deeply") from None
+    if problem := _first(value_problems(data, value, kind)):
+        raise InvalidRequest(problem)
+    return value
+
+
+def _first(problems: Problems) -> str:
+    return next((f"{path}: {message}" if path else message for path, message in problems), "")
 
 
 def _without_answered(data: bytes, kind: Any, answer: type[Struct]) -> bytes | None:
     """`data` without the fields that `answer` has and `kind` lacks; None if `data` has no such field."""
-    fields = msgspec.json.decode(data)
+    try:
+        fields = msgspec.json.decode(data)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None  # The first error is reported.
     only_answered = {field.encode_name for field in structs.fields(answer)} - set(fields_at(kind, ""))
     if not isinstance(fields, dict) or only_answered.isdisjoint(fields):
         return None

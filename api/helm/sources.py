@@ -8,10 +8,11 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.call import Call
+from api.call import Call, refuse_problems
 from api.errors import InvalidRequest, Unavailable
 from api.helm.charts import ChartError, ChartRepository, ChartRequest, Charts, RenderedChart
 from api.helm.repositories import repositories, repository_of
+from consensus.model.urls import url_problems
 
 T = TypeVar("T")
 
@@ -93,6 +94,7 @@ def checked_url(text: str, field: str) -> str:
     url = text.strip().rstrip("/")
     if not url.startswith(("https://", "http://", "oci://")) or not url.partition("://")[2].strip("/"):
         raise InvalidRequest(f"{field}: expected https://, http:// or oci:// with a host, got {text!r}")
+    refuse_problems(url_problems(field, url.replace(" ", "%20"), ("https", "http", "oci"), login=True))
     return url
 
 

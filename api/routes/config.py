@@ -76,7 +76,7 @@ async def set_setting(call: Call) -> Answer:
     kind = _kind(call)
     body = await call.body(SettingBody)
     try:
-        kind.parsed(body.value)
+        kind.checked(body.value)
     except ValueError as error:
         # Before it is proposed: a URL with a login must not enter the log of the cluster.
         raise InvalidRequest(str(error)) from None

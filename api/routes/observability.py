@@ -274,7 +274,7 @@ def _keys(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]
     for name, value in changes.items():
         key = f"{section}.{name}"
         try:
-            settings[key] = kinds()[key].parsed(value)
+            settings[key] = kinds()[key].checked(value)
         except ValueError as error:
             raise InvalidRequest(str(error)) from None
     return settings

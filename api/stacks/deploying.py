@@ -10,7 +10,9 @@ from msgspec.structs import replace
 
 from api import data_body, image_pins
 from api.access import SEE_ENV, Access, Need
+from api.answer import encode
 from api.batch import Operation, run_atomically
+from api.body import decode
 from api.call import Call
 from api.engine_warnings import closed_to_domains, without_effect
 from api.errors import Conflict, InvalidRequest, refused
@@ -100,6 +102,8 @@ async def deploy(
     pins = await image_pins.resolve(call, images, namespace)
 
     planned = await trio.to_thread.run_sync(lambda: [each.with_body(pins.spec) for each in planned])
+    if dry_run:
+        await trio.to_thread.run_sync(_check_values, planned)
     objects = list(map(_shown, planned)) if dry_run else await _carried_out(call, planned, more)
     specs = [each.spec for each in planned if each.spec is not None]
     # Networks that a file declares have a note; the other services are in the one of their stack.
@@ -108,6 +112,16 @@ async def deploy(
         *closed_to_domains(call, specs),
     ]
     return Deployed(objects, [*map(str, wanted.notes), *pins.warnings, *call.image_warnings, *ignored])
+
+
+def _check_values(planned: Iterable[Planned]) -> None:
+    """Raises InvalidRequest for the values of apps and jobs that their operations would refuse."""
+    for each in planned:
+        if each.operation is not None and each.spec is not None:
+            try:
+                decode(encode(each.operation.body), type(each.spec))
+            except InvalidRequest as error:
+                raise InvalidRequest(f"{each.kind} {each.name}: {error.message}") from None
 
 
 async def _same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:

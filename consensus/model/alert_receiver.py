@@ -11,12 +11,14 @@ from msgspec import Meta, Struct, field
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.namespace import Name
 from consensus.model.observability_settings import URL_PATTERN, SecretName
+from consensus.model.urls import server_problems, url_problems
 from consensus.timestamp import end_of
 
 _RANKS = (Severity.INFO, Severity.WARNING, Severity.CRITICAL)
 _KINDS = ("webhook", "slack", "email", "alertmanager")
 _MAIL_SERVER = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?")
-_MAIL_ADDRESS = re.compile(r"[^@\s,<>]+@[^@\s,<>]+")
+_MAIL_ADDRESS = re.compile(r"""([^@\s,<>()\[\]\\:;"]+|"[^@\s,<>\\"]+")@([^@\s,<>()\[\]\\:;"]+|\[[\w.:]+\])""")
+"""RFC 5322, without comments."""
 
 
 class WebhookTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -74,6 +76,8 @@ class EmailTarget(
             yield "from", f"expected an address such as hivemind@example.com, got {self.sender!r}"
         if not _MAIL_SERVER.fullmatch(self.server) or not 0 < self.port < 65536:
             yield "server", f"expected HOST or HOST:PORT, got {self.server!r}"
+        else:
+            yield from server_problems("server", self.server)
         if self.secret and self.tls == "off":
             yield "tls", "expected starttls or tls, because the login would be sent in clear text"
 
@@ -130,6 +134,8 @@ class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             url = "" if kinds[name] is None else kinds[name].url
             if (url and not is_url(url)) or (name in given and name == "alertmanager" and not url):
                 yield f"{name}.url", f"expected a URL without a login, such as http://{name}:9093"
+            elif url:
+                yield from url_problems(f"{name}.url", url)
         if self.email is not None:
             for path, message in self.email.problems():
                 yield f"email.{path}", message

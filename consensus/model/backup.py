@@ -5,14 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from typing import Annotated, Literal
-from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct
 
 from consensus.model.namespace import Reference
 from consensus.model.quantity import Duration, duration_problems, duration_s
 from consensus.model.schedule import schedule_problems
+from consensus.model.urls import url_problems
 
+_ENDPOINT = re.compile(r"(?i:https?)://[^/?#@]+/?")
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]")
 _MAX_PREFIX = 512
 
@@ -47,8 +48,10 @@ class S3Place(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unkn
             yield "bucket", f"expected the name of a bucket, got {self.bucket!r}"
         if self.prefix.startswith("/") or not self.prefix.isprintable():
             yield "prefix", f"expected printable text that does not begin with /, got {self.prefix!r}"
-        if self.endpoint is not None and not _is_endpoint(self.endpoint):
-            yield "endpoint", f"expected an http or https URL without credentials and path, got {self.endpoint!r}"
+        if self.endpoint is not None and not _ENDPOINT.fullmatch(self.endpoint):
+            yield "endpoint", "expected an http or https URL without credentials and path"
+        elif self.endpoint is not None:
+            yield from url_problems("endpoint", self.endpoint)
 
 
 class S3Target(S3Place, frozen=True, kw_only=True, omit_defaults=True, tag_field="type", tag="s3"):
@@ -60,16 +63,6 @@ class S3Target(S3Place, frozen=True, kw_only=True, omit_defaults=True, tag_field
         yield from super().problems()
         if (self.access_key_id is None) != (self.secret_key_sealed is None):
             yield "secret_access_key", "expected both access_key_id and secret_access_key, or neither"
-
-
-def _is_endpoint(text: str) -> bool:
-    try:
-        parts = urlsplit(text)
-        port_is_valid = parts.port is None or parts.port > 0
-    except ValueError:
-        return False
-    bare = parts.path in ("", "/") and not parts.query and not parts.fragment
-    return parts.scheme in ("http", "https") and bool(parts.hostname) and "@" not in text and bare and port_is_valid
 
 
 Target = DirectoryTarget | S3Target

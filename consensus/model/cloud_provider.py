@@ -10,6 +10,7 @@ from msgspec import Meta, Struct, field
 
 from consensus.model.namespace import Name
 from consensus.model.observability_settings import URL_PATTERN, SecretName
+from consensus.model.urls import url_problems
 
 ProviderType = Literal["aws", "azure", "gcp", "hetzner", "digitalocean"]
 Word = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*\Z", max_length=100)]
@@ -49,6 +50,8 @@ class CloudProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """The errors that the types cannot catch, as pairs of field path and message."""
         if self.endpoint and re.fullmatch(URL_PATTERN, self.endpoint) is None:
             yield "endpoint", f"expected a URL without a login, got {self.endpoint!r}"
+        elif self.endpoint:
+            yield from url_problems("endpoint", self.endpoint)
         if not self.secret and self.provider_type not in _WITH_ROLE:
             yield (
                 "secret",

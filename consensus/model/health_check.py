@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Annotated, Literal
 
@@ -16,6 +17,9 @@ ProbePort = Annotated[int, Meta(ge=1, le=65535)] | PortName
 Command = Annotated[str, Meta(min_length=1)] | Annotated[list[str], Meta(min_length=1)]
 NO_PORT = "required, since there is no tcp port in `ports`"
 ANY_GOOD_STATUS = "200-399"
+_HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")
+"""A token of RFC 9110."""
+_HEADER_VALUE = re.compile(r"[\t -~]*")
 
 
 def status_ranges(value: int | str) -> list[tuple[int, int]]:
@@ -165,5 +169,10 @@ def http_problems(probe: HttpProbe) -> Iterator[tuple[str, str]]:
     except ValueError as error:
         yield "http.status", str(error)
     for name, value in probe.headers.items():
-        if not name or any(character in name + value for character in "\r\n\0") or ":" in name:
-            yield "http.headers", f"expected names and values of one line, got {name!r}"
+        if not _HEADER_NAME.fullmatch(name):
+            yield "http.headers", f"expected names of headers such as X-Token, got {name[:100]!r}"
+        elif not _HEADER_VALUE.fullmatch(value) or value != value.strip():
+            hint = " (müller.test is xn--mller-kva.test)" if name.lower() == "host" and not value.isascii() else ""
+            yield "http.headers", f"expected one line of ASCII without spaces around it in {name}{hint}"
+        elif name.lower() == "content-length" and value != "0":
+            yield "http.headers", f"expected no {name}: the request has no body"

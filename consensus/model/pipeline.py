@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Annotated
-from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct, field
 
@@ -23,6 +23,7 @@ from consensus.model.pipeline_step import (
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.quantity import Duration, duration_problems, duration_s
 from consensus.model.strategy import ABTesting, Strategy
+from consensus.model.urls import url_problems
 
 LEAST_POLL_S = 10.0
 Path = Annotated[str, Meta(min_length=1, max_length=1024)]
@@ -202,17 +203,10 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 def _url_problems(name: str, text: str, schemes: tuple[str, ...]) -> Iterator[tuple[str, str]]:
-    expected = " or ".join(f"{scheme}://" for scheme in schemes)
-    try:
-        parts = urlsplit(text)
-        # Empty and too long parts of names raise a ValueError, too.
-        has_host = bool((parts.hostname or "").encode("idna")) and (parts.port is None or parts.port > 0)
-    except ValueError:
-        has_host = False
-    if not has_host or parts.scheme not in schemes or not text.isprintable() or " " in text:
-        yield name, f"expected a URL that begins with {expected}, got {text[:200]!r}"
-    elif "@" in parts.netloc:
+    if re.match("[^/]*//[^/]*@", text):
         yield name, "expected no user and password, which all readers of pipelines could see: use repository_secret"
+    else:
+        yield from url_problems(name, text, schemes)
 
 
 def is_ref(name: str) -> bool:

@@ -17,8 +17,9 @@ from msgspec import Struct, inspect
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.image_settings import ImageSettings
 from consensus.model.network import OverlaySettings
-from consensus.model.observability_settings import LoggingSettings, MetricsSettings, TracingSettings
+from consensus.model.observability_settings import URL_PATTERN, LoggingSettings, MetricsSettings, TracingSettings
 from consensus.model.scheduling import SchedulerSettings
+from consensus.model.urls import url_problems
 
 Value = bool | int | float | str
 T = TypeVar("T", bound=Struct)
@@ -51,6 +52,7 @@ class SettingKind(Struct, frozen=True):
     Attributes:
         expected: describes valid values, as in "expected true or false".
         level: the feature level that the cluster needs to store it.
+        is_url: whether values may be URLs.
     """
 
     key: str
@@ -59,6 +61,7 @@ class SettingKind(Struct, frozen=True):
     expected: str
     description: str
     level: int = 1
+    is_url: bool = False
 
     def parsed(self, value: Value) -> Value:
         """`value`, converted to the type of the setting.
@@ -71,6 +74,14 @@ class SettingKind(Struct, frozen=True):
             return getattr(msgspec.convert({field: value}, self.section), field)  # type: ignore[no-any-return]
         except msgspec.ValidationError:
             raise ValueError(f"{self.key}: expected {self.expected}, got {_shown(value)}") from None
+
+    def checked(self, value: Value) -> Value:
+        """As `parsed`, for requests: it also refuses values that earlier versions have stored, but that cannot work."""
+        parsed = self.parsed(value)
+        if self.is_url and isinstance(parsed, str) and "://" in parsed:
+            for key, message in url_problems(self.key, parsed, [parsed.partition("://")[0]]):
+                raise ValueError(f"{key}: {message}")
+        return parsed
 
 
 def kinds() -> Mapping[str, SettingKind]:
@@ -127,6 +138,7 @@ def _kinds_of(name: str, section: type[Struct]) -> list[SettingKind]:
                 notes.get("expected") or _expected(inner),
                 notes.get("description", ""),
                 _LEVELS.get(name, 1),
+                is_url=isinstance(inner, inspect.StrType) and URL_PATTERN in (inner.pattern or ""),
             )
         )
     return kinds

@@ -27,7 +27,7 @@ from consensus.model.isolation import Isolation, NetworkName, isolation
 from consensus.model.mounts import BindMount, Id, VolumeMount, mount_paths, mount_problems, sharing_problems
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.node import Taint
-from consensus.model.quantity import Duration, duration_s, unreadable
+from consensus.model.quantity import MOST_BYTES, Duration, duration_s, memory_bytes, unreadable
 from consensus.model.resources import Resources, together
 from consensus.model.side_container import SideContainer
 
@@ -251,6 +251,16 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
                 expected = f"expected at most `stop_grace_period`, which is {self.stop_grace_period}"
                 yield f"{prefix}pre_stop.timeout", expected
 
+    def _sum_problems(self) -> Iterator[tuple[str, str]]:
+        running = [self.resources, *(each.resources for each in self.sidecars)]
+        for name in ("memory", "memory_limit"):
+            try:
+                total_bytes = sum(memory_bytes(getattr(each, name) or 0) for each in running)
+            except ValueError:
+                continue  # Other checks name the field.
+            if total_bytes > MOST_BYTES:
+                yield f"resources.{name}", f"expected at most {MOST_BYTES >> 40}T together with the sidecars"
+
     def problems(self) -> Iterator[tuple[str, str]]:
         """Checks beyond the types: pairs of field path and what was expected there."""
         yield from super().problems()
@@ -266,6 +276,7 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
                 if kind == "init_containers":
                     yield from ((f"{kind}[{i}].{name}", text) for name, text in container.problems_as_init())
         yield from ((f"resources.{name}", text) for name, text in self.resources.problems())
+        yield from self._sum_problems()
         yield from unreadable("stop_grace_period", duration_s, self.stop_grace_period)
         yield from self._pre_stop_problems()
         for name in ("node_affinity", "service_affinity"):

@@ -1,0 +1,113 @@
+"""Finds the values in a request body that its types allow, but that can work in no field of their kind.
+
+Every write passes here, also as an operation of a batch, a stack, manifests or a Helm release. Stored rows do not, so
+what earlier versions have accepted still opens.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Iterator
+from functools import cache
+from typing import Any
+
+from msgspec import Struct, inspect
+
+Problems = Iterator[tuple[str, str]]
+
+_SUSPECT = re.compile(rb'\\u00[01]|\\u007[fF]|\\[bf]|\x7f|\\n"|\d{19}')
+"""JSON without a match has none of these values, and need not be walked."""
+_CONTROL = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f]")
+"""All control characters but the tab and line breaks."""
+_NUL = re.compile(r"\0")
+_SURROGATE = re.compile("[\ud800-\udfff]")
+_FOR_PROGRAMS = frozenset(
+    {"command", "args", "entrypoint", "env", "environment", "build_args", "build_command", "test_command"}
+)
+"""Fields that a program gets as they are. Escape sequences are usual there, but NUL would end the text."""
+_OPAQUE = frozenset({"password", "current_password", "passphrase", "file", "variables", "overrides"})
+"""Fields with any characters: secrets, and documents that have a parser of their own."""
+_DATA = frozenset({"value", "content"})
+"""As `_OPAQUE`, beside a field `encoding`."""
+_WHOLE_NUMBERS = range(-(1 << 63), 1 << 63)
+"""What the log can store, and what container engines and the Go client can read."""
+
+
+def value_problems(data: bytes, body: Any, kind: Any) -> Problems:
+    """The problems of `body`, which is the JSON `data` as a `kind`, as pairs of field path and message.
+
+    Fields of any type, such as the values of a chart, are left out: they are checked in the objects made of them.
+    """
+    if _SUSPECT.search(data):
+        yield from _problems(body, _type_of(kind), "", _CONTROL)
+
+
+@cache
+def _type_of(kind: Any) -> inspect.Type:
+    return inspect.type_info(kind)
+
+
+def _problems(value: Any, kind: inspect.Type, path: str, forbidden: re.Pattern[str]) -> Problems:
+    match kind:
+        case inspect.Metadata():
+            yield from _problems(value, kind.type, path, forbidden)
+        case inspect.UnionType():
+            for each in kind.types:
+                yield from _problems(value, each, path, forbidden)
+        case inspect.StructType() if type(value) is kind.cls:
+            yield from _field_problems(value, kind, path)
+        case inspect.CollectionType() if isinstance(value, list | tuple | set | frozenset):
+            for i, item in enumerate(value):
+                yield from _problems(item, kind.item_type, f"{path}[{i}]", forbidden)
+        case inspect.DictType() if isinstance(value, dict):
+            # Null removes an entry, which must be possible for every key that was stored.
+            for key, item in ((key, item) for key, item in value.items() if item is not None):
+                yield from _problems(key, kind.key_type, path, _CONTROL)
+                yield from _problems(item, kind.value_type, _below(path, key), forbidden)
+        case inspect.StrType() if isinstance(value, str):
+            if found := forbidden.search(value):
+                yield path, f"expected text without control characters, got {found[0]!r} at position {found.start()}"
+            # `$` also matches before a last line break.
+            elif kind.pattern is not None and value.endswith("\n"):
+                yield path, "expected no line break at the end"
+        case inspect.IntType() if isinstance(value, int) and value not in _WHOLE_NUMBERS:
+            yield path, f"expected a number from {_WHOLE_NUMBERS[0]} to {_WHOLE_NUMBERS[-1]}"
+
+
+def _field_problems(value: Struct, kind: inspect.StructType, path: str) -> Problems:
+    for field in kind.fields:
+        if field.name in _OPAQUE or (field.name in _DATA and hasattr(value, "encoding")):
+            continue
+        forbidden = _NUL if field.name in _FOR_PROGRAMS else _CONTROL
+        yield from _problems(getattr(value, field.name), field.type, _below(path, field.encode_name), forbidden)
+
+
+def near_json_problems(data: bytes) -> Problems:
+    """The fields by which `data` is no JSON, although many libraries write it. Empty if it has other errors."""
+    try:
+        yield from unencodable(json.loads(data), "")
+    except (ValueError, RecursionError):
+        return
+
+
+def unencodable(value: Any, path: str) -> Problems:
+    """The values in a document of lists and dicts that JSON cannot have: NaN, infinity, and lone surrogates."""
+    if isinstance(value, dict):
+        for key, item in value.items():
+            yield from unencodable(key, path)
+            yield from unencodable(item, _below(path, key))
+    elif isinstance(value, list):
+        for i, item in enumerate(value):
+            yield from unencodable(item, f"{path}[{i}]")
+    elif isinstance(value, float) and not math.isfinite(value):
+        yield path, f"expected a finite number, got {value}"
+    elif isinstance(value, str) and (found := _SURROGATE.search(value)):
+        yield path, f"expected Unicode text, got the lone surrogate {found[0]!a} at position {found.start()}"
+
+
+def _below(path: str, key: object) -> str:
+    name = str(key)[:100]
+    name = name if name.isprintable() else ascii(name)
+    return f"{path}.{name}" if path else name

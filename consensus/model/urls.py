@@ -1,0 +1,60 @@
+"""Checks of the URLs and servers that users name. Errors are pairs of field and message.
+
+They are for requests only. Stored rows may have values that do not pass, since earlier versions accepted them.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Collection, Iterator
+
+HTTP = ("http", "https")
+_URL = re.compile(r"(?P<scheme>[A-Za-z+]+)://(?P<server>[^/?#]*).*")
+_SERVER = re.compile(r"(?P<host>\[[^\]]*\]|[^:]*)(:(?P<port>.*))?", re.DOTALL)
+_HOST_NAME = re.compile(rb"[\w-]+(\.[\w-]+)*\.?")
+_LONGEST_NAME = 253
+
+
+def url_problems(
+    field: str, text: str, schemes: Collection[str] = HTTP, *, login: bool = False
+) -> Iterator[tuple[str, str]]:
+    """Why no request can be sent to the URL `text`. `login`: whether it may have a user and a password.
+
+    No message has the URL's login or path, which may be secret.
+    """
+    url = _URL.fullmatch(text)
+    if url is None or url["scheme"].lower() not in schemes:
+        yield field, f"expected a URL that begins with {' or '.join(f'{scheme}://' for scheme in schemes)}"
+    elif not text.isprintable() or " " in text:
+        yield field, "expected a URL without spaces and control characters"
+    elif "@" in url["server"] and not login:
+        yield field, "expected a URL without a login"
+    elif re.search(r"[\[\]]", url["server"].rpartition("@")[0]):
+        yield field, "expected a login with %5B and %5D instead of [ and ]"
+    else:
+        yield from server_problems(field, url["server"].rpartition("@")[2])
+
+
+def server_problems(field: str, text: str) -> Iterator[tuple[str, str]]:
+    """Why `text` is not ``HOST`` or ``HOST:PORT``, with IPv6 addresses in brackets."""
+    server = _SERVER.fullmatch(text)
+    host, port = (text, "") if server is None else (server["host"], server["port"])
+    if not _is_host(host):
+        yield field, f"expected a host name or an IP address, got {host[:100]!r}"
+    elif port and not (re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) < 65536):
+        yield field, f"expected a port from 1 to 65535, got {port[:20]!r}"
+
+
+def _is_host(text: str) -> bool:
+    try:
+        if text.startswith("[") and text.endswith("]"):
+            ipaddress.IPv6Address(text[1:-1])
+            return True
+        if re.fullmatch(r"[0-9]+(\.[0-9]+){3}", text):
+            ipaddress.IPv4Address(text)
+        # The codec refuses empty and too long labels.
+        name = text.encode("idna")
+    except ValueError:
+        return False
+    return len(name) <= _LONGEST_NAME and _HOST_NAME.fullmatch(name) is not None
