@@ -23,7 +23,8 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 - `storage`: opens the data directory and checks its files against each other. `offline`: works on a stopped node.
 - `journal`: the log in memory, with its queued changes. `durability`, `flush_thread`: when and where they are synced.
 - `journal_segments`, `segment`, `record`: the log on disk: a folder, a file of it, and an entry in that.
-- `journal_mark`: how much of the log is durable. `votes`: term and vote.
+- `journal_mark`: how much of the log is durable. `commit_mark`: how much of it is committed.
+- `votes`: term and vote.
 - `one_file_journal`: converts the log of earlier versions.
 - `snapshot`, `snapshot_store`: a snapshot file, and its transfer to followers.
 - `durable_file`: replaces a small file atomically, and detects damage.

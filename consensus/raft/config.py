@@ -49,6 +49,9 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     apply_slice_s: float = 0.005
     """How long a tick applies entries before it yields to the event loop."""
 
+    commit_mark_s: float = 0.1
+    """The shortest time between two writes of the commit mark, each of which is an fdatasync. A node that is killed
+    and then finds no leader lacks the entries of about this time."""
     segment_bytes: int = SEGMENT_BYTES
     """The size of one file of the log. Compaction removes whole files, so up to this much is kept in excess."""
     snapshot_after_entries: int = 10_000

@@ -27,7 +27,9 @@ _INBOX_MAX = 10_000
 class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membership, Compaction):
     """One node's consensus. Takes messages and commands, and produces messages and applied entries. Never blocks."""
 
-    def __init__(self, *, applied_index: int, committed_voters: tuple[int, VoterSet], **parts: Any) -> None:
+    def __init__(
+        self, *, applied_index: int, committed_voters: tuple[int, VoterSet], commit_index: int = 0, **parts: Any
+    ) -> None:
         self._inbox: deque[tuple[str, Message]] = deque()
         self._has_commands = False
         self._batch_entries = 0
@@ -36,7 +38,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         super().__init__(**parts)
         self.committed_voters_index, self.committed_voters = committed_voters
         self._SyncObj__raftLastApplied = applied_index
-        self._SyncObj__raftCommitIndex = applied_index
+        self._SyncObj__raftCommitIndex = max(applied_index, commit_index)
 
     def receive(self, node_id: str, body: Any) -> None:
         """Queue a message from a link for the next tick. Drops malformed messages, and all while the queue is full."""

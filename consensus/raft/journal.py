@@ -163,7 +163,7 @@ class Journal:
         self.revision += 1
 
     def getRaftCommitIndex(self) -> int:
-        """The first entry's index. Raft does not store the commit index: a node learns it from the leader."""
+        """The first entry's index. `Core` sets the commit index at the start, from the commit mark."""
         return self._entries[0].index
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
@@ -184,6 +184,11 @@ class Journal:
         self.durable_index = self._flushing_index = 0
         self._queue(_Restart(base))
         self.cut(0)
+
+    def rewrite(self, entries: Sequence[Entry]) -> None:
+        """Replace all entries on disk atomically. Blocks; only for a stopped node, whose journal is closed next."""
+        self._segments.restart(entries[0], entries[1:])
+        self._segments.sync()
 
     @property
     def first(self) -> Entry:

@@ -150,10 +150,10 @@ class JournalSegments:
             self._remove([self._segments[0].number])
             del self._segments[0]
 
-    def restart(self, base: Entry) -> None:
-        """Replace the whole log by the entry `base`, atomically and durably."""
+    def restart(self, base: Entry, following: Sequence[Entry] = ()) -> None:
+        """Replace the whole log by the entry `base` and those `following` it, atomically and durably."""
         number, replaced = self._segments[-1].number + 1, [segment.number for segment in self._segments]
-        fresh = create_segment(self._folder, number, [base], first_index=base.index, restarts=True)
+        fresh = create_segment(self._folder, number, [base, *following], first_index=base.index, restarts=True)
         self._open_last([fresh], fresh.length)
         self._remove(replaced)
 

@@ -12,6 +12,7 @@ import msgspec
 import structlog
 import trio
 
+from .commit_mark import CommitMark
 from .config import RaftConfig
 from .core import Core
 from .durability import Durability
@@ -106,19 +107,24 @@ class RaftNode(StateTransfer):
     # Running.
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Take part in the cluster until cancelled. Reports `started` once the state is restored from disk.
+        """Take part in the cluster until cancelled.
+
+        Reports `started` once the state is restored from disk: the snapshot, and the entries after it that are known
+        to be committed. Later entries wait for a leader.
 
         Raises:
             StorageError: the files cannot be used.
             OSError: the disk fails.
         """
         storage = await trio.to_thread.run_sync(self._open)
+        mark = CommitMark(self._data_dir, storage.journal, 0)
         try:
+            mark.index = await trio.to_thread.run_sync(storage.read_commit_index)
             if storage.snapshot is not None:
                 (await trio.to_thread.run_sync(self._machine.load, storage.snapshot.state))()
                 storage.snapshot = None
             durability = Durability(storage.journal)
-            core = self._make_core(storage, durability)
+            core = self._make_core(storage, durability, mark.index)
             self._pump = pump = Pump(core, self._observe)
             durability.flushed, core.pump_soon = pump.flushed, pump.kick
             async with trio.open_nursery() as nursery:
@@ -130,14 +136,25 @@ class RaftNode(StateTransfer):
                 nursery.start_soon(durability.run)
                 nursery.start_soon(self._keep_voters)
                 self._observe()
+                nursery.start_soon(pump.run)
+                await self._applied.wait(mark.index)
                 task_status.started()
-                await pump.run()
+                await self._keep_commit_mark(core, mark)
         finally:
+            commit_index = self.commit_index
             if self._core is not None:
                 self._core.transport.destroy()
                 self._core = None
                 self._observe()
+            with trio.CancelScope(shield=True):
+                await mark.advance(commit_index)
             storage.close()
+
+    async def _keep_commit_mark(self, core: Core, mark: CommitMark) -> None:
+        while True:
+            await self._applied.wait(mark.index + 1)
+            await mark.advance(core.raftCommitIndex)
+            await trio.sleep(self._config.commit_mark_s)
 
     def _open(self) -> Storage:
         if self._first_voters is not None:
@@ -145,7 +162,7 @@ class RaftNode(StateTransfer):
             self._first_voters = None
         return open_storage(self._data_dir, self.node_id, self._config.segment_bytes)
 
-    def _make_core(self, storage: Storage, durability: Durability) -> Core:
+    def _make_core(self, storage: Storage, durability: Durability, commit_index: int) -> Core:
         core = Core(
             node_id=self.node_id,
             config=self._config,
@@ -158,6 +175,7 @@ class RaftNode(StateTransfer):
             rng=self._rng,
             clock=trio.current_time,
             applied_index=storage.applied_index,
+            commit_index=commit_index,
             committed_voters=storage.committed_voters,
         )
         durability.full = core.set_storage_full

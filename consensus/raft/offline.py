@@ -1,25 +1,29 @@
-"""Work on the files of a stopped node: inspect them, and recover a cluster that has lost its quorum.
+"""Work on the files of a stopped node: inspect and repair them, and recover a cluster that has lost its quorum.
 
 All functions block. They take the node's lock, which keeps a daemon from using the files at the same time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import shutil
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
 
-from .record import Entry
-from .snapshot import Snapshot, SnapshotHeader, write_snapshot
+from ..durable import sync_directory
+from .durable_file import replace_durably
+from .record import NO_OP, Entry
+from .snapshot import Snapshot, SnapshotHeader, base_entry, write_snapshot
 from .storage import Storage, create_storage, open_storage
 from .voter_set import Identity, VoterChange, VoterSet, encode_change, load_identity
 from .votes import Votes, load_votes, save_votes
 
 
 class Inspection(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of a data directory. Entries up to `last_index` are in the log, but the last ones may not be
-    committed."""
+    """The content of a data directory. Entries up to `last_index` are in the log, and those up to `committed_index`
+    are known to be committed."""
 
     node_id: str
     term: int
@@ -29,6 +33,7 @@ class Inspection(msgspec.Struct, frozen=True, kw_only=True):
     snapshot_bytes: int
     segments: int
     first_index: int
+    committed_index: int
     last_index: int
     last_term: int
 
@@ -52,6 +57,7 @@ def inspect(data_dir: Path) -> Inspection:
             snapshot_bytes=0 if snapshot is None else len(snapshot.state),
             segments=storage.journal.segments,
             first_index=storage.journal.first.index,
+            committed_index=storage.read_commit_index(),
             last_index=storage.journal.last.index,
             last_term=storage.journal.last.term,
         )
@@ -61,12 +67,8 @@ def inspect(data_dir: Path) -> Inspection:
 
 def read(data_dir: Path) -> tuple[Snapshot | None, list[Entry]]:
     """Read the snapshot and the entries after it. Raises as `inspect`."""
-    storage = _open(data_dir)
-    try:
-        since = storage.snapshots.index
-        return storage.snapshot, [entry for entry in storage.journal[:] if entry.index > since]
-    finally:
-        storage.close()
+    with open_stopped(data_dir) as stopped:
+        return stopped.snapshot, stopped.entries
 
 
 def begin(data_dir: Path, node_id: str, state: Iterable[bytes], *, index: int, term: int) -> None:
@@ -104,6 +106,70 @@ def make_sole_voter(data_dir: Path) -> Inspection:
     finally:
         storage.close()
     return inspect(data_dir)
+
+
+class StoppedLog:
+    """The locked files of a stopped node, for a repair. After a change, only close them.
+
+    Attributes:
+        snapshot: the state at some index, or None.
+        entries: those after the snapshot.
+        first_index, last_index: the ends of the log, which may begin before the snapshot.
+        committed_index: the newest entry that is known to be committed.
+    """
+
+    def __init__(self, data_dir: Path, storage: Storage) -> None:
+        self._data_dir = data_dir
+        self._storage = storage
+        self.snapshot = storage.snapshot
+        self.entries = [entry for entry in storage.journal[:] if entry.index > storage.snapshots.index]
+        self.first_index, self.last_index = storage.journal.first.index, storage.journal.last.index
+        self.committed_index = storage.read_commit_index()
+
+    def find_term(self, index: int) -> int | None:
+        """Return the term of the entry `index`; None if the log does not have it."""
+        journal = self._storage.journal
+        return journal.at(index).term if journal.holds(index) else None
+
+    def copy_to(self, folder: Path) -> None:
+        """Copy all files durably to `folder`, which must not exist. After an OSError no part of a copy is left."""
+        folder.mkdir(mode=0o700)
+        try:
+            for path in sorted(self._data_dir.rglob("*")):
+                target = folder / path.relative_to(self._data_dir)
+                if path.is_dir():
+                    target.mkdir(mode=0o700)
+                else:
+                    replace_durably(target, [path.read_bytes()])
+            sync_directory(folder.parent)
+        except OSError:
+            shutil.rmtree(folder, ignore_errors=True)
+            raise
+
+    def blank(self, indexes: Collection[int]) -> None:
+        """Replace these entries by empty ones of the same terms, atomically. All other entries stay."""
+        journal = self._storage.journal
+        journal.rewrite([Entry(NO_OP, e.index, e.term) if e.index in indexes else e for e in journal[:]])
+
+    def replace_state(self, index: int, state: Iterable[bytes]) -> None:
+        """Make `state` the snapshot at the committed entry `index`. Later entries stay.
+
+        Earlier entries are dropped, so that a node that lacks them gets this snapshot instead.
+        """
+        journal = self._storage.journal
+        header = SnapshotHeader(index, journal.at(index).term, self._storage.voters.at(index))
+        write_snapshot(self._data_dir / "snapshot", header, state)
+        journal.rewrite([base_entry(header), *(entry for entry in journal[:] if entry.index > index)])
+
+
+@contextmanager
+def open_stopped(data_dir: Path) -> Iterator[StoppedLog]:
+    """Open and lock the files of a stopped node. Raises as `inspect`."""
+    storage = _open(data_dir)
+    try:
+        yield StoppedLog(data_dir, storage)
+    finally:
+        storage.close()
 
 
 def _open(data_dir: Path) -> Storage:

@@ -4,6 +4,7 @@
 - `votes`: term and vote.
 - `log`: a folder with the log's segments.
 - `snapshot`: the state at some index.
+- `committed`: the newest entry that is known to be committed.
 - `lock`: locked while a process uses the directory.
 
 All functions block: call them in a worker thread.
@@ -19,6 +20,7 @@ from pathlib import Path
 import structlog
 
 from ..durable import sync_directory
+from .commit_mark import read_commit_mark, write_commit_mark
 from .errors import StorageDamaged, StorageMisused
 from .journal import Journal
 from .journal_segments import SEGMENT_BYTES, JournalSegments, create_segments, open_segments
@@ -57,6 +59,12 @@ class Storage:
     def applied_index(self) -> int:
         """The index of the snapshot, or that of the log's first entry, which is empty, if there is no snapshot."""
         return self.snapshots.index or self.journal.first.index
+
+    def read_commit_index(self) -> int:
+        """Return the index of the newest entry in the log that is known to be committed."""
+        index, term = read_commit_mark(self._data_dir)
+        is_in_log = self.journal.holds(index) and self.journal.at(index).term == term
+        return max(self.applied_index, index if is_in_log else 0)
 
     @property
     def committed_voters(self) -> tuple[int, VoterSet]:
@@ -101,6 +109,7 @@ def create_storage(data_dir: Path, node_id: str, voters: Sequence[str]) -> None:
     if used:
         raise StorageMisused(f"{data_dir} already has a node's files; start that node without founding or joining")
     save_votes(data_dir / "votes", Votes())
+    write_commit_mark(data_dir, 0, 0)
     create_segments(data_dir / "log", [Entry(NO_OP, 1, 0)])
     save_identity(data_dir / "identity", Identity(node_id, tuple(sorted(voters))))
     sync_directory(data_dir.parent)

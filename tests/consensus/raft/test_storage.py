@@ -157,9 +157,10 @@ def test_a_log_in_one_file_becomes_segments(data_dir, torn):
     one_file_journal(data_dir)
     with (data_dir / "journal").open("ab") as file:
         file.write(torn)
+    names = {"identity", "votes", "committed", "snapshot", "log", "lock"}
     for _ in range(2):
         assert list(reopen(data_dir).journal[:]) == ENTRIES
-        assert {path.name for path in data_dir.iterdir()} == {"identity", "votes", "snapshot", "log", "lock"}
+        assert {path.name for path in data_dir.iterdir()} == names
 
 
 @pytest.mark.parametrize("failing", ["rename", "fsync", "fdatasync", "unlink"])

@@ -1,0 +1,93 @@
+"""Without a leader, a node applies the entries that it knows to be committed, and no others."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus.raft import ProposalError, RaftConfig, commit_mark
+from consensus.raft.commit_mark import read_commit_mark, write_commit_mark
+from consensus.raft.offline import read
+
+WRITTEN = [b"0", b"1", b"2"]
+
+
+@pytest.fixture
+def config() -> RaftConfig:
+    """The default timeouts, with which a busy machine does not change the leader."""
+    return RaftConfig()
+
+
+async def write(cluster):
+    await cluster.grow("a", "b", "c")
+    leader = await cluster.leader()
+    for entry in WRITTEN:
+        await leader.propose(entry, timeout_s=30)
+    await cluster.settle()
+    return leader
+
+
+async def stop_all(cluster) -> None:
+    for member in cluster.members.values():
+        await member.kill()
+
+
+async def test_a_lone_node_applies_committed_entries_and_not_its_own_tail(cluster):
+    leader = await write(cluster)
+    name = leader.node_id
+    cluster.network.cut({name}, set(cluster.members) - {name})
+    with pytest.raises(ProposalError):
+        await leader.propose(b"uncommitted", timeout_s=0.1)
+    await stop_all(cluster)
+    assert read(cluster.path / name)[1][-1].command.endswith(b"uncommitted")
+    for member in cluster.members.values():
+        node = await member.start()
+        assert (member.machine.entries, node.leader_id) == (WRITTEN, None)
+        await member.kill()
+
+
+async def test_the_mark_follows_while_the_node_runs(cluster):
+    """A power cut leaves no time to write it."""
+    leader = await write(cluster)
+    with trio.fail_after(30):
+        for name in cluster.members:
+            while read_commit_mark(cluster.path / name)[0] < leader.commit_index:  # noqa: ASYNC110 - a file
+                await trio.sleep(0.01)
+
+
+async def test_a_mark_that_does_not_fit_the_log_is_ignored(cluster):
+    await write(cluster)
+    await stop_all(cluster)
+    folder: Path = cluster.path / "a"
+    index, term = read_commit_mark(folder)
+    file = folder / commit_mark.NAME
+    whole = file.read_bytes()
+    for damage in (
+        file.unlink,
+        lambda: file.write_bytes(whole[:-1]),
+        lambda: file.write_bytes(bytes([whole[0] - 1]) + whole[1:]),
+        lambda: write_commit_mark(folder, index, term + 1),
+        lambda: write_commit_mark(folder, index + 1000, term),
+    ):
+        damage()
+        await cluster["a"].start()
+        assert cluster["a"].machine.entries == []
+        await cluster["a"].kill()
+
+
+async def test_a_node_goes_on_if_the_mark_cannot_be_written(cluster, monkeypatch):
+    attempted = trio.Event()
+
+    def refuse(*_):
+        trio.from_thread.run_sync(attempted.set)
+        raise OSError(errno.ENOSPC, "no room")
+
+    monkeypatch.setattr(commit_mark, "write_commit_mark", refuse)
+    await cluster.found("a")
+    leader = await cluster.leader()
+    await attempted.wait()
+    assert (await leader.propose(b"still", timeout_s=30)).result == 1
+    await cluster["a"].kill()
