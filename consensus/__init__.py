@@ -8,6 +8,7 @@ entry.py        a command with its id and origin, encoded for the log
 state.py        the immutable tables, each declared in one place (table.py), and their indexes; tables.py: all tables
 draft.py        the next State while a command is applied
 machine.py      the state machine: applies each command once, and returns its answer
+failed_entry.py     describes an entry that cannot be applied; dropping.py: removes a row outside the log
 steps.py        long work in steps
 digest.py       the version of a row; fingerprint.py: the version of the whole replica
 features.py     which commands every node of the cluster can apply

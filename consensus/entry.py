@@ -47,6 +47,10 @@ class Part(Struct, frozen=True, kw_only=True, omit_defaults=True):
     data: bytes
 
 
+class NewerEntry(msgspec.DecodeError):
+    """The entry needs a higher feature level than this version supports."""
+
+
 MAX_ENTRY_BYTES = 128 * 1024
 _PART_DATA_BYTES = MAX_ENTRY_BYTES - 1024
 _ENTRY, _PART = b"\x01", b"\x02"
@@ -93,5 +97,5 @@ def decode_entry(data: bytes | memoryview) -> Entry:
     """Decode a whole entry. Raises msgspec.DecodeError if this version does not know it."""
     level = _level_decoder.decode(data).level
     if level > features.LEVEL:
-        raise msgspec.DecodeError(features.not_known(level, "the entry"))
+        raise NewerEntry(features.not_known(level, "the entry"))
     return _entry_decoder.decode(data)

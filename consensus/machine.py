@@ -6,7 +6,9 @@ once: a repeated one gets its first answer again (Ongaro's thesis, §6.3).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Set
+import traceback
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -18,6 +20,7 @@ from consensus.apply.origin import apply_entry
 from consensus.draft import Draft
 from consensus.entry import CommandId, Entry, Part, decode, decode_entry
 from consensus.events import EventLog
+from consensus.failed_entry import FailedEntry, describe_failure
 from consensus.fingerprint import Fingerprint, rows_after
 from consensus.outcomes import AnyOutcome, Done, beyond, conflict
 from consensus.state import State, freed_in_pieces
@@ -42,6 +45,19 @@ Written = Mapping[tuple[str, Any], None]
 """Rows, as (table, key)."""
 
 
+def _notify(listeners: Iterable[Callable[..., None]], *arguments: Any) -> None:
+    """Call each listener. Its error is logged and does not stop the replica, whose state it cannot have changed."""
+    for listener in listeners:
+        try:
+            listener(*arguments)
+        except Exception as error:
+            log.error("state_listener_failed", listener=getattr(listener, "__qualname__", "?"), exc_info=error)
+
+
+def _refuse_image(fault: str) -> Iterator[bytes]:
+    raise ValueError(f"the state is incomplete: {fault}")
+
+
 class Machine:
     """One node's replica of the state.
 
@@ -50,7 +66,7 @@ class Machine:
         index: the log index of the last applied entry.
         events: the history of events.
         watch: wakes tasks that wait for an index.
-        fault: the reason why this node can apply no further entries, or None.
+        failed_entry: the entry that could not be applied, after which this node applies no others; or None.
         fingerprint: the fingerprint of the state and of all applied entries; see fingerprint.py.
         checkpoints: the fingerprint's chain after about every hundredth entry, by index. These are the same on all
             nodes.
@@ -61,7 +77,8 @@ class Machine:
         self.index = 0
         self.events = EventLog()
         self.watch = Watch()
-        self.fault: str | None = None
+        self.failed_entry: FailedEntry | None = None
+        self._applying: Entry | None = None
         self.fingerprint = Fingerprint()
         self.checkpoints: dict[int, bytes] = {}
         self._sessions: dict[str, _Session] = {}
@@ -71,6 +88,15 @@ class Machine:
         self._on_touch: list[Callable[[Set[str]], None]] = []
         self._on_write: list[Callable[[Written | None], None]] = []
         self._on_trace: list[Callable[[str, Written], None]] = []
+
+    @property
+    def fault(self) -> str | None:
+        """The reason why this node can apply no further entries, or None."""
+        return None if self.failed_entry is None else str(self.failed_entry)
+
+    def pass_over_failed_entry(self) -> None:
+        """Go on without the failed entry. Only for a copy of a replica: other nodes would not do the same."""
+        self.failed_entry = None
 
     def on_answer(self, listener: Callable[[CommandId, int, AnyOutcome], None]) -> None:
         """Call `listener(command id, index, outcome)` after each applied command. It must not raise."""
@@ -106,24 +132,26 @@ class Machine:
         self._on_write.remove(listener)
 
     def _touch(self, apps: Set[str]) -> None:
-        for listener in self._on_touch:
-            listener(apps)
+        _notify(self._on_touch, apps)
 
     def apply(self, index: int, data: bytes) -> AnyOutcome:
-        """Apply one log entry. Never raises: if this version cannot read the entry, `fault` is set."""
+        """Apply one log entry. Never raises: if that fails, the state stays as it was and `failed_entry` is set."""
         return finished(self.apply_in_steps(index, data))
 
     def apply_in_steps(self, index: int, data: bytes) -> Steps[AnyOutcome]:
         """As `apply`. The state changes in the last step; no other entry may be applied in between."""
         if self.fault is not None:
             return conflict(self.fault)
+        before, self._applying = self.state, None
         try:
             outcome = yield from self._apply(index, data)
         except Exception as error:
             # With further entries, this node's state would silently differ from that of the others.
-            self.fault = f"cannot apply entry {index}: {error!r}"
-            log.critical("state_machine_stopped", index=index, exc_info=error)
-            outcome = conflict(self.fault)
+            self.state, self.failed_entry = before, describe_failure(index, self._applying, error)
+            # Without the error's text, which may quote a value of the entry.
+            frames = "".join(traceback.format_tb(error.__traceback__))
+            log.critical("state_machine_stopped", index=index, reason=self.fault, exception=frames)
+            outcome = conflict(str(self.failed_entry))
         self.watch.advance(index)
         return outcome
 
@@ -136,7 +164,7 @@ class Machine:
                 self._fingerprint(previous, data, None, self.fingerprint.rows)
                 return Done()
             item = decode_entry(whole)
-        before, written = self.state, self._written
+        self._applying, before, written = item, self.state, self._written
         written.clear()
         try:
             outcome = yield from self._apply_once(index, item)
@@ -148,8 +176,7 @@ class Machine:
             # Not earlier: a snapshot between two steps must have them, because this entry is applied after it.
             self._parts.pop(part, None)
         self._fingerprint(previous, data, outcome, rows_after(self.fingerprint.rows, before, self.state, written))
-        for listener in self._on_answer:
-            listener(item.id, index, outcome)
+        _notify(self._on_answer, item.id, index, outcome)
         return outcome
 
     def _fingerprint(self, previous: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> None:
@@ -198,10 +225,8 @@ class Machine:
         if draft.touched_apps:
             self._touch(draft.touched_apps)
         if entry.origin is not None and entry.origin.trace:
-            for traced in self._on_trace:
-                traced(entry.origin.trace, draft.written)
-        for listener in self._on_write:
-            listener(draft.written)
+            _notify(self._on_trace, entry.origin.trace, draft.written)
+        _notify(self._on_write, draft.written)
         return outcome
 
     def _session(self, entry: Entry) -> _Session:
@@ -218,8 +243,11 @@ class Machine:
     def image(self) -> Callable[[], Iterator[bytes]]:
         """Freeze the current state. The returned function encodes it in pieces, in a worker thread.
 
-        That function raises StateDamaged if the state does not match its fingerprint.
+        That function raises StateDamaged if the state does not match its fingerprint, and ValueError after a failed
+        entry: the state then lacks entries that the log would drop for the snapshot.
         """
+        if self.fault is not None:
+            return partial(_refuse_image, self.fault)
         image = snapshot.Image(
             index=self.index,
             fingerprint=self.fingerprint,
@@ -267,7 +295,6 @@ class Machine:
             self._parts.setdefault(part.id, []).append(part)
         # Also those that were deleted since: a listener would keep them for good.
         self._touch(owners | self.state.task_owners)
-        for listener in self._on_write:
-            listener(None)
+        _notify(self._on_write, None)
         self.watch.advance(image.index)
         return freeing

@@ -46,6 +46,7 @@ cluster.py              the cluster and ``leave``; cluster_keys.py: the keys tha
                         join_token.py: tokens for new nodes
 admin.py                admin_config.py: cluster-wide settings; admin_files.py: backups and recovery;
                         admin_password.py: a new password for an admin; admin_service.py: the systemd unit
+                        admin_repairs.py: skips an entry or drops a row on a stopped node
 context.py              clusters to choose from; contexts.py: the file with their servers and tokens
 auth.py                 ``login`` and ``logout``; password_input.py: ``--password-stdin``; api_key.py: API keys
 user.py                 users; group.py: groups; role.py: roles

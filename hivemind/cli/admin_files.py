@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -16,20 +17,25 @@ from hivemind.cli.exits import Exit
 from hivemind.cli.output import show
 from hivemind.cli.session import Session, session_options
 
+if TYPE_CHECKING:
+    from consensus.failed_entry import FailedEntry
+    from hivemind.recovery.lacks import Lack
+
+_ENTRIES_SHOWN = 10
 _FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 _OUTPUT = click.option(
     "--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True
 )
 
 
-def _data_dir(*names: str, required: bool, text: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def data_dir_option(*names: str, required: bool, text: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     return click.option(
         *names, required=required, help=text, type=click.Path(exists=True, file_okay=False, path_type=Path)
     )
 
 
 @click.command()
-@_data_dir("--from", "data_dir", required=False, text="Read the data directory of a stopped node instead.")
+@data_dir_option("--from", "data_dir", required=False, text="Read the data directory of a stopped node instead.")
 @click.option("--stale", is_flag=True, help="Accept an older state; works without a leader.")
 @_FILE
 @session_options
@@ -42,16 +48,18 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
     """
     from hivemind.recovery import offline, restoring
 
-    try:
+    with reporting_problems():
         if data_dir is not None:
-            offline.back_up(data_dir, file)
+            failed = offline.back_up(data_dir, file)
             os.chmod(file, 0o600)
+            for entry in failed[:_ENTRIES_SHOWN]:
+                click.echo(f"warning: the backup lacks one command: {entry}", err=True)
+            if len(failed) > _ENTRIES_SHOWN:
+                click.echo(f"warning: it lacks {len(failed) - _ENTRIES_SHOWN} more", err=True)
         else:
             with private_file(file) as target:
                 session.run(lambda client: client.backup(target.write, consistent=not stale))
         about = restoring.describe(file)
-    except offline.PROBLEMS as error:
-        _fail(error)
     click.echo(f"Wrote the state at index {about['index']} to {file} ({about['apps']} apps, {about['users']} users)")
 
 
@@ -64,7 +72,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
     help="Empty directory to create the node in.",
 )
 @click.option("--name", help="ID of the new cluster's first node (default: derived from the hostname).")
-@_data_dir(
+@data_dir_option(
     "--key-from",
     required=False,
     text="Data directory of a node of the old cluster, or a copy of its `identity`; the key decrypts the secrets.",
@@ -76,7 +84,7 @@ def restore(file: Path, data_dir: Path, name: str | None, key_from: Path | None,
     The command creates the data directory of the first node; start its daemon afterwards. Apps, users, services,
     settings and all other state are restored. The old nodes are not: their containers are scheduled again on the new
     nodes. The CA and the join token are new, and users must log in again. Stop the old cluster on all machines where
-    the new one publishes ports.
+    the new one publishes ports. The command lists what the new cluster lacks, such as images and the data of volumes.
     """
     from hivemind.config import generated_name
     from hivemind.peer.errors import IdentityBroken, IdentityMissing
@@ -91,13 +99,13 @@ def restore(file: Path, data_dir: Path, name: str | None, key_from: Path | None,
     except (*offline.PROBLEMS, IdentityBroken, IdentityMissing) as error:
         _fail(error)
     click.echo(f"Restored {done.apps} apps and {done.users} users from index {done.index} as cluster {done.cluster}.")
+    ranges, encryption = ", ".join((*done.network.ranges, *done.network.ranges6)), done.network.encryption
+    click.echo(f"Its network is as before: {ranges}, services {done.network.service_range}, encryption {encryption}.")
     if key_from is None:
         click.echo(f"The secrets of cluster {done.previous_cluster} cannot be decrypted without --key-from.")
-    why = "" if key_from is None else f", because they were encrypted with a later key than those in {key_from}"
-    if done.lost_secrets:
-        click.echo(f"Give these secrets new values{why}: {', '.join(done.lost_secrets)}")
-    if done.lost_certificates:
-        click.echo(f"Upload these certificates again{why}: {', '.join(done.lost_certificates)}")
+    elif done.unreadable:
+        click.echo(f"Some values were encrypted with a later key than those in {key_from}.")
+    _show_lacks([*done.unreadable, *done.lacks])
     click.echo(f"Start the node:  hivemind daemon --data-dir {data_dir}")
     click.echo("Add more nodes:  hivemind cluster token")
     if done.admin_password is not None:
@@ -105,23 +113,25 @@ def restore(file: Path, data_dir: Path, name: str | None, key_from: Path | None,
 
 
 @click.command()
-@_data_dir("--from", "data_dir", required=True, text="Data directory of the stopped node to recover from.")
+@data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node to recover from.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def recover(data_dir: Path, yes: bool) -> None:
     """Recover from a lost quorum: make one stopped node the only voter.
 
     Choose the node with the highest log index (`hivemind admin inspect`). The cluster keeps everything in that node's
     log, including writes that were never acknowledged, and loses what only other nodes had. Do not start the other
-    nodes with their old files: empty their data directories, and join them as new nodes.
+    nodes with their old files: empty their data directories, and join them as new nodes. The command lists what only
+    they had, such as images and the data of volumes.
     """
     from hivemind.recovery import offline
 
     if not yes:
         click.confirm(f"Make the node in {data_dir} the only voter of its cluster? This cannot be undone.", abort=True)
-    try:
-        show("table", offline.recover(data_dir))
-    except offline.PROBLEMS as error:
-        _fail(error)
+    with reporting_problems():
+        recovered = offline.recover(data_dir)
+    show("table", recovered.summary)
+    _show_lacks(recovered.elsewhere)
+    warn_of_entries(recovered.failed, data_dir)
 
 
 @click.command()
@@ -131,14 +141,19 @@ def inspect(path: Path, output: str) -> None:
     """Summarize a backup FILE, or the DATA_DIR of a stopped node: log index, voters and contents."""
     from hivemind.recovery import offline, restoring
 
-    try:
-        show(output, offline.describe(path) if path.is_dir() else restoring.describe(path))
-    except offline.PROBLEMS as error:
-        _fail(error)
+    with reporting_problems():
+        if path.is_dir():
+            node = offline.describe(path)
+            show(output, node.summary)
+            warn_of_entries(node.failed, path)
+        else:
+            show(output, restoring.describe(path))
 
 
 @click.command()
-@_data_dir("--data-dir", required=False, text="Data directory of a running or stopped node (default: as for `daemon`).")
+@data_dir_option(
+    "--data-dir", required=False, text="Data directory of a running or stopped node (default: as for `daemon`)."
+)
 def ca(data_dir: Path | None) -> None:
     """Print the cluster's CA certificate, which clients need for nodes with --tls auto.
 
@@ -158,6 +173,43 @@ def ca(data_dir: Path | None) -> None:
         click.echo("".join(identity.ca_pems), nl=False)
 
 
-def _fail(error: Exception | str) -> None:
+@contextmanager
+def reporting_problems() -> Iterator[None]:
+    """Exit with one line for a problem with the files. Log events are dropped: the commands say what matters."""
+    import structlog
+
+    from hivemind.recovery import offline
+
+    def drop(*_: object) -> NoReturn:
+        raise structlog.DropEvent
+
+    before = structlog.get_config()["processors"]
+    structlog.configure(processors=[drop])
+    try:
+        yield
+    except offline.PROBLEMS as error:
+        _fail(error)
+    finally:
+        structlog.configure(processors=before)
+
+
+def warn_of_entries(failed: Sequence[FailedEntry], data_dir: Path) -> None:
+    """Name the entries that cannot be applied, and the way out."""
+    from hivemind.recovery.repairs import explain_way_out
+
+    for number, entry in enumerate(failed[:_ENTRIES_SHOWN]):
+        click.echo(f"warning: {entry if number else explain_way_out(entry, data_dir)}", err=True)
+    if len(failed) > _ENTRIES_SHOWN:
+        click.echo(f"warning: {len(failed) - _ENTRIES_SHOWN} more entries cannot be applied", err=True)
+
+
+def _show_lacks(lacks: Sequence[Lack]) -> None:
+    if lacks:
+        click.echo("The cluster lacks the following. Once its nodes run, these commands bring it back:")
+    for lack in lacks:
+        click.echo(f"- {lack.what}\n    {lack.command}")
+
+
+def _fail(error: Exception | str) -> NoReturn:
     click.echo(f"hivemind: {error}", err=True)
     sys.exit(Exit.GENERAL)

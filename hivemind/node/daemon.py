@@ -21,6 +21,7 @@ from hivemind.node.core import NodeCore
 from hivemind.node.data_dir import forget_cluster
 from hivemind.node.parts import Parts, meta_of, open_gossip
 from hivemind.observability import service_manager
+from hivemind.recovery.repairs import explain_way_out
 from runtime import labels
 from runtime.supervision.containment import contained, current_part
 from runtime.supervision.supervisor import Part, Supervisor
@@ -149,9 +150,9 @@ class Daemon:
     async def _watch_fault(self) -> None:
         """Ends the daemon when its state machine cannot apply an entry."""
         machine = self.core.machine
-        while machine.fault is None:
+        while machine.failed_entry is None:
             await machine.watch.changed(machine.watch.index)
-        raise StartupError(machine.fault)
+        raise StartupError(explain_way_out(machine.failed_entry, self.core.config.data_dir))
 
     async def _watch_removal(self, parts: Parts) -> None:
         """Ends the daemon of a removed node.

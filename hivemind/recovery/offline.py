@@ -1,64 +1,108 @@
-"""Describes and backs up a stopped node's data-dir, or makes the node lead alone. All functions block."""
+"""Describes and backs up a stopped node's data-dir, or makes the node lead alone. All functions block.
+
+They also work if entries of the log cannot be applied: the state is then that of all other entries.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
+from consensus.failed_entry import FailedEntry
 from consensus.machine import Machine
 from consensus.raft import StorageError, offline
-from consensus.raft.record import REGULAR
-from consensus.raft.snapshot import SnapshotHeader, write_snapshot
+from consensus.raft.record import REGULAR, Entry
+from consensus.raft.snapshot import Snapshot, SnapshotHeader, write_snapshot
+from hivemind.recovery.lacks import Lack, list_lost_with_nodes
 
 PROBLEMS = (StorageError, OSError, ValueError)
 
 
-def describe(data_dir: Path) -> dict[str, Any]:
-    """A summary for people. Raises PROBLEMS."""
-    raft_dir = _raft_dir(data_dir)
+class Replay(Struct, frozen=True):
+    """A copy of a node's replica, and the entries that it lacks because they cannot be applied."""
+
+    machine: Machine
+    failed: list[FailedEntry]
+
+
+class Description(Struct, frozen=True):
+    """A stopped node.
+
+    Attributes:
+        summary: for people, by the names of its lines.
+        failed: the entries of its log that cannot be applied.
+        elsewhere: what only the other nodes of its cluster have.
+    """
+
+    summary: dict[str, Any]
+    failed: list[FailedEntry]
+    elsewhere: list[Lack]
+
+
+def describe(data_dir: Path) -> Description:
+    """Raises PROBLEMS."""
+    raft_dir = find_raft_dir(data_dir)
     about: dict[str, Any] = msgspec.to_builtins(offline.inspect(raft_dir))
-    state = replay(raft_dir).state
-    cluster = state.cluster
-    return about | {
+    replayed = replay_entries(*offline.read(raft_dir))
+    state = replayed.machine.state
+    summary = about | {
         "voters": ", ".join(about["voters"]),
-        "cluster": "" if cluster is None else cluster.id,
+        "cluster": "" if state.cluster is None else state.cluster.id,
         "nodes": len(state.nodes),
         "apps": len(state.apps),
         "tasks": len(state.tasks),
         "volumes": len(state.volumes),
+        "failed_entries": [entry.index for entry in replayed.failed],
     }
+    return Description(summary, replayed.failed, list(list_lost_with_nodes(state, [about["node_id"]])))
 
 
-def back_up(data_dir: Path, file: Path) -> int:
-    """Writes the state at the end of the log to `file`, as a snapshot. Returns its log index. Raises PROBLEMS."""
-    raft_dir = _raft_dir(data_dir)
-    about, machine = offline.inspect(raft_dir), replay(raft_dir)
+def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
+    """Write the state at the end of the log to `file`. Returns the entries that it lacks. Raises PROBLEMS."""
+    raft_dir = find_raft_dir(data_dir)
+    about, replayed = offline.inspect(raft_dir), replay_entries(*offline.read(raft_dir))
     header = SnapshotHeader(about.last_index, about.last_term, about.voters)
-    write_snapshot(file, header, machine.image()())
-    return about.last_index
+    write_snapshot(file, header, replayed.machine.image()())
+    return replayed.failed
 
 
-def recover(data_dir: Path) -> dict[str, Any]:
+def recover(data_dir: Path) -> Description:
     """See `consensus.raft.offline.make_sole_voter`. Raises PROBLEMS."""
-    offline.make_sole_voter(_raft_dir(data_dir))
+    # First, so that nothing changes if this version cannot read the state.
+    replay(find_raft_dir(data_dir))
+    offline.make_sole_voter(find_raft_dir(data_dir))
     return describe(data_dir)
 
 
-def _raft_dir(data_dir: Path) -> Path:
+def find_raft_dir(data_dir: Path) -> Path:
+    """Return the folder of the log in `data_dir`, which may be that folder itself."""
     return data_dir / "raft" if (data_dir / "raft").is_dir() else data_dir
 
 
 def replay(raft_dir: Path) -> Machine:
-    """The replicated state at the end of the log. Raises PROBLEMS."""
-    snapshot, entries = offline.read(raft_dir)
-    machine = Machine()
+    """Return the replicated state at the end of the log. Raises PROBLEMS."""
+    return replay_entries(*offline.read(raft_dir)).machine
+
+
+def replay_entries(snapshot: Snapshot | None, entries: Iterable[Entry]) -> Replay:
+    """Apply `entries` to the state of `snapshot`, and pass over those that fail.
+
+    Raises:
+        ValueError: the snapshot cannot be read, or it or an entry is of a newer version.
+    """
+    machine, failed = Machine(), list[FailedEntry]()
     if snapshot is not None:
         machine.load(snapshot.state)()
     for entry in entries:
         if entry.command[:1] == REGULAR:
             machine.apply(entry.index, entry.command[1:])
-    if machine.fault is not None:
-        raise ValueError(machine.fault)
-    return machine
+        if machine.failed_entry is not None:
+            if machine.failed_entry.is_newer:
+                raise ValueError(machine.fault)
+            failed.append(machine.failed_entry)
+            machine.pass_over_failed_entry()
+    return Replay(machine, failed)

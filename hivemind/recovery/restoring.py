@@ -4,27 +4,23 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import trio
 from msgspec import Struct
-from nacl.exceptions import CryptoError
 
 from api.auth.passwords import Argon2Hasher
 from consensus import snapshot
-from consensus.model.versions import version_id
+from consensus.model.network import Network
 from consensus.raft import StorageDamaged, offline
 from consensus.raft.snapshot import Snapshot, read_snapshot
 from consensus.restoring import restored
-from consensus.state import State
-from hivemind.credentials.sealing import unseal
 from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.first_steps import StartFromBackup
 from hivemind.lifecycle.founding import Founding, found_cluster
 from hivemind.peer.identity import Identity
+from hivemind.recovery.lacks import Lack, list_lost_with_identity, list_lost_with_nodes, list_unreadable
 
 
 class Restoration(Struct, frozen=True, kw_only=True):
@@ -32,8 +28,9 @@ class Restoration(Struct, frozen=True, kw_only=True):
 
     Attributes:
         admin_password: set where a new one was generated.
-        lost_secrets: the secrets that the new cluster cannot decrypt.
-        lost_certificates: the same for uploaded certificates. It obtains the others again by itself.
+        network: its address ranges and encryption, which are those of the backup.
+        unreadable: the values that it cannot decrypt.
+        lacks: what else a backup does not bring back.
     """
 
     cluster: str
@@ -43,8 +40,9 @@ class Restoration(Struct, frozen=True, kw_only=True):
     apps: int
     users: int
     admin_password: str | None
-    lost_secrets: list[str]
-    lost_certificates: list[str]
+    network: Network
+    unreadable: list[Lack]
+    lacks: list[Lack]
 
 
 def describe(file: Path) -> dict[str, Any]:
@@ -70,7 +68,7 @@ def restore(
 ) -> Restoration:
     """Creates in `data_dir` the first node of a new cluster, whose state is that of the backup.
 
-    The new cluster has its own CA, join token and epoch.
+    The new cluster has its own CA, join token and epoch, and the settings of the backup.
 
     Args:
         key_from: the data-dir of a member of the old cluster, or a copy of its `identity`. Its key opens the secrets
@@ -91,7 +89,7 @@ def restore(
     founding = trio.run(_found, node_id, member_keys)
     cluster = founding.command.cluster
     admin = founding.command.admin if reset_admin else None
-    lost = _lost_keys(image.state, founding.identity.member_keys)
+    state = image.state
     image = restored(image, cluster, admin=admin, time_s=time.time())
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     if first_steps.load(data_dir) == StartFromBackup():
@@ -110,30 +108,10 @@ def restore(
         apps=len(image.state.apps),
         users=len(image.state.users),
         admin_password=founding.admin_password if reset_admin else None,
-        lost_secrets=_lost_secrets(image.state, lost),
-        lost_certificates=_lost_certificates(image.state, lost),
+        network=before.network,
+        unreadable=list(list_unreadable(state, founding.identity.member_keys)),
+        lacks=[*list_lost_with_nodes(state, remaining=()), *list_lost_with_identity(state)],
     )
-
-
-def _lost_keys(state: State, member_keys: Sequence[bytes]) -> frozenset[str]:
-    """The data keys that the member keys cannot decrypt."""
-    opened = set()
-    for data_key in state.data_keys.values():
-        with suppress(CryptoError):
-            unseal(data_key.key_sealed, *member_keys)
-            opened.add(data_key.id)
-    return frozenset(key for key in state.data_keys if key not in opened)
-
-
-def _lost_secrets(state: State, lost: frozenset[str]) -> list[str]:
-    """The secrets whose newest value is encrypted with one of the data keys `lost`."""
-    newest = {name: state.secret_versions[version_id(name, row.version)] for name, row in state.secrets.items()}
-    return sorted(name for name, version in newest.items() if version.data_key in lost)
-
-
-def _lost_certificates(state: State, lost: frozenset[str]) -> list[str]:
-    rows = (row for row in state.certificates.values() if row.source == "uploaded")
-    return sorted(row.name for row in rows if lost.intersection(row.data_keys))
 
 
 async def _found(node_id: str, member_keys: tuple[bytes, ...]) -> Founding:

@@ -3,14 +3,28 @@
 from __future__ import annotations
 
 import errno
+import shlex
 from pathlib import Path
 
+import click
 import pytest
+from immutables import Map
+from msgspec.structs import fields, replace
 
 from consensus import commands as c
+from consensus.model.backup import BackupResult
+from consensus.model.cluster import Cluster
+from consensus.model.node import Taint
 from consensus.raft.snapshot import SnapshotHeader, write_snapshot
+from consensus.restoring import RENEWED
+from consensus.snapshot import KEYED_TABLES
+from consensus.state import State
+from hivemind.cli.main import cli
 from hivemind.peer.identity import Identity
-from hivemind.recovery.restoring import restore
+from hivemind.recovery.lacks import list_lost_with_nodes
+from hivemind.recovery.offline import replay
+from hivemind.recovery.restoring import Restoration, restore
+from tests import stored
 from tests.consensus.making import ADMIN, CLUSTER, Feed
 
 
@@ -30,3 +44,103 @@ def test_an_interrupted_restore_is_repeated(tmp_path: Path, monkeypatch: pytest.
     assert restore(backup, data_dir, node_id="n1").previous_cluster == CLUSTER.id
     with pytest.raises(ValueError, match="already has a node"):
         restore(backup, data_dir, node_id="n1")
+
+
+OF_THE_BACKUP = {"network"}
+"""The fields of the cluster's row that are settings."""
+KEPT = {
+    *("apps", "services", "volumes", "users", "api_keys", "revoked_tokens", "roles", "groups", "alerts", "audit"),
+    *("once", "deployments", "priority_classes", "network_policies", "settings", "jobs", "runs", "backup_schedules"),
+    *("secrets", "secret_versions", "secret_accesses", "data_keys", "config_files", "config_versions", "specs"),
+    *("image_policies", "image_scans", "tenants", "pipelines", "pipeline_runs", "pipeline_notices", "silences"),
+    *("alert_receivers", "sent_alerts", "cloud_providers", "cloud_machines", "node_pools", "pool_reports"),
+    "acme_accounts",
+}
+EMPTIED = {"nodes", "removed_nodes", "moves", "join_tokens"}
+CHANGED = {"tasks", "certificates", "cluster_images"}
+
+
+def restore_stored(folder: Path, *, with_key: bool = True) -> tuple[Restoration, State]:
+    keys = stored.unpack_data_dir(stored.NEWEST, folder / "old") if with_key else None
+    done = restore(stored.NEWEST / "backup", folder / "new", node_id="new-1", key_from=keys)
+    return done, replay(folder / "new/raft").state
+
+
+def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
+    decided = sorted((*OF_THE_BACKUP, *RENEWED))
+    assert decided == sorted(Cluster.__struct_fields__), "add a new field to RENEWED in consensus/restoring.py, or here"
+    before, after = stored.read_backup(stored.NEWEST).state.cluster, restore_stored(tmp_path)[1].cluster
+    assert before is not None
+    assert after is not None
+    assert after.network == before.network
+    assert (after.network.encryption, after.network.service_range) == ("wireguard", "10.98.0.0/16")
+    assert after.network.ranges == ("10.99.0.0/16", "10.97.0.0/16")
+    for field in fields(Cluster):
+        if field.name in RENEWED and field.required:
+            assert getattr(after, field.name) != getattr(before, field.name), field.name
+
+
+def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
+    decided = sorted((*KEPT, *EMPTIED, *CHANGED))
+    assert decided == sorted(KEYED_TABLES), "decide in consensus/restoring.py what a restore does with a new table"
+    before, after = stored.read_backup(stored.NEWEST).state, restore_stored(tmp_path)[1]
+    assert [name for name in KEPT if getattr(after, name) != getattr(before, name)] == []
+    assert [name for name in EMPTIED if getattr(after, name)] == []
+    for state in (before, after):
+        assert {row.source for row in state.certificates.values()} == {"uploaded", "acme", "cluster"}
+    for name, row in after.certificates.items():
+        assert row.issued == (None if row.source == "cluster" else before.certificates[name].issued)
+    assert [version.holders for row in after.cluster_images.values() for version in row.versions] == [[]]
+
+    def slots(state: State) -> set[tuple[str, int]]:
+        return {(task.app, task.slot) for task in state.tasks.values() if task.wanted and not task.run}
+
+    assert slots(after) == slots(before)
+    assert {task.node_id for task in after.tasks.values()} == {None}
+
+
+def test_a_restore_lists_what_the_cluster_lacks_with_commands_that_exist(tmp_path: Path) -> None:
+    assert restore_stored(tmp_path / "with-key")[0].unreadable == []
+    done, _ = restore_stored(tmp_path, with_key=False)
+    commands = {lack.command for lack in (*done.lacks, *done.unreadable)}
+    assert commands >= {
+        "hivemind volume restore data-volume FILE --node NODE",
+        "hivemind volume restore shop-data FILE --node NODE -n shop",
+        "hivemind image push web:1 -n shop",
+        "hivemind admin ca > ca.pem",
+        "hivemind cluster token --ttl 24h",
+        "hivemind cloud ls",
+        "hivemind secret update password FILE",
+        "hivemind certificate update own CERTIFICATE KEY",
+        "hivemind volume backup-schedule update encrypted --passphrase-file FILE",
+    }
+    for command in commands:
+        assert_exists(command)
+
+
+def test_a_recovery_lists_only_what_other_nodes_had() -> None:
+    state = stored.read_backup(stored.NEWEST).state
+    assert list(list_lost_with_nodes(state, ["old-1"])) == []
+    node = replace(state.nodes["old-1"], labels={"disk": "fast ssd"}, taints=[Taint("gpu")])
+    schedule = state.backup_schedules["nightly"]
+    good = replace(schedule, last_good=BackupResult(number=1, node_id="old-1", started_at_s=1, ended_at_s=2))
+    state = replace(state, nodes=state.nodes.set("old-1", node), backup_schedules=Map(nightly=good))
+    commands = {lack.command for lack in list_lost_with_nodes(state, ["other"])}
+    assert commands >= {
+        "hivemind node label NODE 'disk=fast ssd'",
+        "hivemind node taint NODE gpu:NoSchedule",
+        "hivemind volume backup-schedule restore nightly --node NODE",
+    }
+    for command in commands:
+        assert_exists(command)
+
+
+def assert_exists(line: str) -> None:
+    """Asserts that the command and its options exist."""
+    words = shlex.split(line.partition(" > ")[0], comments=True)[1:]
+    command: click.Command | None = cli
+    while isinstance(command, click.Group) and words and not words[0].startswith("-"):
+        command = command.get_command(click.Context(command), words.pop(0))
+    assert command is not None, line
+    known = {name for parameter in command.params for name in parameter.opts}
+    assert {word for word in words if word.startswith("-")} <= known, line

@@ -1,0 +1,110 @@
+"""Lists what a cluster lacks after it has lost machines for good, each with the command that brings it back. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+
+from msgspec import Struct
+from nacl.exceptions import CryptoError
+
+from consensus import sealed
+from consensus.model.cloud_machine import MachinePhase
+from consensus.model.namespace import DEFAULT, short
+from consensus.model.versions import version_id
+from consensus.model.volume import Volume
+from consensus.state import State
+from hivemind.credentials.sealing import unseal
+
+
+class Lack(Struct, frozen=True):
+    """Something that is missing, and a command for it. Words in capitals are for the user to fill in."""
+
+    what: str
+    command: str
+
+
+def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[Lack]:
+    """List what was only on the nodes of `state` other than `remaining`: data, images, labels and taints."""
+    for _, volume in sorted(state.volumes.items()):
+        if volume.is_bound and volume.node_id is not None and volume.node_id not in remaining:
+            yield _describe_volume(state, volume)
+    for _, image in sorted(state.cluster_images.items()):
+        version = image.current
+        if version is not None and not any(holder in remaining for holder in version.holders):
+            what = f"image {image.name} in namespace {image.namespace}"
+            if version.made_from:
+                build = _command("image build -t", image.name, "FOLDER", namespace=image.namespace)
+                yield Lack(what, f"{build}    # for a stack: hivemind stack deploy")
+            else:
+                yield Lack(what, _command("image push", image.name, namespace=image.namespace))
+    for _, node in sorted(state.nodes.items()):
+        if node.id in remaining:
+            continue
+        if labels := [f"{key}={value}" for key, value in sorted(node.labels.items())]:
+            yield Lack(f"the labels of node {node.id}", _command("node label NODE", *labels))
+        if taints := [f"{t.key}={t.value}:{t.effect}" if t.value else f"{t.key}:{t.effect}" for t in node.taints]:
+            yield Lack(f"the taints of node {node.id}", _command("node taint NODE", *taints))
+
+
+def _describe_volume(state: State, volume: Volume) -> Lack:
+    name = short(volume.name)
+    what = f"the data of volume {name} in namespace {volume.namespace}, which was on node {volume.node_id}"
+    if volume.type == "hostpath":
+        return Lack(f"{what} in {volume.path}", f"hivemind daemon --name {volume.node_id}    # on a machine with it")
+    schedules = (row for row in state.backup_schedules.values() if row.spec.volume == volume.name and row.last_good)
+    if names := sorted(short(row.spec.name) for row in schedules):
+        words: tuple[str, ...] = ("volume backup-schedule restore", names[0], "--node", "NODE")
+    else:
+        words = ("volume restore", name, "FILE", "--node", "NODE")
+    return Lack(what, _command(*words, namespace=volume.namespace))
+
+
+def list_lost_with_identity(state: State) -> Iterator[Lack]:
+    """List what depended on the id and the CA of the cluster of `state`, which a restored cluster does not have."""
+    if domains := sorted(short(name) for name, row in state.certificates.items() if row.source == "cluster"):
+        what = f"the trust of clients in {', '.join(domains)}, whose new certificates are from the new CA"
+        yield Lack(what, "hivemind admin ca > ca.pem")
+    if state.join_tokens:
+        yield Lack(f"the join tokens {', '.join(sorted(state.join_tokens))}", "hivemind cluster token --ttl 24h")
+    for name, machine in sorted(state.cloud_machines.items()):
+        if machine.phase is not MachinePhase.FAILED:
+            what = f"control of cloud machine {name}, which stays at {machine.spec.provider} until you delete it there"
+            yield Lack(what, "hivemind cloud ls")
+
+
+def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack]:
+    """List the values in `state` that `member_keys` cannot decrypt, and that the cluster cannot obtain by itself."""
+    lost = {key for key, row in state.data_keys.items() if not _opens(row.key_sealed, member_keys)}
+    for name, secret in sorted(state.secrets.items()):
+        if state.secret_versions[version_id(name, secret.version)].data_key in lost:
+            command = _command("secret update", short(name), "FILE", namespace=secret.namespace)
+            yield Lack(f"the value of secret {name}", command)
+    for name, row in sorted(state.certificates.items()):
+        if row.source == "uploaded" and lost.intersection(row.data_keys):
+            command = _command("certificate update", short(name), "CERTIFICATE", "KEY", namespace=row.namespace)
+            yield Lack(f"the key of certificate {name}", command)
+    for name, schedule in sorted(state.backup_schedules.items()):
+        spec, volume = schedule.spec, state.volumes.get(schedule.spec.volume)
+        options = []
+        if spec.passphrase_sealed is not None and not _opens(spec.passphrase_sealed, member_keys):
+            options += ["--passphrase-file", "FILE"]
+        if not all(_opens(value, member_keys) for value in sealed.values(spec.target)):
+            options += ["--s3-access-key-id", "ID", "--s3-secret-key-file", "FILE"]
+        if options:
+            namespace = DEFAULT if volume is None else volume.namespace
+            command = _command("volume backup-schedule update", short(name), *options, namespace=namespace)
+            yield Lack(f"the keys of backup schedule {name}", command)
+
+
+def _opens(value: bytes, member_keys: Sequence[bytes]) -> bool:
+    with suppress(CryptoError):
+        unseal(value, *member_keys)
+        return True
+    return False
+
+
+def _command(words: str, *arguments: str, namespace: str = DEFAULT) -> str:
+    place = () if namespace == DEFAULT else ("-n", namespace)
+    return f"hivemind {words} {shlex.join((*arguments, *place))}"

@@ -1,0 +1,143 @@
+"""Takes an entry out of a stopped node's log, or a row out of its state. All functions block.
+
+A repair is made on each node, and has the same effect on all, whatever the lengths of their logs. All other entries
+stay. A node whose log ends before the place of the repair needs none: it gets what it lacks from the repaired nodes.
+"""
+
+from __future__ import annotations
+
+import itertools
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from consensus import snapshot
+from consensus.dropping import DROPPABLE, find_key, without_row
+from consensus.failed_entry import FailedEntry
+from consensus.raft.offline import StoppedLog, open_stopped
+from consensus.raft.record import REGULAR
+from hivemind.recovery.offline import find_raft_dir, replay_entries
+
+_FROM_THE_OTHERS = "the node gets the rest from the others"
+
+
+class Position(Struct, frozen=True):
+    """An entry of the log. Logs that have the same index and term agree up to there."""
+
+    index: int
+    term: int
+
+    def __str__(self) -> str:
+        return f"{self.index}:{self.term}"
+
+
+class Repair(Struct, frozen=True, kw_only=True):
+    """What a repair did on one node.
+
+    Attributes:
+        message: what was changed, or why nothing had to be.
+        copy: the folder with the files from before; None if nothing was changed.
+        failed: the entries that still cannot be applied.
+        position: where a row was dropped.
+    """
+
+    message: str
+    copy: Path | None = None
+    failed: Sequence[FailedEntry] = ()
+    position: Position | None = None
+
+
+def explain_way_out(entry: FailedEntry, data_dir: Path) -> str:
+    """Say why a daemon cannot go on, and what the operator can do."""
+    if entry.is_newer:
+        return str(entry)
+    command = f"hivemind admin skip-entry {entry.index} --from {shlex.quote(str(data_dir))}"
+    return (
+        f"{entry}. To go on without this entry, stop all daemons and run `{command}` on each node;"
+        " see `hivemind help recovery`"
+    )
+
+
+def skip_entries(data_dir: Path, indexes: Sequence[int]) -> Repair:
+    """Replace entries that cannot be applied, and the repetitions of their commands, by empty ones.
+
+    Raises:
+        ValueError: one of the entries can be applied, so other nodes may have applied it. Nothing was changed.
+        StorageError, OSError
+    """
+    raft_dir = find_raft_dir(data_dir)
+    with open_stopped(raft_dir) as log:
+        failed = replay_entries(log.snapshot, log.entries).failed
+        chosen = [entry for entry in failed if entry.index in indexes]
+        commands = {entry.index for entry in log.entries if entry.command[:1] == REGULAR}
+        notes = []
+        for index in sorted(set(indexes) - {entry.index for entry in chosen}):
+            if index in commands:
+                others = ", ".join(str(entry.index) for entry in failed) or "none"
+                raise ValueError(f"entry {index} can be applied, so it stays; the entries that fail here: {others}")
+            notes.append(_explain_absence(log, index))
+        ids = {entry.command_id for entry in chosen} - {None}
+        skipped = [entry for entry in failed if entry in chosen or entry.command_id in ids]
+        left = [entry for entry in failed if entry not in skipped]
+        if not skipped:
+            return Repair(message="\n".join(notes), failed=left)
+        copy = _keep_copy(log, raft_dir, f"skip-{skipped[0].index}")
+        log.blank({entry.index for entry in skipped})
+    lines = [f"Skipped entry {entry.index} ({entry.command})." for entry in skipped]
+    return Repair(message="\n".join((*lines, *notes)), copy=copy, failed=left)
+
+
+def _explain_absence(log: StoppedLog, index: int) -> str:
+    if index > log.last_index:
+        return f"Nothing to do for entry {index}: the log ends at {log.last_index}, and {_FROM_THE_OTHERS}."
+    if log.snapshot is not None and index <= log.snapshot.header.index:
+        return f"Nothing to do for entry {index}: the snapshot of this node is newer."
+    return f"Nothing to do for entry {index}: it has no command, or was skipped before."
+
+
+def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repair:
+    """Remove a row from the state, as of the committed entry `at`; by default the newest that this node knows of.
+
+    Raises:
+        ValueError: the row cannot be dropped there. Nothing was changed.
+        StorageError, OSError
+    """
+    raft_dir = find_raft_dir(data_dir)
+    with open_stopped(raft_dir) as log:
+        index = log.committed_index if at is None else at.index
+        snapshot_index = 0 if log.snapshot is None else log.snapshot.header.index
+        if index < snapshot_index:
+            raise ValueError(
+                f"the snapshot of this node is of entry {snapshot_index}, which is after {index}: put the copies back"
+                " on the other nodes, and begin here"
+            )
+        term = log.find_term(index)
+        if term is None or (at is not None and at.term != term):
+            if index <= log.committed_index:
+                raise ValueError(f"--at: entry {index} is of term {term} here: expected the words of the first node")
+            return Repair(message=f"Nothing to do: the log does not have entry {at}, and {_FROM_THE_OTHERS}.")
+        replayed = replay_entries(log.snapshot, (entry for entry in log.entries if entry.index <= index))
+        if replayed.failed:
+            raise ValueError(explain_way_out(replayed.failed[0], data_dir))
+        image = snapshot.decode(replayed.machine.freeze()())
+        position = Position(index, term)
+        is_repeated = index == snapshot_index and (at is not None or log.first_index < index)
+        if is_repeated and table in DROPPABLE and find_key(image, table, key) is None:
+            # An earlier run may have been interrupted between the snapshot and the log.
+            log.replace_state(index, snapshot.encode(image))
+            return Repair(message=f"Nothing to do: {table} has no row {key!r} any more.", position=position)
+        changed = without_row(image, table, key)
+        copy = _keep_copy(log, raft_dir, f"drop-{index}")
+        log.replace_state(index, snapshot.encode(changed))
+    return Repair(message=f"Dropped {key!r} from {table}.", copy=copy, position=position)
+
+
+def _keep_copy(log: StoppedLog, raft_dir: Path, repair: str) -> Path:
+    """Copy the log's folder to a new one beside it, such as ``raft.before-skip-19``."""
+    raft_dir = raft_dir.resolve()
+    names = (f"{raft_dir.name}.before-{repair}{f'.{number}' if number else ''}" for number in itertools.count())
+    folder = next(path for path in map(raft_dir.with_name, names) if not path.exists())
+    log.copy_to(folder)
+    return folder

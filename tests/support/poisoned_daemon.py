@@ -1,0 +1,29 @@
+"""A hivemind with a fault in its state machine: `python -m tests.support.poisoned_daemon …`.
+
+Applying the deploy of the app `poison` raises an error, whose text has the app's variables.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from consensus import apply
+from consensus.commands import DeployApp
+from consensus.draft import Draft
+from consensus.model.namespace import short
+from consensus.outcomes import AnyOutcome
+from hivemind.cli.main import main
+
+POISON = "poison"
+_deploy = apply._APPLY[DeployApp]
+
+
+def deploy_or_raise(draft: Draft, command: Any) -> AnyOutcome:
+    if short(command.spec.name).startswith(POISON):
+        raise KeyError(str(command.spec.env))
+    return _deploy(draft, command)
+
+
+if __name__ == "__main__":
+    apply._APPLY[DeployApp] = deploy_or_raise
+    main()
