@@ -7,26 +7,38 @@ of more than 15 fields with a longer header.
 
 from __future__ import annotations
 
-import tarfile
+import json
 from pathlib import Path
 
-from consensus.machine import Machine
-from consensus.raft.segment import read_last_segment
+import pytest
+
+from consensus import snapshot
+from consensus.raft import offline
+from consensus.tables import TABLES
+from hivemind.recovery.offline import replay, replay_entries
 from tests import stored
 
-RELEASE = Path(stored.__file__).parent / "release_1"
-LAST_INDEX, FINGERPRINT = 50, "bb388c4c9aa0d055d5b7f2936e247229"
-"""The values that commit 4a334b3 computes for the log of its data directory."""
+each_release = pytest.mark.parametrize("release", stored.RELEASES, ids=lambda path: path.name)
 
 
-def test_a_released_log_gives_the_same_fingerprint(tmp_path: Path) -> None:
-    with tarfile.open(RELEASE / "data-dir.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
-    _, entries, _ = read_last_segment(tmp_path / "raft" / "log", 1, 0)
-    machine = Machine()
-    for entry in entries:
-        # Other entries are internal to PySyncObj, such as changes of the voters.
-        if entry.command.startswith(b"\0"):
-            machine.apply(entry.index, entry.command[1:])
-    assert machine.fault is None
-    assert (machine.index, machine.fingerprint.chain.hex()) == (LAST_INDEX, FINGERPRINT)
+@each_release
+def test_a_released_log_gives_the_same_fingerprint(tmp_path: Path, release: Path) -> None:
+    replayed = replay_entries(*offline.read(stored.unpack_data_dir(release, tmp_path) / "raft"))
+    assert replayed.failed == []
+    found = {"index": replayed.machine.index, "chain": replayed.machine.fingerprint.chain.hex()}
+    assert found == json.loads((release / "fingerprint.json").read_text())
+
+
+@each_release
+def test_the_rows_of_a_released_backup_are_encoded_as_before(release: Path) -> None:
+    """`encode` checks the rows against the fingerprint, so a field that was dropped or changed would raise."""
+    image = stored.read_backup(release)
+    assert snapshot.decode(b"".join(snapshot.encode(image))).state == image.state
+
+
+def test_the_newest_stored_data_has_rows_in_every_released_table(tmp_path: Path) -> None:
+    in_data_dir = replay(stored.unpack_data_dir(stored.NEWEST, tmp_path) / "raft").state
+    released = [name for name, table in TABLES.items() if table.level <= stored.NEWEST_LEVEL]
+    for state in (in_data_dir, stored.read_backup(stored.NEWEST).state):
+        assert state.feature_level == stored.NEWEST_LEVEL
+        assert [name for name in (*released, "specs") if not getattr(state, name)] == []

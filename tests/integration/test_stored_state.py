@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
-import tarfile
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
@@ -12,14 +12,17 @@ from typing import Any
 
 import pytest
 
-from tests import stored
-from tests.stored import at_time
-from tests.stored.make import NAME, OneNode, data_of
+from tests.stored import RELEASES, at_time, unpack_data_dir
+from tests.stored.make import NAME, OneNode
+from tests.stored.nouns import data_of
 from tests.support.waiting import wait_until
 
-RELEASES = sorted(path for path in Path(stored.__file__).parent.glob("release_*"))
 OF_THE_MOMENT = {"containers", "endpoints", "running_replicas", "used_by"}
 """Fields that depend on what is running."""
+OF_THIS_RUN = r"/tenants/acme\.usage\.timestamp|/security/secrets\..*\.last_accessed|/cloud/pools/workers\.message"
+"""Paths with the present time or the node's address."""
+NOT_RESTORED = r"/cluster/join-tokens|/images/held\.images\[0\]\.nodes|/certificates\.certificates\[2\]\.\w+_at"
+"""Paths that a restore changes: join tokens, holders of images, and the certificate from the cluster's CA."""
 
 
 def changed(before: Any, now: Any, where: str) -> Iterator[str]:
@@ -39,20 +42,28 @@ def changed(before: Any, now: Any, where: str) -> Iterator[str]:
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 def test_a_data_dir_is_read_completely(tmp_path: Path, release: Path) -> None:
-    with tarfile.open(release / "data-dir.tar.xz") as archive:
-        archive.extractall(tmp_path / NAME, filter="data")
+    unpack_data_dir(release, tmp_path / NAME)
     with OneNode(tmp_path, program=program(release)) as cluster:
-        assert_whole(cluster, release)
+        assert_whole(cluster, release, OF_THIS_RUN)
+        if "/apps/database" in answers_of(release):
+            # It starts only if its secret can be decrypted.
+            wait_until(lambda: _has_read_secret(cluster, release), 60, "the start of the app with a secret")
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 def test_a_backup_can_start_a_new_cluster(tmp_path: Path, release: Path) -> None:
     cluster = OneNode(tmp_path, program=program(release))
     command = ["admin", "restore", str(release / "backup"), "--name", NAME, "--data-dir", str(cluster.node(1).data_dir)]
-    done = cluster.cli(1, *command)
+    done = cluster.cli(1, *command, "--key-from", str(unpack_data_dir(release, tmp_path / "keys")))
     assert done.returncode == 0, done.stderr
     with cluster:
-        assert_whole(cluster, release)
+        assert_whole(cluster, release, f"{OF_THIS_RUN}|{NOT_RESTORED}")
+
+
+def _has_read_secret(cluster: OneNode, release: Path) -> bool:
+    (before,) = (row for row in answers_of(release)["/security/secrets"]["secrets"] if row["name"] == "password")
+    with cluster.client(1) as client:
+        return bool(data_of(client.get("/api/security/secrets/password"))["last_accessed"] != before["last_accessed"])
 
 
 def program(release: Path) -> tuple[str, ...]:
@@ -65,15 +76,16 @@ def answers_of(release: Path) -> dict[str, Any]:
     return json.loads((release / "answers.json").read_text())
 
 
-def assert_whole(cluster: OneNode, release: Path) -> None:
-    """Compares all answers, after the replicas run again."""
+def assert_whole(cluster: OneNode, release: Path, ignored: str) -> None:
+    """Compares all answers, after the replicas run again. `ignored` matches the paths that may differ."""
     answers = answers_of(release)
     differences: list[str] = []
 
     def whole() -> bool:
         with cluster.client(1) as client:
             now = {path: data_of(client.get(f"/api{path}")) for path in answers}
-        differences[:] = [line for path, was in answers.items() for line in changed(was, now[path], path)]
+        lines = (line for path, was in answers.items() for line in changed(was, now[path], path))
+        differences[:] = [line for line in lines if not re.match(ignored, line)]
         return not differences
 
     try:

@@ -9,11 +9,14 @@ from typing import Any
 import httpx2
 import pytest
 
+from consensus import snapshot
 from consensus.features import LEVEL
+from consensus.fingerprint import Fingerprint
+from consensus.raft.snapshot import read_snapshot
 from tests.support.apps import Sleeper, delete, deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.leaders import NOT_YET, catch_up, wait_all_voting
-from tests.support.released import released_program
+from tests.support.released import RELEASES, released_program
 from tests.support.waiting import wait_until
 
 NEWER = [sys.executable, "-m", "tests.support.newer_daemon"]
@@ -58,12 +61,13 @@ def test_a_serving_cluster_is_upgraded_node_by_node(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path) -> None:
+@pytest.mark.parametrize("old_level", RELEASES, ids=RELEASES.values())
+def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, old_level: int) -> None:
     """No replica is restarted, and with each mix of versions all nodes accept writes.
 
-    The released version has one set of names for the whole cluster. After the upgrade each namespace has its own.
+    Level 2 has one set of names for the whole cluster. After the upgrade each namespace has its own.
     """
-    program = released_program(tmp_path / "released")
+    program = released_program(tmp_path / "released", RELEASES[old_level])
     steady, data, web = Sleeper("steady"), Sleeper("data"), Sleeper("web")
     # For a leader of that release, the time of a restart counts as silence of the node even after its return.
     options = ["--preset", "local", "--lost-after", "30s"]
@@ -87,12 +91,16 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path) -
                     scaled = client.post("/api/scale", json={"name": passing.name, "replicas": 1})
                     assert scaled.status_code == 200, scaled.text
                     if node is not cluster.nodes[-1]:
+                        assert level(cluster, number) == old_level
+                    if node is not cluster.nodes[-1] and old_level == 2:
                         refused = client.post("/api/deploy", json=Sleeper("web").body(1))
                         assert refused.status_code == 409, refused.text
                         if number == node.number:
                             assert "needs feature level" in create_secret(client, 409)
                 wait_running(cluster, number, passing.name, 1)
                 delete(cluster, number, passing.name)
+            if node is not cluster.nodes[-1]:
+                compare_replicas(cluster, tmp_path)
         wait_until(lambda: level(cluster, 1) == LEVEL, 30, "the new level", errors=NOT_YET)
         assert running(steady, data, web) == began
         with cluster.client(2, timeout_s=30) as client:
@@ -101,6 +109,20 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path) -
         use_names_in_every_namespace(cluster, web)
         assert running(steady, data) == {pid: start for pid, start in began.items() if pid not in web.processes()}
         assert "state_differs" not in cluster.log_tails(100_000)
+
+
+def compare_replicas(cluster: Cluster, folder: Path) -> None:
+    """Asserts that the nodes of both versions have the same fingerprint at the same index."""
+
+    def fingerprints() -> set[Fingerprint] | None:
+        images = []
+        for node in cluster.nodes:
+            with cluster.client(node.number, timeout_s=30) as client:
+                (folder / "backup").write_bytes(client.get("/api/cluster/backup").raise_for_status().content)
+            images.append(snapshot.decode(read_snapshot(folder / "backup").state))
+        return {image.fingerprint for image in images} if len({image.index for image in images}) == 1 else None
+
+    assert len(wait_until(fingerprints, 60, "all nodes at one index") or ()) == 1
 
 
 def create_secret(client: httpx2.Client, status: int) -> str:

@@ -1,6 +1,31 @@
 """Stored data of a released version, with the API responses of that version.
 
-make.py       creates the data with a daemon of the release
+make.py       creates the data with a daemon of the release; nouns.py: the rows in it
 at_time.py    runs the current Hivemind with the clock at the time of the data, so that no schedule has become due
 release_1/    data of commit 4a334b3: the data directory of a one-node cluster, a backup, and API responses
+release_2/    the same of commit 0e92af48, with rows in every table of feature level 3
+
+Each folder's fingerprint.json is the fingerprint that its release computes for the log in the data directory.
 """
+
+from __future__ import annotations
+
+import tarfile
+from pathlib import Path
+
+from consensus import snapshot
+from consensus.raft.snapshot import read_snapshot
+
+RELEASES = sorted(Path(__file__).parent.glob("release_*"))
+NEWEST, NEWEST_LEVEL = RELEASES[-1], 3
+
+
+def unpack_data_dir(release: Path, folder: Path) -> Path:
+    """Unpack the release's data directory as `folder`, and return that."""
+    with tarfile.open(release / "data-dir.tar.xz") as archive:
+        archive.extractall(folder, filter="data")
+    return folder
+
+
+def read_backup(release: Path) -> snapshot.Image:
+    return snapshot.decode(read_snapshot(release / "backup").state)

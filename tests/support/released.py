@@ -9,7 +9,9 @@ import tarfile
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-RELEASE = "4a334b3"
+RELEASES = {2: "4a334b3", 3: "0e92af48"}
+"""The released commits, by their feature levels."""
+RELEASE = RELEASES[2]
 
 
 def released_program(folder: Path, release: str = RELEASE) -> tuple[str, ...]:
