@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
 from msgspec import Struct
 
@@ -20,6 +22,8 @@ from consensus.commands import RemoveImageName
 from consensus.model.cluster_image import ClusterImage, tagged
 from consensus.model.image_build import BuildEvent, BuildOptions, BuildRequest, ImageName
 from consensus.model.namespace import DEFAULT, Name
+from consensus.model.node import NodeStatus
+from consensus.state import State
 from consensus.timestamp import iso_utc
 
 EVENTS = "application/x-ndjson"
@@ -31,6 +35,8 @@ class ClusterImageItem(Struct, frozen=True, kw_only=True):
     Attributes:
         size: in bytes, compressed.
         nodes: those that hold it. The others get it from them.
+        status: ``available``; ``unavailable`` while all of `nodes` are away; ``lost`` if no node of the cluster has it,
+            as after a restore. Then build or push it again.
         made_from: a fingerprint of the files that it was built from; "" if it was pushed.
         older: how many earlier images of this name revisions of apps still use.
     """
@@ -41,21 +47,25 @@ class ClusterImageItem(Struct, frozen=True, kw_only=True):
     size: int
     architectures: list[str]
     nodes: list[str]
+    status: Literal["available", "unavailable", "lost"]
     made_from: str
     older: int
     pushed_at: str
 
 
-def _item(image: ClusterImage) -> ClusterImageItem:
+def _item(state: State, image: ClusterImage) -> ClusterImageItem:
     version = image.current
     assert version is not None
+    known = (state.nodes[holder] for holder in version.holders if holder in state.nodes)
+    holders = [node for node in known if node.status is not NodeStatus.LEFT]
     return ClusterImageItem(
         namespace=image.namespace,
         name=image.name,
         digest=version.digest,
         size=version.size_bytes,
         architectures=version.architectures,
-        nodes=version.holders,
+        nodes=[node.id for node in holders],
+        status="available" if any(node.holds_tasks for node in holders) else "unavailable" if holders else "lost",
         made_from=version.made_from,
         older=len(image.versions) - 1,
         pushed_at=iso_utc(version.pushed_at_s),
@@ -69,7 +79,7 @@ IMAGE = Noun(
     table="cluster_images",
     has=lambda state, key: key in state.cluster_images and state.cluster_images[key].current is not None,
     order=lambda state: sorted(key for key, image in state.cluster_images.items() if image.current is not None),
-    item=lambda context, key: _item(context.state.cluster_images[key]),
+    item=lambda context, key: _item(context.state, context.state.cluster_images[key]),
     listing=Listing("images", ClusterImageItem),
 )
 

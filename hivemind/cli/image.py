@@ -28,7 +28,14 @@ _COLUMNS = {
     "PULLED": "pulled",
     "LAST USED": "last_used",
 }
-_HELD = {"IMAGE": "name", "NAMESPACE": "namespace", "SIZE": "size", "NODES": "nodes", "PUSHED": "pushed_at"}
+_HELD = {
+    "IMAGE": "name",
+    "NAMESPACE": "namespace",
+    "SIZE": "size",
+    "NODES": "nodes",
+    "PUSHED": "pushed_at",
+    "STATUS": "status",
+}
 _REMOVED = {"IMAGE": "image", "NODE": "node_id", "FREED": "freed"}
 _PULL_TIMEOUT_S = 3600.0
 _PROGRESS_INTERVAL_S = 0.5
@@ -80,7 +87,7 @@ def _only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
             "unanswered": [],
         }
         for image in all_rows(session, "/images/held", "images")
-        if image["name"] not in present
+        if image["name"] not in present and image.get("status") != "lost"
     ]
 
 

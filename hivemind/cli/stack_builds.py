@@ -122,8 +122,10 @@ def _options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def outdated(session: Session, builds: Collection[ServiceBuild], *, again: bool = False) -> Iterator[ServiceBuild]:
-    """The images that are missing, or whose files or options changed; with `again`, all of them."""
-    held = {row["name"]: row for row in all_rows(session, "/images/held", "images")} if builds else {}
+    """The images that no reachable node has, or whose files or options changed; with `again`, all of them."""
+    rows = all_rows(session, "/images/held", "images") if builds else []
+    # Older daemons answer no status.
+    held = {row["name"]: row for row in rows if row.get("status", "available") == "available"}
     for build in builds:
         image = held.get(tagged(build.image))
         fingerprint = build.fingerprint()

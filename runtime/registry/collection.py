@@ -174,6 +174,17 @@ def found_again(state: State, node_id: str, stored: Collection[str]) -> Iterator
                 yield Holders(row.id, version.digest, [node_id])
 
 
+def without_holder(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
+    """The holders that remain of the images of which `node_id` counts as one, but has not even the manifest.
+
+    That happens when a machine with an empty disk takes the name of a holder. `stored`: its blobs.
+    """
+    for row in state.cluster_images.values():
+        for version in row.versions:
+            if node_id in version.holders and version.digest not in stored:
+                yield Holders(row.id, version.digest, [each for each in version.holders if each != node_id])
+
+
 def held_blobs(state: State, node_id: str) -> frozenset[str]:
     """The digests that `node_id` has as a holder of images."""
     return _blobs(version for version in _versions(state) if node_id in version.holders)

@@ -149,7 +149,7 @@ class RegistryUpkeep:
         return {digest for digest, _ in await trio.to_thread.run_sync(lambda: list(blobs.all()))}
 
     async def _look_at_disk(self) -> None:
-        """Get the blobs that this node should have and lost, and report images that are only here."""
+        """Get the blobs that this node should have and lost, and report which images are here after all, or not."""
         if not self._machine.state.cluster_images:
             return
         stored, state = await self._stored(), self._machine.state
@@ -160,7 +160,15 @@ class RegistryUpkeep:
         missing = await trio.to_thread.run_sync(collection.held_blobs, state, self._node_id) - stored
         if missing:
             log.warning("blobs_missing", count=len(missing))
-            await self._content.hold(sorted(missing), self._node_id)
+            try:
+                await self._content.hold(sorted(missing), self._node_id)
+            except GatewayError:
+                stored, state = await self._stored(), self._machine.state
+                # Images that were pushed since the first look may have arrived after this one.
+                gone = collection.without_holder(state, self._node_id, stored)
+                if corrected := [each for each in gone if each.digest in missing]:
+                    await self._report(corrected)
+                raise
 
     async def _collect_in_time(self) -> None:
         if self._now_s() - self._collected_at_s >= COLLECT_INTERVAL_S:

@@ -56,6 +56,13 @@ async def test_a_lost_blob_concerns_only_its_image(cluster: Registries) -> None:
     assert digest_of(b"unused") not in cluster.nodes["n1"].blobs
 
 
+async def test_a_node_with_an_empty_disk_stops_counting_as_a_holder(cluster: Registries) -> None:
+    blobs = cluster.nodes["n1"].content.blobs
+    blobs.remove([digest for digest, _ in blobs.all()])
+    await cluster.nodes["n1"].upkeep.look()
+    assert _holders(cluster) == dict.fromkeys(IMAGES, "")
+
+
 async def test_a_node_that_leaves_hands_over_what_it_has(cluster: Registries) -> None:
     """It waits neither for the full node nor for the image that it has lost itself."""
     cluster.nodes["n1"].content.blobs.remove([digest_of(b"a")])

@@ -14,6 +14,9 @@ type ClusterImage struct {
 	Architectures []string `json:"architectures"`
 	// Nodes: those that hold it. The others get it from them.
 	Nodes []string `json:"nodes"`
+	// Status: available; unavailable while all of Nodes are away; lost if no node of the cluster has it, as after a
+	// restore. Then build or push it again.
+	Status string `json:"status"`
 	// MadeFrom: a fingerprint of the files that it was built from; "" if it was pushed.
 	MadeFrom string `json:"made_from"`
 	// Older: how many earlier images of this name revisions of apps still use.
