@@ -9,6 +9,7 @@ from collections import Counter
 from contextlib import suppress
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.access import Access, Need
 from api.answer import Answer
@@ -33,7 +34,10 @@ from consensus.timestamp import iso_utc
 
 
 class Component(Struct, frozen=True):
-    """The health of all nodes, all containers or all services."""
+    """The health of all nodes, all containers or all services.
+
+    With the status ``unknown``, the numbers are the last ones that this node has learned.
+    """
 
     status: str
     total: int
@@ -66,6 +70,8 @@ class HealthAnswer(Struct, frozen=True, kw_only=True):
     Attributes:
         status: ``degraded`` while a component is not healthy or a part of a daemon fails; ``unhealthy`` without a
             leader, or if this node's copy of the state differs from the others.
+        stale: whether the node has no leader. Then containers and services are ``unknown``, the alerts are the last
+            ones that it has learned, and only nodes that it hears by gossip count as healthy.
     """
 
     status: str
@@ -73,6 +79,7 @@ class HealthAnswer(Struct, frozen=True, kw_only=True):
     alerts: AlertCounts
     node_id: str
     leader: str | None
+    stale: bool = False
     failing_parts: list[FailingPart] = []
 
 
@@ -177,9 +184,22 @@ def _components(state: State, reach: Reach) -> Components:
     )
 
 
+def _without_leader(known: Components, state: State, cluster: ClusterView) -> Components:
+    """The components as far as a node can observe them whose state may be old."""
+    alive = {node_id for node_id, member in cluster.members().items() if member.state == "alive"} | {cluster.node_id}
+    nodes = {cluster.node_id, *state.nodes}
+    return Components(
+        nodes=_component(len(nodes), len(nodes & alive), len(nodes - alive)),
+        containers=replace(known.containers, status="unknown"),
+        services=replace(known.services, status="unknown"),
+    )
+
+
 def health_answer(state: State, cluster: ClusterView, reach: Reach) -> HealthAnswer:
     """`reach`: the namespaces whose containers, services and alerts count."""
-    components = _components(state, reach)
+    components, stale = _components(state, reach), cluster.leader_id is None
+    if stale:
+        components = _without_leader(components, state, cluster)
     words = {components.nodes.status, components.containers.status, components.services.status}
     severities = Counter(
         alert.severity
@@ -191,11 +211,12 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach) -> HealthAns
     failing += [(cluster.node_id, part) for part in cluster.failing_parts]
     status = "healthy" if words == {"healthy"} and not failing else "degraded"
     return HealthAnswer(
-        status="unhealthy" if cluster.leader_id is None or cluster.unfit else status,
+        status="unhealthy" if stale or cluster.unfit else status,
         components=components,
         alerts=AlertCounts(severities[Severity.CRITICAL], severities[Severity.WARNING], severities[Severity.INFO]),
         node_id=cluster.node_id,
         leader=cluster.leader_id,
+        stale=stale,
         failing_parts=[FailingPart(node_id, part) for node_id, part in sorted(failing)],
     )
 

@@ -35,8 +35,11 @@ def status(session: Session) -> None:
         show(session.output, health)
         return
     counts = ", ".join(f"{number} {severity}" for severity, number in health["alerts"].items() if number)
+    if health["leader"] is None:
+        counts = "unknown without a leader" + (f"; earlier: {counts}" if counts else "")
     show("table", {"status": health["status"], "leader": health["leader"], "alerts": counts or "none"})
     rows = [{"component": name, **component} for name, component in health["components"].items()]
+    rows = [{**row, "healthy": None, "unhealthy": None} if row["status"] == "unknown" else row for row in rows]
     show("table", rows, {name.upper(): name for name in ("component", "status", "total", "healthy", "unhealthy")})
     # Nodes of older versions do not report them.
     if failing := health.get("failing_parts"):

@@ -296,7 +296,9 @@ class Overlay(Struct, frozen=True, kw_only=True):
 
 
 class Component(Struct, frozen=True, kw_only=True):
-    """The health of all nodes, all containers or all services."""
+    """The health of all nodes, all containers or all services. With the status ``unknown``, the numbers are the last
+    ones that this node has learned.
+    """
 
     status: str
     total: int
@@ -317,6 +319,8 @@ class Health(Struct, frozen=True, kw_only=True):
     Attributes:
         status: ``degraded`` while a component is not healthy or a part of a daemon fails; ``unhealthy`` without a
             leader, or if this node's copy of the state differs from the others.
+        stale: whether the node has no leader. Then containers and services are ``unknown``, the alerts are the last
+            ones that it has learned, and only nodes that it hears by gossip count as healthy.
     """
 
     status: str
@@ -324,6 +328,7 @@ class Health(Struct, frozen=True, kw_only=True):
     alerts: dict[str, int]
     node_id: str | None = None
     leader: str | None = None
+    stale: bool = False
     failing_parts: list[FailingPart] = field(default_factory=list)
 
 

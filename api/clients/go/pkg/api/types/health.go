@@ -8,15 +8,19 @@ import "time"
 type Health struct {
 	// Status: degraded while a component is not healthy or a part of a daemon fails; unhealthy without a leader, or if
 	// this node's copy of the state differs from the others.
-	Status       string               `json:"status"`
-	Components   map[string]Component `json:"components"`
-	Alerts       map[string]int       `json:"alerts"`
-	NodeID       string               `json:"node_id"`
-	Leader       string               `json:"leader"`
-	FailingParts []FailingPart        `json:"failing_parts"`
+	Status     string               `json:"status"`
+	Components map[string]Component `json:"components"`
+	Alerts     map[string]int       `json:"alerts"`
+	NodeID     string               `json:"node_id"`
+	Leader     string               `json:"leader"`
+	// Stale: whether the node has no leader. Then containers and services are unknown, the alerts are the last ones
+	// that it has learned, and only nodes that it hears by gossip count as healthy.
+	Stale        bool          `json:"stale"`
+	FailingParts []FailingPart `json:"failing_parts"`
 }
 
-// Component is the health of all nodes, all containers or all services.
+// Component is the health of all nodes, all containers or all services. With the status unknown, the numbers are the
+// last ones that this node has learned.
 type Component struct {
 	Status    string `json:"status"`
 	Total     int    `json:"total"`
