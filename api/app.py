@@ -54,7 +54,7 @@ class Api(QuartTrio):
         super().__init__(__name__, static_folder=None)
         self.closing = Closing()
         self.journal = Journal(deps)
-        self.background = Background()
+        self.background = Background(deps.contain)
         table = RouteTable(routes)
         self.routes = table.routes
         self._table = table

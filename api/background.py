@@ -10,9 +10,10 @@ from api.errors import Unavailable
 
 
 class Background:
-    """Runs work while `run` does. A node that stops cancels it."""
+    """Runs work while `run` does. A node that stops cancels it. `contain` gets its unexpected errors."""
 
-    def __init__(self) -> None:
+    def __init__(self, contain: Callable[[str, BaseException], None]) -> None:
+        self._contain = contain
         self._nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
@@ -23,8 +24,14 @@ class Background:
             finally:
                 self._nursery = None
 
-    def start(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Starts `work`, which must not raise. Raises Unavailable."""
+    def start(self, unit: str, work: Callable[[], Awaitable[None]]) -> None:
+        """Start `work`, whose object `unit` names. Raises Unavailable."""
         if self._nursery is None:
             raise Unavailable("this node is starting or stopping")
-        self._nursery.start_soon(work)
+        self._nursery.start_soon(self._run_contained, unit, work)
+
+    async def _run_contained(self, unit: str, work: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await work()
+        except Exception as error:
+            self._contain(unit, error)

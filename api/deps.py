@@ -366,6 +366,10 @@ class Settings(Struct, frozen=True, kw_only=True):
     cors_origins: frozenset[str] = frozenset()
 
 
+def _raise_error(unit: str, error: BaseException) -> None:
+    raise error
+
+
 class Deps(Struct, frozen=True, kw_only=True):
     """All dependencies of the API.
 
@@ -429,6 +433,8 @@ class Deps(Struct, frozen=True, kw_only=True):
     usage: UsageGateway | None = None
     requests: RequestGateway | None = None
     tracer: Tracer = NoTracer()
+    contain: Callable[[str, BaseException], None] = _raise_error
+    """Reports an unexpected error of work beside the requests, with the name of its object, so that the API goes on."""
     static: Mapping[str, StaticFile] = field(default_factory=dict)
     manual: Callable[[], Mapping[str, StaticFile]] = dict
     installer: Installer | None = None

@@ -63,13 +63,20 @@ class Journal:
 
     async def flush(self) -> None:
         """Proposes the waiting notes. If the cluster cannot commit them now, they wait for the next call."""
+        batch = MAX_BATCH
         while self._notes or self._key_uses:
-            notes, uses = self._notes[:MAX_BATCH], dict(self._key_uses)
+            notes, uses = self._notes[:batch], dict(self._key_uses)
             try:
                 await self._deps.proposer.propose(RecordAccess(notes=notes, key_uses=uses))
             except ConsensusError as error:
                 log.info("audit_notes_wait", notes=len(self._notes), error=str(error))
                 return
+            except Exception as error:
+                # Go on one by one, and give up only the note that cannot be stored.
+                if len(notes) > 1:
+                    batch = 1
+                    continue
+                self._deps.contain("a note of the audit log", error)
             del self._notes[: len(notes)]
             self._key_uses = {key: used_s for key, used_s in self._key_uses.items() if uses.get(key) != used_s}
         self._news = trio.Event()

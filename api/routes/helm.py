@@ -441,7 +441,7 @@ async def _carried_out(call: Call, change: Change, *, detach: bool) -> bool:
     """Whether the change is over. One with slow hooks goes on without the client. Raises ApiError."""
     change.check()
     if change.is_long:
-        call.services.background.start(change.run)
+        call.services.background.start(f"release {change.namespace}/{change.name}", change.run)
         with trio.move_on_after(_ANSWER_S):
             await (change.begun if detach else change.done).wait()
         if not change.begun.is_set():

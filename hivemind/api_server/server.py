@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import trio
+from msgspec.structs import replace
 
 from api import deps as api_deps
 from api.app import create_app
@@ -13,6 +14,7 @@ from hivemind.api_server.certificate import CertificateFiles
 from hivemind.api_server.tls import OwnCertificate, TlsFiles
 from hivemind.config import DaemonConfig
 from runtime.registry.door import Door
+from runtime.supervision.containment import contain
 from runtime.supervision.restarts import StartSignal
 from runtime.supervision.supervisor import Part
 
@@ -33,7 +35,7 @@ class ApiServer:
     ) -> None:
         self._config = config
         # Before the node takes part in gossip, which must not wait for it.
-        self._app = create_app(deps)
+        self._app = create_app(replace(deps, contain=contain))
         self._own_certificate = own_certificate
         self._door = door
         self._tls: TlsFiles | None = None

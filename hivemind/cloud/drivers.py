@@ -29,6 +29,7 @@ from hivemind.cloud.driver import Driver
 from hivemind.cloud.guarded import Guarded
 from hivemind.cloud.prices import PriceList, Prices
 from hivemind.cloud.requests import TIMEOUT_S, Api, Authorise, Fault
+from runtime.supervision.containment import contained
 from runtime.user_urls import UserUrls
 
 _AUTHORITY = "https://login.microsoftonline.com"
@@ -43,6 +44,11 @@ class _Made(Struct, frozen=True):
     secret: bytes
     driver: Driver
     prices: PriceList | None
+
+
+async def _fetch_prices(fetch: Callable[[], Awaitable[None]]) -> None:
+    with contained("a price list"):
+        await fetch()
 
 
 class Drivers:
@@ -70,7 +76,7 @@ class Drivers:
         """Fetches prices, until cancelled."""
         async with trio.open_nursery() as nursery:
             async for task in self._tasks:
-                nursery.start_soon(task)
+                nursery.start_soon(_fetch_prices, task)
 
     async def aclose(self) -> None:
         self._client = None

@@ -13,6 +13,7 @@ from msgspec import Struct
 from consensus.machine import Machine, Written
 from consensus.model.task import Task, TaskState, TaskStatus
 from hivemind.exports.spans import Span, SpanId
+from runtime.supervision.containment import contained
 
 TRACED_S = 600.0
 """How long after a request new containers of its apps belong to its trace."""
@@ -62,8 +63,9 @@ class ContainerSpans:
         self._now_s = now_s
         self._requests: dict[str, _Request] = {}
         self._containers: dict[str, _Container] = {}
-        machine.on_trace(self._traced)
-        machine.on_write(self._written)
+        # An error in a listener would stop the state machine.
+        machine.on_trace(contained("traces of containers")(self._traced))
+        machine.on_write(contained("traces of containers")(self._written))
 
     def _traced(self, span: str, rows: Written) -> None:
         """Remembers the request for the apps that it changed."""
@@ -97,6 +99,7 @@ class ContainerSpans:
         if task.created_at_s >= request.at_s - CLOCKS_S and task.status.state <= TaskState.ASSIGNED:
             self._containers[task_id] = _Container(request, task, [self._now_s()])
 
+    @contained("traces of containers")
     def note(self, task_id: str, status: TaskStatus) -> None:
         """The status of a container on this node has changed."""
         container = self._containers.get(task_id)

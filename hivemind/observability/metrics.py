@@ -18,6 +18,7 @@ from consensus.model.observability_settings import COLLECTORS, Collector
 from consensus.raft import LATENCY_BUCKETS_S, Latencies, RaftMetrics, RaftNode
 from hivemind.observability.loop_lag import BUCKETS_S, LoopLag
 from runtime.images.cleaner import ImageCounts
+from runtime.supervision.containment import contained
 
 Source = Callable[[], Iterable[Metric]]
 
@@ -67,7 +68,10 @@ class _Families:
 
     def collect(self) -> Iterator[Metric]:
         for source in self._sources:
-            yield from source()
+            metrics: list[Metric] = []
+            with contained("metrics"):
+                metrics += source()
+            yield from metrics
 
 
 def of_nodes(machine: Machine) -> Source:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from uuid import uuid4
 
 import structlog
 import trio
+from immutables import Map
+from msgspec.structs import replace
 
 from consensus.commands import AnyCommand
 from consensus.errors import ConsensusError
@@ -21,6 +23,7 @@ from hivemind.cloud.pools.plan import Known, Memory, Plan, make_plan
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
+from runtime.supervision.containment import leave_out_failing
 
 log = structlog.get_logger()
 
@@ -87,9 +90,16 @@ class NodePools:
 
     async def _plan(self, known: Known, memory: Memory) -> Plan:
         state, now_s = self._machine.state, self._now_s()
+
+        def plan_for(pools: Sequence[str]) -> Plan:
+            chosen = Map({name: state.node_pools[name] for name in pools})
+            return make_plan(replace(state, node_pools=chosen), known, memory, now_s)
+
         if len(state.nodes) + len(state.tasks) < THREAD_FROM_SIZE or not state.node_pools:
-            return make_plan(state, known, memory, now_s)
-        return await trio.to_thread.run_sync(make_plan, state, known, memory, now_s, abandon_on_cancel=True)
+            return leave_out_failing("node pool", state.node_pools, plan_for)
+        return await trio.to_thread.run_sync(
+            leave_out_failing, "node pool", state.node_pools, plan_for, abandon_on_cancel=True
+        )
 
     async def _carry_out(self, plan: Plan) -> None:
         for command in plan.commands:

@@ -1,0 +1,40 @@
+"""An unexpected error of work beside the requests stops neither the API nor other such work."""
+
+import trio
+import trio.testing
+from msgspec.structs import replace
+
+from api.background import Background
+from api.journal import Journal
+
+
+async def test_a_note_that_cannot_be_stored_costs_no_other_note(world):
+    errors = []
+    journal = Journal(replace(world.deps, contain=lambda unit, error: errors.append(type(error))))
+    for target in ("first", "lone surrogate \ud800", "last"):
+        journal.note(user_id="u1", address="127.0.0.1", action="probe", target=target, outcome="refused")
+    await journal.flush()
+    stored = [record.target for _, record in sorted(world.machine.state.audit.items()) if record.action == "probe"]
+    assert (stored, errors) == (["first", "last"], [UnicodeEncodeError])
+
+
+async def test_work_that_raises_does_not_cancel_other_work(nursery):
+    errors, go, done = [], trio.Event(), trio.Event()
+    background = Background(lambda unit, error: errors.append(unit))
+    nursery.start_soon(background.run)
+    await trio.testing.wait_all_tasks_blocked()
+
+    async def fail():
+        go.set()
+        await trio.lowlevel.checkpoint()
+        raise KeyError
+
+    async def work():
+        await go.wait()
+        await trio.testing.wait_all_tasks_blocked()
+        done.set()
+
+    background.start("release good", work)
+    background.start("release bad", fail)
+    await done.wait()
+    assert errors == ["release bad"]
