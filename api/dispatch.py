@@ -63,8 +63,8 @@ class Dispatcher(Struct, frozen=True):
             raise Unavailable(reason)
 
     def charge(self, caller: Caller, identity: Identity, *, cost: int = 1) -> None:
-        """Counts a request against the user's rate limit. Raises RateLimited."""
-        budget = self.services.limits.of_user(identity.user_id, self.services.deps.now_s(), cost=cost)
+        """Counts a request against the rate limit of its user or API key. Raises RateLimited."""
+        budget = self.services.limits.of_identity(identity, self.services.deps.now_s(), cost=cost)
         caller.budget = tighter(caller.budget, budget)
         enforce(budget)
 

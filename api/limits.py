@@ -1,13 +1,16 @@
-"""The two rate limits: per IP address and minute, and per user and hour."""
+"""The rate limits: per IP address and minute, and per user or API key and hour."""
 
 from __future__ import annotations
 
+from api.auth.identity import Identity
 from api.deps import Settings
 from api.errors import RateLimited
 from api.ratelimit import Budget, SlidingWindow
 
 MINUTE_S = 60.0
 HOUR_S = 3600.0
+KEY_BUDGETS_PER_USER = 10
+"""All API keys of a user together get this many budgets, so that making keys is no way around the limit."""
 
 
 def _window(limit: int | None, window_s: float) -> SlidingWindow | None:
@@ -19,13 +22,28 @@ class RateLimits:
 
     def __init__(self, settings: Settings) -> None:
         self._per_ip = _window(settings.requests_per_ip_per_minute, MINUTE_S)
-        self._per_user = _window(settings.requests_per_user_per_hour, HOUR_S)
+        per_hour = settings.requests_per_user_per_hour
+        self._per_user = _window(per_hour, HOUR_S)
+        self._per_key = _window(per_hour, HOUR_S)
+        self._per_key_owner = _window(None if per_hour is None else per_hour * KEY_BUDGETS_PER_USER, HOUR_S)
 
     def of_ip(self, address: str, now_s: float, *, cost: int = 1) -> Budget | None:
         return None if self._per_ip is None else self._per_ip.spend(address, now_s, cost=cost)
 
-    def of_user(self, user_id: str, now_s: float, *, cost: int = 1) -> Budget | None:
-        return None if self._per_user is None else self._per_user.spend(user_id, now_s, cost=cost)
+    def of_identity(self, identity: Identity, now_s: float, *, cost: int = 1) -> Budget | None:
+        """Counts a request against the budget of its API key or, without one, against the budget of its user."""
+        if self._per_user is None or self._per_key is None or self._per_key_owner is None:
+            return None
+        if identity.key_id is None:
+            return self._per_user.spend(identity.user_id, now_s, cost=cost)
+        shared = self._per_key_owner.spend(identity.user_id, now_s, cost=cost)
+        if not shared.allowed:
+            return shared
+        own = self._per_key.spend(identity.key_id, now_s, cost=cost)
+        if not own.allowed:
+            # A key that keeps trying must not use up the budget of the other keys.
+            self._per_key_owner.refund(identity.user_id, cost)
+        return tighter(own, shared)
 
 
 def tighter(one: Budget | None, other: Budget | None) -> Budget | None:

@@ -60,6 +60,10 @@ class SlidingWindow:
         counter.count += cost
         return Budget(self.limit, max(0, math.floor(self.limit - used - cost)), reset_s, 0.0)
 
+    def refund(self, key: str, cost: int) -> None:
+        """Takes back the request of `key` that `spend` has just counted."""
+        self._counters[key].count -= cost
+
     def _counter(self, key: str, now_s: float) -> _Counter:
         window = math.floor(now_s / self._window_s)
         counter = self._counters.get(key)

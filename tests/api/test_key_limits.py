@@ -1,0 +1,46 @@
+"""Each API key has a rate limit of its own."""
+
+from __future__ import annotations
+
+from api.limits import KEY_BUDGETS_PER_USER
+from tests.api.conftest import World
+
+LIMIT = 14
+
+
+async def make_keys(count: int):
+    world = World(requests_per_user_per_hour=LIMIT, requests_per_ip_per_minute=None)
+    await world.found()
+    client, owner = world.app.test_client(), await world.login()
+    keys = []
+    for number in range(count):
+        answer = await client.post("/api/auth/api-keys", json={"name": f"k{number}", "role": "viewer"}, headers=owner)
+        keys.append({"Authorization": f"Bearer {(await answer.get_json())['data']['key']}"})
+    return client, owner, keys
+
+
+async def count_answered(client, headers: dict[str, str], requests: int) -> int:
+    statuses = [(await client.get("/api/apps", headers=headers)).status_code for _ in range(requests)]
+    assert set(statuses) <= {200, 429}
+    return statuses.count(200)
+
+
+async def test_a_key_that_keeps_trying_locks_out_neither_its_owner_nor_other_keys() -> None:
+    client, owner, (ci, other) = await make_keys(2)
+    assert await count_answered(client, ci, LIMIT * (KEY_BUDGETS_PER_USER + 1)) == LIMIT
+    assert await count_answered(client, owner, LIMIT) == LIMIT - 2
+    assert await count_answered(client, other, LIMIT + 1) == LIMIT
+
+
+async def test_more_keys_are_no_unlimited_budget() -> None:
+    client, owner, keys = await make_keys(KEY_BUDGETS_PER_USER + 2)
+    assert sum([await count_answered(client, key, LIMIT) for key in keys]) == LIMIT * KEY_BUDGETS_PER_USER
+    assert await count_answered(client, owner, 1) == 1
+
+
+async def test_operations_of_a_batch_count_for_its_key() -> None:
+    client, owner, (key,) = await make_keys(1)
+    operations = [{"method": "GET", "path": "/apps"}] * (LIMIT - 1)
+    assert (await client.post("/api/batch", json={"operations": operations}, headers=key)).status_code == 200
+    assert await count_answered(client, key, 2) == 1
+    assert await count_answered(client, owner, 2) == 2
