@@ -24,7 +24,6 @@ from consensus.model.event import Event, EventPosition, EventType
 from consensus.model.job import Job
 from consensus.model.node import Node, RemovedNode
 from consensus.model.origin import OnceRecord
-from consensus.model.published_port import PublishedPort
 from consensus.model.run import Run
 from consensus.model.service import Service
 from consensus.model.task import Task
@@ -218,28 +217,28 @@ class Draft:
                 by_service = _without_member(by_service, service, app.name)
             for service in after:
                 by_service = _with_member(by_service, service, app.name)
-        published = self._published(app.name, () if old is None else old.spec.published_ports, app.spec.published_ports)
+        published = self._published(app.name, None if old is None else old.spec, app.spec)
         routed = self._routed(app.name, frozenset() if old is None else old.spec.domains, app.spec.domains)
         self._put("apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed)
 
-    def _published(
-        self, app: str, before: Iterable[PublishedPort], after: Iterable[PublishedPort] = ()
-    ) -> dict[str, Any]:
+    def _published(self, app: str, before: AppSpec | None, after: AppSpec | None) -> dict[str, Any]:
         """The indexes of published ports, in which `app` has those of `after` instead of `before`."""
-        everywhere, at_address = self.state.app_by_host_port, self.state.apps_by_host_address
-        for port in before:
-            key = port.host_port, port.protocol
-            if port.address:
-                at_address = _without_member(at_address, key, port.address)
-            else:
-                everywhere = everywhere.delete(key)
-        for port in after:
-            key = port.host_port, port.protocol
-            if port.address:
-                at_address = at_address.set(key, at_address.get(key, Map()).set(port.address, app))
-            else:
-                everywhere = everywhere.set(key, app)
-        return {"app_by_host_port": everywhere, "apps_by_host_address": at_address}
+        if ([] if before is None else before.ports) == ([] if after is None else after.ports):
+            return {}
+        everywhere, at_address = self.state.app_by_host_port.mutate(), self.state.apps_by_host_address
+        for key, addresses in () if before is None else before.published_addresses.items():
+            for address in addresses:
+                if address:
+                    at_address = _without_member(at_address, key, address)
+                else:
+                    del everywhere[key]
+        for key, addresses in () if after is None else after.published_addresses.items():
+            for address in addresses:
+                if address:
+                    at_address = at_address.set(key, at_address.get(key, Map()).set(address, app))
+                else:
+                    everywhere[key] = app
+        return {"app_by_host_port": everywhere.finish(), "apps_by_host_address": at_address}
 
     def _routed(self, app: str, before: frozenset[str], after: frozenset[str] = frozenset()) -> dict[str, Any]:
         """The index of domains, in which `app` has those of `after` instead of `before`."""
@@ -281,7 +280,7 @@ class Draft:
         by_service = self.state.apps_by_service
         for service in app.service_names:
             by_service = _without_member(by_service, service, app.name)
-        published = self._published(app.name, app.spec.published_ports)
+        published = self._published(app.name, app.spec, None)
         routed = self._routed(app.name, app.spec.domains)
         self._delete("apps", app.name, apps_by_service=by_service, changing_apps=changing, **published, **routed)
         for name, revision in [key for key in self.state.specs if key[0] == app.name]:

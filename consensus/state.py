@@ -7,7 +7,7 @@ while further entries are applied.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Annotated
 
 from immutables import Map
@@ -60,6 +60,7 @@ _WithNamespace = (
     Deployment | Service | Volume | Secret | ConfigFile | ClusterImage | Pipeline | PipelineRun | Certificate
 )
 _NONE: Keys = Map()
+_NO_OWNERS: Map[str, str] = Map()
 
 
 def _own(_state: State, row: _WithNamespace) -> str:
@@ -372,15 +373,35 @@ class State(Struct, frozen=True, kw_only=True):
         if key in self.app_by_host_port:
             owner = self.app_by_host_port[key]
             return None if owner == but else owner
-        for address, owner in sorted(self.apps_by_host_address.get(key, Map()).items()):
-            if port.address in ("", address) and owner != but:
-                return owner
-        for name in sorted(name for name in self.changing_apps if name != but):
-            deployment = self.deployment_of(self.apps[name])
-            revisions = () if deployment is None else (deployment.old_revision, *deployment.new_revisions)
-            if any(port.overlaps(one) for revision in revisions for one in self.specs[name, revision].published_ports):
+        by_address = self.apps_by_host_address.get(key, _NO_OWNERS)
+        for address in (port.address,) if port.address else sorted(by_address):
+            if by_address.get(address, but) != but:
+                return by_address[address]
+        for name, spec in self._changing_specs(but):
+            addresses = spec.published_addresses.get(key)
+            if addresses and (not port.address or "" in addresses or port.address in addresses):
                 return name
         return None
+
+    def contested_ports(self, ports: Iterable[tuple[int, str]], *, but: str) -> set[tuple[int, str]]:
+        """The host ports and protocols among `ports` that a service or another app than `but` may publish.
+
+        This is a quick test for thousands of ports, after which `publisher_of` is needed only for its results.
+        """
+        wanted, owners = set(ports), self.app_by_host_port
+        contested = {key for key in wanted if owners.get(key, but) != but}
+        for others in (self.apps_by_host_address, self.service_by_host_port):
+            contested.update(filter(others.__contains__, wanted) if others else ())
+        for _, spec in self._changing_specs(but) if wanted else ():
+            contested |= spec.published_addresses.keys() & wanted
+        return contested
+
+    def _changing_specs(self, but: str) -> Iterator[tuple[str, AppSpec]]:
+        """The old and new specs of all running deployments, except that of app `but`, with the names of their apps."""
+        for name in sorted(name for name in self.changing_apps if name != but):
+            deployment = self.deployment_of(self.apps[name])
+            for revision in () if deployment is None else (deployment.old_revision, *deployment.new_revisions):
+                yield name, self.specs[name, revision]
 
     def all_priority_classes(self) -> dict[str, PriorityClass]:
         """All priority classes, including the built-in ones."""

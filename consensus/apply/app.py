@@ -25,6 +25,7 @@ from consensus.model.autoscale import Autoscaled
 from consensus.model.event import EventType
 from consensus.model.namespace import in_url
 from consensus.model.network import Network, in_ranges
+from consensus.model.node import HostPort
 from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
@@ -130,15 +131,21 @@ def port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Refuse a published port that another app or service has, and a port that replicas would take on their nodes
     although it is published there.
     """
-    for bound in sorted(spec.bound_ports):
+    contested = draft.state.contested_ports(((port.port, port.protocol) for port in spec.bound_ports), but="")
+    for bound in sorted(HostPort(*key) for key in contested):
         everywhere = PublishedPort(bound.port, bound.protocol)
         owner = draft.state.publisher_of(everywhere)
         service = draft.state.service_by_host_port.get((bound.port, bound.protocol))
         if owner is not None or service is not None:
             noun = "app" if owner else "service"
             return port_taken(draft, everywhere, noun, owner or service or "", spec.namespace)
-    for i, given in enumerate(spec.ports):
-        if (port := given.published) is None:
+    if not spec.ports:
+        return None
+    contested = draft.state.contested_ports(spec.published_addresses, but=spec.name)
+    addresses = {address for addresses in set(spec.published_addresses.values()) for address in addresses}
+    virtual = {address for address in addresses if address and _is_virtual(draft, address)}
+    for i, given in enumerate(spec.ports if contested or virtual else ()):
+        if (not virtual and (given.host_port, given.protocol) not in contested) or (port := given.published) is None:
             continue
         owner = draft.state.publisher_of(port, but=spec.name)
         if owner is not None:
@@ -146,7 +153,7 @@ def port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
         service = draft.state.service_by_host_port.get((port.host_port, port.protocol))
         if service is not None:
             return port_taken(draft, port, "service", service, spec.namespace)
-        if port.address and _is_virtual(draft, port.address):
+        if port.address in virtual:
             return invalid(f"ports[{i}].host_address: expected an address of a node, got {port.address}")
     return None
 

@@ -14,14 +14,15 @@ from consensus.outcomes import Refusal, conflict, invalid
 def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Refuse to publish a port at which the nodes answer domains. An app without domains may keep one that it has."""
     state = draft.state
-    if not spec.published_ports or not (spec.routes or state.apps_by_domain):
+    if not (spec.routes or state.apps_by_domain):
         return None
     before = state.apps.get(spec.name)
-    known = () if before is None or spec.routes else before.spec.published_ports
+    known = {} if before is None or spec.routes else before.spec.published_addresses
+    answered = answered_ports(state)
     for i, port in enumerate(spec.ports):
-        if port.published is None or port.protocol != "tcp" or port.published in known:
+        if port.host_port not in answered or port.protocol != "tcp" or (published := port.published) is None:
             continue
-        if port.host_port in answered_ports(state):
+        if published.address not in known.get((published.host_port, "tcp"), ()):
             return conflict(
                 f"ports[{i}].host_port: every node answers domains at port {port.host_port}; give the app a domain"
                 " instead, or another port"

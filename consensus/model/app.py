@@ -75,14 +75,21 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def service_names(self) -> tuple[str, ...]:
         """The app's own service, followed by its aliases and the other services of its ports."""
-        others = (port.service for port in self.spec.ports if port.service)
+        others = filter(None, self.spec.ports_by_service) if self.spec.ports else ()
         return tuple(dict.fromkeys((self.service_name, *self.spec.aliases, *others)))
 
     def ports_in(self, service: str, spec: AppSpec) -> list[Port]:
         """The ports in `service` of a replica with `spec`, which is that of any revision of the app."""
-        ports = [port for port in spec.ports if (port.service or self.service_name) == service]
-        if service in self.spec.aliases and service != self.service_name:
+        if not spec.ports:
+            return []
+        by_service = spec.ports_by_service
+        if service == self.service_name:
+            if service in by_service:
+                return [port for port in spec.ports if (port.service or service) == service]
+            return list(by_service.get(None, ()))
+        ports = list(by_service.get(service, ()))
+        if service in self.spec.aliases:
             # Only the own service publishes them.
-            own = [port for port in spec.ports if port.service in (None, self.service_name)]
+            own = self.ports_in(self.service_name, spec)
             ports += [replace(port, host_port=None, host_address=None) for port in own]
         return ports

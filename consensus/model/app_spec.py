@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Annotated, Literal, Self
 
 from msgspec import Meta, Struct, field
@@ -24,6 +25,7 @@ MAX_REPLICAS = 100_000
 DRAIN_TIMEOUT_S = 1.0
 """The default for apps with ports: longer than a commit takes to reach every node."""
 _NO_PORTS: frozenset[HostPort] = frozenset()
+_EVERYWHERE = ("",)
 _NO_DOMAINS: frozenset[str] = frozenset()
 
 
@@ -60,12 +62,9 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
             return None
         return PublishedPort(self.host_port, self.protocol, canonical(self.host_address))
 
-    def is_exposed(self, ports: Iterable[Port]) -> bool:
-        """Whether one of `ports`, which may be those of another revision, is the same port of the container."""
-        return any((port.container_port, port.protocol) == (self.container_port, self.protocol) for port in ports)
 
-
-class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+# `dict` lets a spec keep what is derived from its ports. It may have thousands, and is asked at every status report.
+class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True, dict=True):
     """The body of ``POST /deploy``, stored and returned as it was given.
 
     Attributes:
@@ -158,7 +157,30 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def published_ports(self) -> list[PublishedPort]:
         return [published for port in self.ports if (published := port.published) is not None]
 
-    @property
+    @cached_property
+    def published_addresses(self) -> Mapping[tuple[int, str], tuple[str, ...]]:
+        """The addresses ("" for all) at which each host port and protocol is published."""
+        addresses: dict[tuple[int, str], tuple[str, ...]] = {}
+        for port in self.ports:
+            if port.host_port is not None:
+                key = port.host_port, port.protocol
+                own = _EVERYWHERE if port.host_address is None else (canonical(port.host_address),)
+                addresses[key] = addresses[key] + own if key in addresses else own
+        return addresses
+
+    @cached_property
+    def ports_by_service(self) -> Mapping[str | None, Sequence[Port]]:
+        """The ports by the service that they name, in their order; None for those that name none."""
+        ports: dict[str | None, list[Port]] = {}
+        for port in self.ports:
+            ports.setdefault(port.service or None, []).append(port)
+        return ports
+
+    @cached_property
+    def container_ports(self) -> frozenset[int]:
+        return frozenset(port.container_port for port in self.ports)
+
+    @cached_property
     def host_ports(self) -> frozenset[HostPort]:
         """The ports that must be free on the nodes of the replicas: those published at all addresses."""
         return frozenset(
@@ -167,19 +189,19 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             if port.host_port is not None and not canonical(port.host_address)
         )
 
-    @property
+    @cached_property
     def bound_ports(self) -> frozenset[HostPort]:
         """The ports that each replica takes on its node, because it has the node's network."""
         if self.network_mode != "host":
             return _NO_PORTS
         return frozenset(HostPort(port.container_port, port.protocol) for port in self.ports)
 
-    @property
+    @cached_property
     def tcp_port_names(self) -> dict[str, int]:
         """The container ports of TCP by their names."""
         return {port.name: port.container_port for port in self.ports if port.name and port.protocol == "tcp"}
 
-    @property
+    @cached_property
     def first_tcp_port(self) -> int | None:
         """The container port of health checks that name no port."""
         return next((port.container_port for port in self.ports if port.protocol == "tcp"), None)
@@ -247,7 +269,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def _port_problems(self) -> Iterator[tuple[str, str]]:
         if self.ports and self.network_mode == "none":
             yield "ports", "expected none with network_mode none: nothing can connect to the replicas"
-        published: dict[HostPort, list[PublishedPort]] = {}
+        published: dict[HostPort, set[str]] = {}
         bound = self.bound_ports
         names: set[tuple[str, str]] = set()
         targets: dict[tuple[str, int, str], int] = {}
@@ -273,10 +295,10 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield f"ports[{i}].host_port", "required with host_address"
             elif front is not None:
                 key = HostPort(front.host_port, front.protocol)
-                others = published.setdefault(key, [])
-                if any(map(front.overlaps, others)):
+                others = published.setdefault(key, set())
+                if others and (not front.address or "" in others or front.address in others):
                     yield f"ports[{i}].host_port", f"{port.host_port} is published twice"
-                others.append(front)
+                others.add(front.address)
                 if key in bound:
                     yield (
                         f"ports[{i}].host_port",

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Iterable
+from functools import lru_cache
 
 from msgspec import Struct
 
@@ -23,12 +25,15 @@ class PublishedPort(Struct, frozen=True, order=True):
             return number
         return f"[{self.address}]:{number}" if ":" in self.address else f"{self.address}:{number}"
 
-    def overlaps(self, other: PublishedPort) -> bool:
-        """Whether a node can open only one of the two."""
-        same = (self.host_port, self.protocol) == (other.host_port, other.protocol)
-        return same and (not self.address or not other.address or self.address == other.address)
+
+def number_ranges(numbers: Iterable[int]) -> list[tuple[int, int]]:
+    """The first and last number of each run of consecutive `numbers`, in ascending order."""
+    known = set(numbers)
+    firsts = sorted(number for number in known if number - 1 not in known)
+    return list(zip(firsts, sorted(number for number in known if number + 1 not in known), strict=True))
 
 
+@lru_cache(maxsize=64)
 def canonical(host_address: str | None) -> str:
     """The one spelling of an address; "" for all addresses: none, ``0.0.0.0`` or ``::``.
 

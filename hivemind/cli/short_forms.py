@@ -14,6 +14,7 @@ from hivemind.cli.container_options import expand_settings
 from hivemind.cli.mount_forms import expand_mounts
 from hivemind.cli.route_forms import expand_routes
 
+_HIGHEST_PORT = 65535
 _RANGES = re.compile(
     r"(?:(?P<before>.*:)?(?P<host>\d+)-(?P<host_end>\d+):)?(?P<first>\d+)-(?P<last>\d+)(?P<after>/\w+)?"
 )
@@ -65,6 +66,8 @@ def ports_of(where: str, text: str) -> list[dict[str, Any]]:
         host, host_end = int(ranges["host"] or 0), int(ranges["host_end"] or 0)
         if last < first or (host and host_end - host != last - first):
             raise click.UsageError(f"{where}: expected ranges of the same length, got {text!r}")
+        if last > _HIGHEST_PORT:
+            raise click.UsageError(f"{where}: expected ports up to {_HIGHEST_PORT}, got {text!r}")
         before, after = ranges["before"] or "", ranges["after"] or ""
         return [
             _port(where, f"{before}{f'{host + i}:' if host else ''}{first + i}{after}") for i in range(last - first + 1)

@@ -52,10 +52,14 @@ class Mount(Struct, frozen=True, kw_only=True):
 
 
 class ContainerPort(Struct, frozen=True, kw_only=True):
-    """A port that the container listens on. It is reached at the container's address, not published on the host."""
+    """A port that the container listens on. It is reached at the container's address, not published on the host.
+
+    `host_port` is the port at which the node publishes it, and which the engine must therefore leave free.
+    """
 
     container_port: int
     protocol: PortProtocol = "tcp"
+    host_port: int | None = None
 
 
 class LogRotation(Struct, frozen=True, kw_only=True):

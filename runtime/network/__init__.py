@@ -2,7 +2,9 @@
 
 Every node accepts connections for every published port and forwards them to a replica on any node.
 
-routes           pure: the frontends (ports and virtual addresses) of a State and their backends
+frontends        pure: what clients connect to: ports, virtual addresses, and groups of many ports
+port_layout      pure: the frontends of a service, and their container ports
+routes           pure: the backends of each frontend
 route_table      pure: all routes, updated incrementally
 weights          pure: the share of connections that each backend gets
 balancer         pure: chooses the backend of a connection
@@ -12,11 +14,14 @@ policy_check     pure: network policies for proxied connections
 mesh             the driver: keeps a listener open for every frontend
 tcp_port         the proxy of one TCP frontend; `pump` copies its bytes
 udp_port         the proxy of one UDP frontend; `datagrams` copies its datagrams
+port_groups      the mesh's groups of ports; `group_sockets` keeps them open, and `group_proxy` forwards their flows
+open_files       the share of the daemon's open files that ports may take
+pacing           takes the steps of long work without holding the event loop
 bulk             bulk transfers in threads; `gathering` receives bulk data in large pieces
 dial             connections to a replica on this node or, through a peer stream, on another one
 namespaces       sockets in the network namespaces of containers
 closed_ports     reports published ports that cannot be opened
-port_reporter    reports host ports that other programs hold; `proc_net`, pure: parses /proc/net
+port_reporter    reports host ports that other programs hold; `host_ports` reads them, `proc_net` (pure) parses
 netlink_messages, rtnetlink  pure: the netlink wire format; `netlink_dump` sends dump requests
 nft/             balancing and network policies in the kernel, if the overlay is on
 overlay/         the network that connects the containers of all nodes

@@ -80,6 +80,10 @@ class Balancer:
         self.circuit.keep(keys)
         self._turns.keep(keys)
 
+    def has(self, backend: Backend) -> bool:
+        """Whether `backend` is still part of the route."""
+        return self._backends.get(backend.task_id) == backend
+
     def candidates(self, client: str, now_s: float, *, local: str = "") -> list[Backend]:
         """The backends to try for one connection of `client`, in order of preference.
 
@@ -88,7 +92,8 @@ class Balancer:
         """
         usable = [key for key, weight in self._weights.items() if weight > 0]
         closed = [key for key in usable if not self.circuit.is_open(key, now_s)]
-        groups = [closed, [key for key in usable if key not in set(closed)]]
+        closed_keys = set(closed)
+        groups = [closed, [key for key in usable if key not in closed_keys]]
         if self._policy.prefer_local:
             groups = [part for group in groups for part in self._split_by_locality(group, local)]
         keys = [key for group in groups if group for key in self._turn(group, client)]

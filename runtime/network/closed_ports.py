@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterable
 
 from consensus.model.node import ConditionKind
 from consensus.model.published_port import PublishedPort
+from runtime.network.group_sockets import ClosedPortSet
 from runtime.node.conditions import NodeConditions
 
 MAX_REPORTED_PORTS = 10
 """The rest is only counted: every node stores the message."""
-_HINTS = {errno.EACCES: "the daemon must be root, or have CAP_NET_BIND_SERVICE, for a port below 1024"}
+_HINTS = {
+    errno.EACCES: "the daemon must be root, or have CAP_NET_BIND_SERVICE, for a port below 1024",
+    errno.EMFILE: "raise the daemon's limit on open files: LimitNOFILE or `ulimit -n`",
+}
 
 
 class ClosedPorts:
@@ -27,9 +32,14 @@ class ClosedPorts:
         self._publisher = publisher
         self._failed_once: set[PublishedPort] = set()
         self._closed: dict[PublishedPort, str] = {}
+        self._in_order: list[PublishedPort] = []
+        self._failed_in_groups: dict[tuple[str, str], frozenset[int]] = {}
+        self._group_messages: list[str] = []
 
     def failed(self, port: PublishedPort, error: OSError) -> None:
         if port in self._failed_once or error.errno != errno.EADDRINUSE:
+            if port not in self._closed:
+                insort(self._in_order, port)
             self._closed[port] = self._describe(port, error)
             self._report()
         self._failed_once.add(port)
@@ -38,20 +48,35 @@ class ClosedPorts:
         """The port was opened, or is no longer published."""
         self._failed_once.discard(port)
         if self._closed.pop(port, None) is not None:
+            del self._in_order[bisect_left(self._in_order, port)]
             self._report()
 
-    def _describe(self, port: PublishedPort, error: OSError) -> str:
+    def failed_in_groups(self, closed: Iterable[ClosedPortSet]) -> None:
+        """These are now all closed ports of groups. Each set is one message."""
+        before, self._failed_in_groups, self._group_messages = self._failed_in_groups, {}, []
+        for ports in closed:
+            numbers = ports.numbers
+            if ports.errno == errno.EADDRINUSE:
+                self._failed_in_groups[ports.place] = numbers | self._failed_in_groups.get(ports.place, frozenset())
+                numbers &= before.get(ports.place, frozenset())
+            if numbers:
+                first = PublishedPort(min(numbers), *ports.place)
+                self._group_messages.append(self._describe(first, OSError(ports.errno, ""), more=len(numbers) - 1))
+        self._report()
+
+    def _describe(self, port: PublishedPort, error: OSError, *, more: int = 0) -> str:
         app = self._publisher(port)
         reason = str(error) if error.errno is None else os.strerror(error.errno).lower()
-        message = f"port {port}{f' of {app}' if app else ''} cannot be opened: {reason}"
+        others = f" and {more} more" if more else ""
+        message = f"port {port}{f' of {app}' if app else ''}{others} cannot be opened: {reason}"
         hint = _HINTS.get(error.errno or 0)
         return f"{message} ({hint})" if hint else message
 
     def _report(self) -> None:
-        messages = [self._closed[port] for port in sorted(self._closed)]
+        messages = [*self._group_messages, *(self._closed[port] for port in self._in_order[:MAX_REPORTED_PORTS])]
         if not messages:
             self._conditions.clear(ConditionKind.PORT_CLOSED)
             return
-        omitted = len(messages) - MAX_REPORTED_PORTS
+        omitted = len(self._group_messages) + len(self._closed) - MAX_REPORTED_PORTS
         rest = [f"{omitted} more"] if omitted > 0 else []
         self._conditions.set(ConditionKind.PORT_CLOSED, "; ".join([*messages[:MAX_REPORTED_PORTS], *rest]))

@@ -2,6 +2,8 @@
 
 Listeners follow this node's copy of the State. A port held by another program is reported as a problem and retried
 until it can be opened or is no longer published.
+
+A single port has a task of its own. Groups of ports share one (`port_groups`).
 """
 
 from __future__ import annotations
@@ -9,9 +11,10 @@ from __future__ import annotations
 import errno
 import ipaddress
 import random
+import socket
 import zlib
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Set
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 
 import structlog
@@ -21,27 +24,38 @@ from msgspec import Struct
 from consensus.machine import Machine
 from consensus.model.published_port import PublishedPort
 from consensus.state import State
+from consensus.steps import Steps
 from runtime.backoff import Backoff
 from runtime.network.balancer import Balancer
 from runtime.network.closed_ports import ClosedPorts
 from runtime.network.dial import SERVICE, Dialer, MeshServer
-from runtime.network.nft.balance import LocalOverlay, kernel_can_balance
+from runtime.network.frontends import Frontend, PortGroup, ServiceAddress, SinglePort, first_port, port_number
+from runtime.network.group_proxy import GroupProxy
+from runtime.network.group_sockets import open_socket
+from runtime.network.host_ports import ephemeral_ports
+from runtime.network.nft.balance import LocalOverlay, is_redirected, kernel_can_balance
+from runtime.network.open_files import FileBudget
+from runtime.network.pacing import run_paced
 from runtime.network.policy_check import PolicyCheck
+from runtime.network.port_groups import PortGroups
 from runtime.network.route_table import RouteTable, affects_routes
-from runtime.network.routes import Frontend, Route, ServiceAddress
-from runtime.network.tcp_port import Allows, TcpPort, listen_tcp
+from runtime.network.routes import Route, shift_backend
+from runtime.network.tcp_port import Aim, Allows, TcpPort, listen_tcp
 from runtime.network.udp_port import UdpPort, bind_udp
 from runtime.peers.channel import PeerCalls, PeerFailures, PeerServices
 from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
 
+_GATEWAY_ATTEMPTS = 200
+
 
 class MeshConfig(Struct, frozen=True, kw_only=True):
     """
     Attributes:
         bind_address: the address on which published ports are opened.
-        max_connections: concurrent connections per port; more of them wait in the kernel's backlog.
+        max_connections: concurrent connections per port; more of them wait in the kernel's backlog. Also the most
+            connections or UDP clients of a group of ports, which refuses more.
         idle_s: close a connection after this long without data.
         udp_idle_s: a UDP client keeps its backend until it has been silent for this long.
         rebind_first_s, rebind_last_s: the first and longest pause between attempts to open a port.
@@ -72,8 +86,11 @@ class Mesh:
     Attributes:
         problems: the frontends that cannot be opened now, with the error message.
         taken: the published ports among them that another program holds.
-        open_ports: the frontends that are open now.
-        proxied: the port on the overlay gateway where this proxy serves a virtual address or a published TCP port.
+        taken_for_good: `taken` without ports of groups that the kernel also gives to any program. Some ports of a large
+            range are held so on every node, and must not keep its app from running.
+        open_ports: the single ports that are open now, and the groups that have a socket at the gateway.
+        proxied: the port on the overlay gateway where this proxy serves a virtual address, a published TCP port, or a
+            group that the kernel cannot balance.
     """
 
     def __init__(
@@ -111,7 +128,13 @@ class Mesh:
         self._proxied_changed = trio.Event()
         self.problems: dict[Frontend, str] = {}
         self.taken: frozenset[PublishedPort] = frozenset()
+        self.taken_for_good: frozenset[PublishedPort] = frozenset()
+        self._taken_singles: frozenset[PublishedPort] = frozenset()
+        self._taken_in_groups: frozenset[PublishedPort] = frozenset()
+        self._lasting_in_groups: frozenset[PublishedPort] = frozenset()
         self._taken_changed = trio.Event()
+        self._files = FileBudget()
+        self._groups = self._make_groups()
         self.open_ports: set[Frontend] = set()
         self.proxied: dict[Frontend, int] = {}
 
@@ -129,7 +152,16 @@ class Mesh:
 
     def has_opened(self, port: int) -> bool:
         """Whether a TCP port is published at all addresses of this node, and open."""
-        return PublishedPort(port, "tcp") in self.open_ports
+        published = PublishedPort(port, "tcp")
+        return published in self.open_ports or self._groups.sockets.is_open(published)
+
+    def own_numbers(self) -> dict[str, set[int]]:
+        """By protocol, the host ports that the mesh has opened, and all host ports of groups."""
+        numbers = {protocol: self._groups.sockets.numbers(protocol) for protocol in ("tcp", "udp")}
+        for port in self.open_ports:
+            if isinstance(port, PublishedPort):
+                numbers[port.protocol].add(port.host_port)
+        return numbers
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled, which closes all connections."""
@@ -137,34 +169,89 @@ class Mesh:
         self._touched_apps |= set(self._machine.state.apps)
         try:
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._groups.run)
                 task_status.started()
                 while True:
                     index, seen = self._machine.watch.index, self._machine.state
-                    self._reconcile(nursery)
+                    await run_paced(self._reconcile(nursery))
                     while not affects_routes(seen, self._machine.state):
                         index = await self._machine.watch.changed(index)
         finally:
             self._machine.off_touch(self._touch)
             # The listeners have ended with the nursery, so a new run opens all ports again.
             self._table, self._listeners, self._overlay = RouteTable(), {}, None
+            self._groups = self._make_groups()
             for frontend in list(self.problems):
                 self._clear_problem(frontend)
+
+    def _make_groups(self) -> PortGroups:
+        address, set_taken = self._config.bind_address, self._set_taken_in_groups
+        return PortGroups(address, self._files, self._make_backoff(), closed=self._closed, set_taken=set_taken)
+
+    def _make_backoff(self) -> Backoff:
+        return Backoff(first_s=self._config.rebind_first_s, last_s=self._config.rebind_last_s)
+
+    def _make_balancer(self) -> Balancer:
+        return Balancer(self._rng, first=zlib.crc32(self._node_id.encode()))
 
     def _touch(self, apps: Set[str]) -> None:
         self._touched_apps |= apps
 
-    def _reconcile(self, nursery: trio.Nursery) -> None:
+    def _reconcile(self, nursery: trio.Nursery) -> Steps[None]:
         touched, self._touched_apps = self._touched_apps, set()
         state = self._machine.state
-        changed = self._table.update(state, touched)
+        changed = yield from self._table.update_in_steps(state, touched)
         overlay = self._local_overlay(state, self._node_id)
         if overlay != self._overlay:
             if _gateway(overlay) != _gateway(self._overlay):
-                self._close([port for port in self._listeners if isinstance(port, PublishedPort) and port.address])
+                self._close([port for port in self._listeners if not isinstance(port, PublishedPort) or port.address])
             self._overlay = overlay
-            changed = set(self._table.routes)
+            changed |= self._table.routes.keys()
+        if groups := [frontend for frontend in changed if isinstance(frontend, PortGroup)]:
+            self._update_groups(groups, nursery)
         for frontend in changed:
             self._update_listener(frontend, self._table.routes.get(frontend), nursery)
+            yield
+        if groups:
+            for frontend in self._find_gateway_clashes():
+                self._close([frontend])
+                self._update_listener(frontend, self._table.routes[frontend], nursery)
+
+    def _update_groups(self, groups: Iterable[PortGroup], nursery: trio.Nursery) -> None:
+        for group in groups:
+            route = self._table.routes.get(group)
+            if route is None or not self._needs_proxy(group.first, route):
+                self._groups.remove(group)
+            else:
+                in_kernel = self._overlay is not None and is_redirected(group)
+                self._groups.put(group, route, partial(self._make_group_proxy, group, nursery), in_kernel=in_kernel)
+        self._groups.commit()
+
+    def _make_group_proxy(self, group: PortGroup, nursery: trio.Nursery) -> tuple[Balancer, GroupProxy]:
+        balancer = self._make_balancer()
+
+        def aim(number: int) -> Aim:
+            return lambda backend: shift_backend(self._machine.state, backend, number - port_number(group.first))
+
+        proxy = GroupProxy(
+            group,
+            nursery,
+            self._files,
+            forward_tcp=lambda number, stream: self._tcp(group.port(number), balancer, aim(number)).forward(stream),
+            forward_udp=lambda number, client: self._udp(group.port(number), balancer, aim(number)).forward(client),
+            max_flows=self._config.max_connections,
+        )
+        return balancer, proxy
+
+    def _find_gateway_clashes(self) -> list[Frontend]:
+        """The frontends whose sockets at the gateway have got ports that a group publishes now."""
+        sockets = self._groups.sockets
+        return [
+            frontend
+            for frontend, port in self.proxied.items()
+            if frontend in self._listeners and sockets.wants(port, frontend.protocol)
+            if not isinstance(frontend, PublishedPort) or frontend.address
+        ]
 
     def _update_listener(self, frontend: Frontend, route: Route | None, nursery: trio.Nursery) -> None:
         listener = self._listeners.get(frontend)
@@ -172,8 +259,7 @@ class Mesh:
             self._close([frontend] if listener is not None else [])
             return
         if listener is None:
-            first = zlib.crc32(self._node_id.encode())
-            listener = self._listeners[frontend] = _Listener(Balancer(self._rng, first=first))
+            listener = self._listeners[frontend] = _Listener(self._make_balancer())
             nursery.start_soon(self._keep_open, frontend, listener, nursery)
         listener.balancer.set_route(route)
 
@@ -184,14 +270,18 @@ class Mesh:
     def _needs_proxy(self, frontend: Frontend, route: Route) -> bool:
         """Published ports are always opened: the kernel redirects what it can balance before it reaches the socket.
 
-        A daemon that listens on a single address publishes no port at another one.
+        A daemon that listens on a single address publishes no port at another one. The listener of a group is its one
+        socket at the gateway, to which the kernel redirects all its ports.
         """
+        if isinstance(frontend, PortGroup):
+            is_proxied = self._overlay is not None and not kernel_can_balance(route, self._overlay)
+            return is_proxied and is_redirected(frontend) and self._needs_proxy(frontend.first, route)
         if isinstance(frontend, PublishedPort):
             return self._is_everywhere or frontend.address in ("", self._config.bind_address)
         return self._overlay is not None and not kernel_can_balance(route, self._overlay)
 
     async def _keep_open(self, frontend: Frontend, listener: _Listener, nursery: trio.Nursery) -> None:
-        backoff = Backoff(first_s=self._config.rebind_first_s, last_s=self._config.rebind_last_s)
+        backoff = self._make_backoff()
 
         async def open_again_and_again() -> None:
             while True:
@@ -209,57 +299,111 @@ class Mesh:
 
     async def _open(self, frontend: Frontend, listener: _Listener, nursery: trio.Nursery) -> None:
         """Serve `frontend` until cancelled. Raises OSError if its port cannot be opened."""
-        address, port = self._bind_address(frontend)
-        if frontend.protocol == "udp":
-            sockets = await bind_udp(address, port)
-            udp = UdpPort(
-                frontend, listener.balancer, self._dialer, allows=self._allows(frontend), idle_s=self._config.udp_idle_s
-            )
-            with self._opened(frontend, sockets[0]):
-                await _run_all(partial(udp.serve, socket) for socket in sockets)
+        if isinstance(frontend, PortGroup):
+            with (
+                self._counted(frontend),
+                self._open_at_gateway(frontend) as gateway,
+                self._opened(frontend, gateway.getsockname()[1]),
+            ):
+                while True:
+                    await trio.lowlevel.wait_readable(gateway)
+                    self._groups.take_redirected(frontend, gateway)
+            return
+        if isinstance(frontend, PublishedPort):
+            await self._groups.sockets.wait_released(frontend)
+        with self._counted(frontend):
+            if frontend.protocol == "udp":
+                await self._serve_udp(frontend, listener)
+            else:
+                await self._serve_tcp(frontend, listener, nursery)
+
+    async def _serve_udp(self, frontend: SinglePort, listener: _Listener) -> None:
+        if isinstance(frontend, ServiceAddress):
+            sockets = [trio.socket.from_stdlib_socket(self._open_at_gateway(frontend))]
         else:
-            tcp_listeners = await listen_tcp(address, port)
-            if isinstance(frontend, PublishedPort) and frontend.address and self._overlay is not None:
-                # Firewalls let connections pass that the kernel redirects to the gateway address.
-                tcp_listeners = [*await listen_tcp(self._overlay.gateway, 0), *tcp_listeners]
-            tcp = TcpPort(
-                frontend,
-                listener.balancer,
-                self._dialer,
-                allows=self._allows(frontend),
-                max_connections=self._config.max_connections,
-                idle_s=self._config.idle_s,
-            )
-            with self._opened(frontend, tcp_listeners[0].socket):
-                await _run_all(partial(tcp.serve, tcp_listener, nursery) for tcp_listener in tcp_listeners)
+            sockets = await bind_udp(*self._bind_address(frontend))
+        udp = self._udp(frontend, listener.balancer)
+        with self._opened(frontend, sockets[0].getsockname()[1]):
+            await _run_all(partial(udp.serve, each) for each in sockets)
+
+    async def _serve_tcp(self, frontend: SinglePort, listener: _Listener, nursery: trio.Nursery) -> None:
+        with ExitStack() as opened:
+            listeners = [] if isinstance(frontend, ServiceAddress) else await listen_tcp(*self._bind_address(frontend))
+            for each in listeners:
+                opened.enter_context(each.socket)
+            # Firewalls let connections pass that the kernel redirects to the gateway address.
+            if isinstance(frontend, ServiceAddress) or (frontend.address and self._overlay is not None):
+                gateway = opened.enter_context(trio.socket.from_stdlib_socket(self._open_at_gateway(frontend)))
+                listeners.insert(0, trio.SocketListener(gateway))
+            tcp = self._tcp(frontend, listener.balancer)
+            with self._opened(frontend, listeners[0].socket.getsockname()[1]):
+                await _run_all(partial(tcp.serve, each, nursery) for each in listeners)
+
+    def _open_at_gateway(self, frontend: Frontend) -> socket.socket:
+        """A socket at any port of the gateway address, if possible at one that no group publishes. Raises OSError."""
+        if self._overlay is None:
+            raise OSError("this node has left the overlay")
+        for _ in range(_GATEWAY_ATTEMPTS):
+            opened = open_socket(self._overlay.gateway, 0, frontend.protocol)
+            if not self._groups.sockets.wants(opened.getsockname()[1], frontend.protocol):
+                return opened
+            opened.close()
+        return open_socket(self._overlay.gateway, 0, frontend.protocol)
+
+    @contextmanager
+    def _counted(self, frontend: Frontend) -> Iterator[None]:
+        """Counts the sockets of `frontend` as open files. Raises OSError if there is no room for them."""
+        port = first_port(frontend)
+        has_two = isinstance(port, PublishedPort) and (port.address or self._config.bind_address == "::")
+        count = 2 if has_two else 1
+        self._files.take(count)
+        try:
+            yield
+        finally:
+            self._files.give_back(count)
+
+    def _tcp(self, port: SinglePort, balancer: Balancer, aim: Aim = lambda backend: backend) -> TcpPort:
+        config, allows = self._config, self._allows(port)
+        return TcpPort(
+            port,
+            balancer,
+            self._dialer,
+            allows=allows,
+            max_connections=config.max_connections,
+            idle_s=config.idle_s,
+            aim=aim,
+        )
+
+    def _udp(self, port: SinglePort, balancer: Balancer, aim: Aim = lambda backend: backend) -> UdpPort:
+        return UdpPort(port, balancer, self._dialer, allows=self._allows(port), idle_s=self._config.udp_idle_s, aim=aim)
 
     def _bind_address(self, frontend: Frontend) -> tuple[str, int]:
         if isinstance(frontend, PublishedPort):
             return frontend.address or self._config.bind_address, frontend.host_port
-        if self._overlay is None:
-            raise OSError("this node has left the overlay")
-        return self._overlay.gateway, 0
+        return _gateway(self._overlay), 0
 
     def _allows(self, frontend: Frontend) -> Allows:
         return lambda client, backend: self._policies.allows(self._machine.state, client, backend, frontend)
 
     @contextmanager
-    def _opened(self, frontend: Frontend, socket: trio.socket.SocketType) -> Iterator[None]:
+    def _opened(self, frontend: Frontend, port: int) -> Iterator[None]:
         if frontend in self.problems:
             log.info("port_open_at_last", port=str(frontend))
             self._clear_problem(frontend)
         self.open_ports.add(frontend)
         if self._is_at_gateway(frontend):
-            self._set_proxied(frontend, socket.getsockname()[1])
+            self._set_proxied(frontend, port)
         try:
             yield
         finally:
-            self.open_ports.discard(frontend)
-            self._set_proxied(frontend, None)
+            # A successor of this listener may be open at another port of the gateway already.
+            if self.proxied.get(frontend, port) == port:
+                self.open_ports.discard(frontend)
+                self._set_proxied(frontend, None)
 
     def _is_at_gateway(self, frontend: Frontend) -> bool:
         """Whether the first socket of `frontend` also accepts connections to the gateway address of the overlay."""
-        if isinstance(frontend, ServiceAddress):
+        if not isinstance(frontend, PublishedPort):
             return True
         return frontend.protocol == "tcp" and (self._overlay is not None if frontend.address else self._is_everywhere)
 
@@ -287,9 +431,26 @@ class Mesh:
             self._closed.resolved(frontend)
 
     def _set_taken(self, frontend: Frontend, *, taken: bool) -> None:
-        if not isinstance(frontend, PublishedPort) or (frontend in self.taken) is taken:
+        if not isinstance(frontend, PublishedPort) or (frontend in self._taken_singles) is taken:
             return
-        self.taken = self.taken | {frontend} if taken else self.taken - {frontend}
+        self._taken_singles ^= {frontend}
+        self._publish_taken()
+
+    def _set_taken_in_groups(self, taken: frozenset[PublishedPort]) -> None:
+        if taken == self._taken_in_groups:
+            return
+        try:
+            ephemeral = ephemeral_ports()
+        except OSError as error:
+            log.warning("ports_not_looked_at", reason=str(error))
+            ephemeral = range(0)
+        self._taken_in_groups = taken
+        self._lasting_in_groups = frozenset(port for port in taken if port.host_port not in ephemeral)
+        self._publish_taken()
+
+    def _publish_taken(self) -> None:
+        self.taken = self._taken_singles | self._taken_in_groups
+        self.taken_for_good = self._taken_singles | self._lasting_in_groups
         self._taken_changed.set()
         self._taken_changed = trio.Event()
 

@@ -20,6 +20,11 @@ DUMP_INTERRUPTED = 0x10
 NESTED = 0x8000
 """NLA_F_NESTED, set in the type of an attribute that contains attributes."""
 _REQUEST = 0x1
+_MAX_ATTRIBUTE_BYTES = 0xFFFF
+
+
+class AttributeTooLong(ValueError):
+    """The length of an attribute has 16 bits."""
 
 
 def message(kind: int, body: bytes, flags: int = 0, number: int = 0) -> bytes:
@@ -28,6 +33,9 @@ def message(kind: int, body: bytes, flags: int = 0, number: int = 0) -> bytes:
 
 
 def attribute(kind: int, value: bytes) -> bytes:
+    """Encode an attribute. Raises AttributeTooLong."""
+    if ATTRIBUTE.size + len(value) > _MAX_ATTRIBUTE_BYTES:
+        raise AttributeTooLong(f"expected at most {_MAX_ATTRIBUTE_BYTES} bytes in a netlink attribute")
     return ATTRIBUTE.pack(ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
 
 

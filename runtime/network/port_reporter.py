@@ -1,12 +1,13 @@
 """Reports the host ports that other programs hold on this node, so that the scheduler can avoid them.
 
-A published port that cannot be opened is reported at once (`Mesh.taken`). Ports that no app publishes yet are found
-by a periodic scan of /proc/net, so that an app publishing one of them later is placed elsewhere.
+A published port that cannot be opened is reported at once (`Mesh.taken_for_good`). Ports that no app publishes yet are
+found by a periodic scan of /proc/net, so that an app publishing one of them later is placed elsewhere.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from heapq import nsmallest
 from pathlib import Path
 
 import structlog
@@ -17,8 +18,8 @@ from consensus.machine import Machine
 from consensus.model.node import HostPort, Node
 from consensus.model.published_port import PublishedPort
 from consensus.proposer import Proposer
+from runtime.network.host_ports import PROC, ephemeral_ports, ports_listened_on
 from runtime.network.mesh import Mesh
-from runtime.network.proc_net import listening_tcp, listening_udp
 from runtime.node.reporter import NodeReporter
 
 log = structlog.get_logger()
@@ -26,31 +27,20 @@ log = structlog.get_logger()
 SCAN_INTERVAL_S = 10.0
 MAX_PORTS = 256
 """The most ports in one report: every node stores it."""
-_PROC = Path("/proc")
 
 
-def ports_in_use(bind: str, proc: Path = _PROC) -> frozenset[PublishedPort]:
+def ports_in_use(bind: str, proc: Path = PROC) -> frozenset[PublishedPort]:
     """The ports that cannot be opened on the address `bind`, including those held by this daemon.
 
     The kernel's ephemeral ports (ip_local_port_range) are left out: they come and go, and a collision shows when the
     port is opened. Raises OSError.
     """
-    first, last = map(int, (proc / "sys/net/ipv4/ip_local_port_range").read_text().split())
-    ports: set[PublishedPort] = set()
-    for name, parse in (
-        ("tcp", listening_tcp),
-        ("tcp6", listening_tcp),
-        ("udp", listening_udp),
-        ("udp6", listening_udp),
-    ):
-        try:
-            with (proc / "self/net" / name).open() as lines:
-                next(lines, None)
-                ports.update(parse(lines, bind))
-        except FileNotFoundError:
-            # This kernel has no IPv6.
-            continue
-    return frozenset(port for port in ports if not first <= port.host_port <= last)
+    ephemeral = ephemeral_ports(proc)
+    return frozenset(
+        PublishedPort(number, protocol)
+        for protocol in ("tcp", "udp")
+        for number in ports_listened_on(bind, protocol, lambda number: number not in ephemeral, proc)
+    )
 
 
 class PortReporter:
@@ -74,6 +64,8 @@ class PortReporter:
         self._scan = scan
         self._scan_interval_s = scan_interval_s
         self.foreign_ports: frozenset[PublishedPort] = frozenset()
+        self._inputs: tuple[frozenset[PublishedPort], ...] = ()
+        self._report: tuple[HostPort, ...] = ()
 
         def due(node: Node) -> ReportPorts | None:
             taken = self._taken()
@@ -87,10 +79,12 @@ class PortReporter:
         await self._reporter.run()
 
     def _taken(self) -> tuple[HostPort, ...]:
-        # Ports that an app publishes come first: they matter most if the report is cut off.
-        published = sorted(self._mesh.taken)
-        ports = [*published, *sorted(self.foreign_ports - self._mesh.taken)][:MAX_PORTS]
-        return tuple(sorted(HostPort(port.host_port, port.protocol) for port in ports))
+        inputs = taken, foreign = self._mesh.taken_for_good, self.foreign_ports
+        if inputs != self._inputs:
+            # Ports that an app publishes come first: they matter most if the report is cut off.
+            ports = [*nsmallest(MAX_PORTS, taken), *nsmallest(MAX_PORTS, foreign - taken)][:MAX_PORTS]
+            self._inputs, self._report = inputs, tuple(sorted(HostPort(p.host_port, p.protocol) for p in ports))
+        return self._report
 
     async def _changed(self) -> None:
         """Return when the mesh finds another port taken, or after the next scan."""
@@ -100,12 +94,12 @@ class PortReporter:
         await self._rescan()
 
     async def _rescan(self) -> None:
+        # Sockets may be opened and closed during the scan.
+        before = self._mesh.own_numbers()
         try:
             in_use = await trio.to_thread.run_sync(self._scan)
         except OSError as error:
             log.warning("ports_not_looked_at", reason=str(error))
         else:
-            own = {
-                PublishedPort(p.host_port, p.protocol) for p in self._mesh.open_ports if isinstance(p, PublishedPort)
-            }
-            self.foreign_ports = in_use - own
+            own = {protocol: numbers | before[protocol] for protocol, numbers in self._mesh.own_numbers().items()}
+            self.foreign_ports = frozenset(port for port in in_use if port.host_port not in own[port.protocol])

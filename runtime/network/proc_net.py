@@ -7,7 +7,7 @@ parsing stops at the first socket in another state.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from consensus.model.published_port import PublishedPort
 
@@ -17,20 +17,28 @@ _ALL = ipaddress.IPv6Address("::")
 """As a bind address it covers both address families."""
 
 
-def listening_tcp(lines: Iterable[str], bind: str) -> Iterator[PublishedPort]:
-    """The listening ports that conflict with binding to `bind`. `lines` are those of tcp or tcp6 without the header."""
+def _any(port: int) -> bool:
+    return True
+
+
+def listening_tcp(lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _any) -> Iterator[PublishedPort]:
+    """The listening ports that conflict with binding to `bind`. `lines` are those of tcp or tcp6 without the header.
+
+    Only ports for which `matters` is true are returned. That saves most of the work for the others.
+    """
     for line in lines:
         _, local, _, state, *_ = line.split()
         if state != _LISTEN:
             return
-        yield from _conflicts(local, bind, "tcp")
+        if matters(int(local[-4:], 16)):
+            yield from _conflicts(local, bind, "tcp")
 
 
-def listening_udp(lines: Iterable[str], bind: str) -> Iterator[PublishedPort]:
+def listening_udp(lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _any) -> Iterator[PublishedPort]:
     """The same for udp or udp6."""
     for line in lines:
         _, local, _, state, *_ = line.split()
-        if state == _UNCONNECTED:
+        if state == _UNCONNECTED and matters(int(local[-4:], 16)):
             yield from _conflicts(local, bind, "udp")
 
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 
 from consensus.state import State
-from runtime.network.routes import Frontend, Route, service_routes
+from consensus.steps import Steps, finished, pieces
+from runtime.network.routes import Frontend, Route, ServiceRouter
 from runtime.supervision.containment import Units
 
 _INPUT_TABLES = ("tasks", "apps", "services", "nodes", "deployments", "network_policies", "tenants", "cluster")
@@ -23,9 +25,14 @@ class RouteTable:
         self.routes: dict[Frontend, Route] = {}
         self._state = State()
         self._by_service: dict[str, dict[Frontend, Route]] = {}
+        self._routers: dict[str, ServiceRouter] = {}
         self._services = Units("service")
 
     def update(self, state: State, touched_apps: Iterable[str]) -> set[Frontend]:
+        """Take all steps of `update_in_steps` at once."""
+        return finished(self.update_in_steps(state, touched_apps))
+
+    def update_in_steps(self, state: State, touched_apps: Iterable[str]) -> Steps[set[Frontend]]:
         """Recompute the services that may have changed and return the frontends that were added, removed or changed.
 
         `touched_apps` are the apps written to since the last call.
@@ -36,7 +43,8 @@ class RouteTable:
         names = set(state.services) | set(self._by_service) if recompute_all else self._affected(before, touched_apps)
         changed: set[Frontend] = set()
         for name in names | self._services.failed:
-            changed |= self._recompute(name)
+            changed |= yield from self._recompute(name)
+            yield
         return changed
 
     def _affected(self, before: State, touched_apps: Iterable[str]) -> set[str]:
@@ -54,23 +62,29 @@ class RouteTable:
             names.update(*(known.service_names for s in (before, state) if (known := s.apps.get(app)) is not None))
         return names
 
-    def _recompute(self, name: str) -> set[Frontend]:
+    def _recompute(self, name: str) -> Steps[set[Frontend]]:
         service = self._state.services.get(name)
         old = self._by_service.pop(name, {})
+        router = self._routers.pop(name, None) or ServiceRouter()
         new: dict[Frontend, Route] = {}
         # A service whose routes cannot be made has none.
         with self._services.guard(name):
             if service is not None:
-                new = service_routes(self._state, service)
+                new = yield from router.route(self._state, service)
         if new:
-            self._by_service[name] = new
-        changed = {frontend for frontend in old.keys() | new.keys() if old.get(frontend) != new.get(frontend)}
-        for frontend in changed:
-            if frontend in new:
-                self.routes[frontend] = new[frontend]
-            elif frontend in self.routes and self.routes[frontend].service == name:
-                # Otherwise another service has taken the frontend over.
-                del self.routes[frontend]
+            self._by_service[name], self._routers[name] = new, router
+        changed: set[Frontend] = set()
+        for piece in pieces(chain(new, (frontend for frontend in old if frontend not in new))):
+            for frontend in piece:
+                if old.get(frontend) == new.get(frontend):
+                    continue
+                changed.add(frontend)
+                if frontend in new:
+                    self.routes[frontend] = new[frontend]
+                elif frontend in self.routes and self.routes[frontend].service == name:
+                    # Otherwise another service has taken the frontend over.
+                    del self.routes[frontend]
+            yield
         return changed
 
 

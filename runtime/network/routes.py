@@ -1,32 +1,21 @@
-"""Frontends (published ports and virtual service addresses) and the backends behind them. Pure."""
+"""The backends behind frontends (published ports and virtual service addresses). Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Sequence
 
 from msgspec import Struct
 
-from consensus.model.published_port import PublishedPort
+from consensus.model.app import App
 from consensus.model.quantity import duration_s
 from consensus.model.service import GivenEndpoint, Service, ServicePort, Strategy
 from consensus.model.task import Task
 from consensus.state import State
+from consensus.steps import Steps, finished, pieces
+from runtime.network.frontends import Frontend as Frontend
+from runtime.network.frontends import ServiceAddress as ServiceAddress
+from runtime.network.port_layout import LaidOutPort, Variant, lay_out
 from runtime.network.weights import weights_of
-
-
-class ServiceAddress(Struct, frozen=True, order=True):
-    """One port of a service's virtual IP address."""
-
-    virtual_ip: str
-    port: int
-    protocol: str
-
-    def __str__(self) -> str:
-        return f"{self.virtual_ip}:{self.port}/{self.protocol}"
-
-
-Frontend = PublishedPort | ServiceAddress
-"""What clients connect to: a host port of any node, or a virtual address inside the overlay."""
 
 
 class Backend(Struct, frozen=True):
@@ -88,108 +77,83 @@ def balancing_policy(service: Service) -> BalancingPolicy:
     )
 
 
-class _RouteBuilder:
-    """Collects the routes of one service."""
+def shift_backend(state: State, backend: Backend, offset: int) -> Backend | None:
+    """`backend` at the container port that is higher by `offset`; None if its replica is gone."""
+    task = state.tasks.get(backend.task_id)
+    return None if task is None else backend_of(task, backend.container_port + offset)
 
-    def __init__(self, state: State, service: Service) -> None:
-        self._state = state
-        self._service = service
-        self._policy = balancing_policy(service)
-        self.routes: dict[Frontend, Route] = {}
 
-    def add(self, frontend: Frontend, replicas: Iterable[tuple[Task, int]], external: Iterable[Backend] = ()) -> None:
-        """`replicas` are tasks with the container port that serves `frontend`."""
-        reachable = [(task, backend) for task, port in replicas if (backend := backend_of(task, port)) is not None]
-        backends = (*(backend for _, backend in reachable), *external)
-        tasks = [task for task, _ in reachable]
-        weights = weights_of(self._state, self._service, tasks, len(backends) - len(tasks))
-        self.routes[frontend] = Route(self._service.name, self._policy, backends, weights)
+class ServiceRouter:
+    """Computes the routes of one service, and keeps the layout of its ports while their specs stay the same."""
+
+    def __init__(self) -> None:
+        self._inputs: object = None
+        self._layout: list[LaidOutPort] = []
+
+    def route(self, state: State, service: Service) -> Steps[dict[Frontend, Route]]:
+        """The routes of all frontends of `service`, including those without a backend.
+
+        Each replica is looked up in the spec of its own revision, because an outdated one may serve a frontend from
+        another container port.
+        """
+        apps = [state.apps[app] for app in sorted(state.apps_by_service.get(service.name, ()))]
+        if not service.ports and not any(app.spec.ports for app in apps):
+            # Return before walking the replicas: this runs for every status report, and there may be many replicas.
+            return {}
+        variants, replicas = _find_replicas(state, service, apps)
+        specs = [
+            (app.name, app.service_name, service.name in app.spec.aliases, spec is app.spec, spec.ports)
+            for app, spec in variants
+        ]
+        inputs = service.virtual_ip, service.ports, bool(service.endpoints), specs
+        if inputs != self._inputs:
+            self._layout = yield from lay_out(service, variants)
+            self._inputs = inputs
+        policy, routes = balancing_policy(service), {}
+        for piece in pieces(self._layout, weight=4 + len(replicas) + len(service.endpoints)):
+            for port in piece:
+                routes[port.frontend] = _build_route(state, service, policy, port, replicas)
+            yield
+        return routes
 
 
 def service_routes(state: State, service: Service) -> dict[Frontend, Route]:
-    """The routes of all frontends of `service`, including those without a backend.
+    """The result of `ServiceRouter.route`, computed at once."""
+    return finished(ServiceRouter().route(state, service))
 
-    A port published by an app leads to the replicas of that app. Each replica is looked up in the spec of its own
-    revision, because an outdated one may serve the host port from another container port. The virtual address and the
-    ports published by the service itself lead to the replicas of all its apps and to its external endpoints.
-    """
-    builder = _RouteBuilder(state, service)
-    apps = [state.apps[app] for app in sorted(state.apps_by_service.get(service.name, ()))]
-    if not service.ports and not any(app.spec.ports for app in apps):
-        # Return before walking the replicas: this runs for every status report, and there may be many replicas.
-        return {}
-    serving = {
-        app.name: [task for task in state.tasks_of_app(app.name) if state.takes_traffic(task, service.name)]
-        for app in apps
-    }
-    all_serving = [task for app in apps for task in serving[app.name]]
+
+def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple[list[Variant], list[tuple[Task, int]]]:
+    """The different lists of ports in `apps`, and the tasks that take traffic, each with the index of its list."""
+    variants: list[Variant] = []
+    replicas: list[tuple[Task, int]] = []
     for app in apps:
-        for port in app.ports_in(service.name, app.spec):
-            if (published := port.published) is not None:
-                builder.add(published, _tasks_publishing(state, serving[app.name], published))
-            if service.virtual_ip:
-                address = ServiceAddress(service.virtual_ip, port.number_in_service, port.protocol)
-                if address not in builder.routes:
-                    builder.add(address, _tasks_exposing(state, service, all_serving, address))
-    for service_port in service.ports:
-        replicas = list(_tasks_with(state, all_serving, service_port))
-        external = [_external_backend(endpoint, service_port) for endpoint in service.endpoints]
-        if service_port.host_port is not None:
-            builder.add(PublishedPort(service_port.host_port, service_port.protocol), replicas, external)
-        if service.virtual_ip:
-            address = ServiceAddress(service.virtual_ip, service_port.port, service_port.protocol)
-            builder.add(address, replicas, external)
-    return builder.routes
+        first = len(variants)
+        variants.append((app, app.spec))
+        index_by_revision: dict[int, int] = {}
+        for task in state.tasks_of_app(app.name):
+            if not state.takes_traffic(task, service.name):
+                continue
+            if task.revision not in index_by_revision:
+                spec = state.spec_of(task)
+                same = (i for i in range(first, len(variants)) if variants[i][1].ports == spec.ports)
+                index = index_by_revision[task.revision] = next(same, len(variants))
+                if index == len(variants):
+                    variants.append((app, spec))
+            replicas.append((task, index_by_revision[task.revision]))
+    return variants, replicas
 
 
-def _tasks_publishing(state: State, tasks: Iterable[Task], frontend: PublishedPort) -> Iterator[tuple[Task, int]]:
-    """An outdated replica may publish the port at another address, or with another address from another port."""
-    for task in tasks:
-        ports = [
-            port
-            for port in state.spec_of(task).ports
-            if (port.host_port, port.protocol) == (frontend.host_port, frontend.protocol)
-        ]
-        if ports:
-            yield task, next((port for port in ports if port.published == frontend), ports[0]).container_port
-
-
-def _tasks_exposing(
-    state: State, service: Service, tasks: Iterable[Task], address: ServiceAddress
-) -> Iterator[tuple[Task, int]]:
-    targets: dict[tuple[str, int], int | None] = {}
-    for task in tasks:
-        key = task.app, task.revision
-        if key not in targets:
-            targets[key] = _target(state, service, task, address)
-        if (target := targets[key]) is not None:
-            yield task, target
-
-
-def _target(state: State, service: Service, task: Task, address: ServiceAddress) -> int | None:
-    """The container port that serves `address` in replicas of the task's revision.
-
-    If this revision has no such service port, because a deployment adds or changes it, it is the container port to
-    which the app's present spec leads.
-    """
-    app, spec, wanted = state.apps[task.app], state.spec_of(task), (address.port, address.protocol)
-    for known in (spec, app.spec):
-        for port in app.ports_in(service.name, known):
-            if (port.number_in_service, port.protocol) == wanted and port.is_exposed(spec.ports):
-                return port.container_port
-    return None
-
-
-def _tasks_with(state: State, tasks: Iterable[Task], service_port: ServicePort) -> Iterator[tuple[Task, int]]:
-    """The tasks with their container ports that `service_port` leads to. It may name a port that not all apps have."""
-    target = service_port.target
-    for task in tasks:
-        if isinstance(target, int):
-            yield task, target
-            continue
-        for port in state.spec_of(task).ports:
-            if (port.name, port.protocol) == (target, service_port.protocol):
-                yield task, port.container_port
+def _build_route(
+    state: State, service: Service, policy: BalancingPolicy, port: LaidOutPort, replicas: Sequence[tuple[Task, int]]
+) -> Route:
+    reachable = [
+        (task, backend)
+        for task, variant in replicas
+        if (target := port.targets[variant]) is not None and (backend := backend_of(task, target)) is not None
+    ]
+    external = [] if port.external is None else [_external_backend(each, port.external) for each in service.endpoints]
+    weights = weights_of(state, service, [task for task, _ in reachable], len(external))
+    return Route(service.name, policy, (*(backend for _, backend in reachable), *external), weights)
 
 
 def _external_backend(endpoint: GivenEndpoint, port: ServicePort) -> Backend:

@@ -21,6 +21,8 @@ log = structlog.get_logger()
 
 Allows = Callable[[str, Backend], bool]
 """Whether network policies let a client (its IP address) reach a backend."""
+Aim = Callable[[Backend], Backend | None]
+"""Turns a backend of a group's first port into the backend of one of its other ports; None if it is gone."""
 
 IP_FREEBIND = 15
 """Lets a socket, also one of IPv6, bind to an address that no interface has."""
@@ -51,8 +53,15 @@ async def listen_tcp(address: str, port: int) -> list[trio.SocketListener]:
     return [trio.SocketListener(listening)]
 
 
+def original_target(connection: socket.socket | trio.socket.SocketType) -> tuple[str, int]:
+    """The IPv4 address and the port that the client connected to, before the kernel redirected it. Raises OSError."""
+    original = connection.getsockopt(socket.IPPROTO_IP, _ORIGINAL_TARGET, _INTERNET_ADDRESS.size)
+    port, address = _INTERNET_ADDRESS.unpack(original)
+    return socket.inet_ntoa(address), port
+
+
 class TcpPort:
-    """Accepts connections for one frontend."""
+    """Accepts connections for one port. `aim` is for ports of groups."""
 
     def __init__(
         self,
@@ -63,7 +72,9 @@ class TcpPort:
         allows: Allows,
         max_connections: int,
         idle_s: float,
+        aim: Aim = lambda backend: backend,
     ) -> None:
+        self._aim = aim
         self._frontend = frontend
         self._node_id = dialer.node_id
         self._allows = allows
@@ -99,12 +110,16 @@ class TcpPort:
     async def _handle_connection(self, stream: trio.SocketStream, token: object) -> None:
         self._connections += 1
         try:
-            with contained(f"port {self._frontend}"):
-                async with stream:
-                    await self._proxy(stream)
+            await self.forward(stream)
         finally:
             self._connections -= 1
             self._slots.release_on_behalf_of(token)
+
+    async def forward(self, stream: trio.SocketStream) -> None:
+        """Serve one accepted connection, and close it."""
+        with contained(f"port {self._frontend}"):
+            async with stream:
+                await self._proxy(stream)
 
     async def _proxy(self, stream: trio.SocketStream) -> None:
         try:
@@ -114,11 +129,11 @@ class TcpPort:
             return
         balancer = self._balancer
         for backend in balancer.candidates(client[0], trio.current_time(), local=self._node_id):
-            if not self._allows(client[0], backend):
+            if (target := self._aim(backend)) is None or not self._allows(client[0], target):
                 continue
             try:
                 with balancer.connected(backend):
-                    async with self._dialer.dial(backend) as upstream:
+                    async with self._dialer.dial(target) as upstream:
                         balancer.record_success(backend, client[0], trio.current_time())
                         if balancer.policy.proxy_protocol:
                             await upstream.send(proxy_protocol.header(client, server))
@@ -136,10 +151,8 @@ class TcpPort:
         if isinstance(self._frontend, ServiceAddress):
             return self._frontend.virtual_ip, self._frontend.port
         try:
-            original = stream.socket.getsockopt(socket.IPPROTO_IP, _ORIGINAL_TARGET, _INTERNET_ADDRESS.size)
+            return original_target(stream.socket)
         except OSError:
             # The connection was not redirected, or uses IPv6.
             own_address: tuple[str, int] = stream.socket.getsockname()
             return own_address
-        port, address = _INTERNET_ADDRESS.unpack(original)
-        return socket.inet_ntoa(address), port

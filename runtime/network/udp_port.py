@@ -1,6 +1,9 @@
-"""The proxy of one UDP frontend. A client keeps its backend until it has been silent for the idle timeout."""
+"""The proxy of one UDP frontend. A client keeps its backend until that leaves, or the client falls silent."""
 
 from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
 
 import structlog
 import trio
@@ -9,7 +12,7 @@ from runtime.network.balancer import Balancer
 from runtime.network.datagrams import DATAGRAM_BYTES, exchange
 from runtime.network.dial import Dialer, DialFailed
 from runtime.network.routes import Frontend
-from runtime.network.tcp_port import IP_FREEBIND, Allows
+from runtime.network.tcp_port import IP_FREEBIND, Aim, Allows
 from runtime.supervision.containment import contained
 
 log = structlog.get_logger()
@@ -38,12 +41,19 @@ async def bind_udp(address: str, port: int) -> list[trio.socket.SocketType]:
     return sockets
 
 
-class _Client:
-    """The datagrams of one client of the shared socket, as `datagrams.Datagrams`."""
+class UdpClient:
+    """The datagrams of one client of a shared socket, as `datagrams.Datagrams`.
 
-    def __init__(self, socket: trio.socket.SocketType, address: tuple[str, int]) -> None:
-        self._socket = socket
+    Attributes:
+        is_served: whether the client's backend is still in the route. If not, the flow to it ends.
+        held: the datagram that ended a flow. The next flow begins with it.
+    """
+
+    def __init__(self, address: tuple[str, int], send: Callable[[bytes], Awaitable[object]]) -> None:
         self.address = address
+        self.is_served: Callable[[], bool] = lambda: True
+        self.held: bytes | None = None
+        self._send = send
         self._queue, self._queued = trio.open_memory_channel[bytes](MAX_QUEUED_DATAGRAMS)
 
     def enqueue(self, data: bytes) -> None:
@@ -54,24 +64,37 @@ class _Client:
             log.info("mesh_datagram_lost", client=self.address[0], reason="the backend is not keeping up")
 
     async def receive(self) -> bytes | None:
-        return await self._queued.receive()
+        data = await self._queued.receive() if self.held is None else self.held
+        if not self.is_served():
+            self.held = data
+            return None
+        self.held = None
+        return data
 
     async def send(self, data: bytes) -> None:
-        await self._socket.sendto(data, self.address)
+        await self._send(data)
 
 
 class UdpPort:
     """Forwards datagrams for one frontend. Beyond `MAX_CLIENTS` flows, datagrams of new clients are dropped."""
 
     def __init__(
-        self, frontend: Frontend, balancer: Balancer, dialer: Dialer, *, allows: Allows, idle_s: float
+        self,
+        frontend: Frontend,
+        balancer: Balancer,
+        dialer: Dialer,
+        *,
+        allows: Allows,
+        idle_s: float,
+        aim: Aim = lambda backend: backend,
     ) -> None:
+        self._aim = aim
         self._frontend = frontend
         self._allows = allows
         self._balancer = balancer
         self._dialer = dialer
         self._idle_s = idle_s
-        self._clients: dict[tuple[str, int], _Client] = {}
+        self._clients: dict[tuple[str, int], UdpClient] = {}
 
     async def serve(self, socket: trio.socket.SocketType) -> None:
         """Receive until cancelled, then close `socket`."""
@@ -89,32 +112,44 @@ class UdpPort:
                     if client is None:
                         if len(self._clients) >= MAX_CLIENTS:
                             continue
-                        client = self._clients[address] = _Client(socket, address)
+                        client = self._clients[address] = UdpClient(address, partial(_send_to, socket, address))
                         nursery.start_soon(self._handle_flow, client)
                     client.enqueue(data)
 
-    async def _handle_flow(self, client: _Client) -> None:
+    async def _handle_flow(self, client: UdpClient) -> None:
         try:
-            with contained(f"port {self._frontend}"):
-                await self._proxy(client)
+            await self.forward(client)
         finally:
             del self._clients[client.address]
 
-    async def _proxy(self, client: _Client) -> None:
+    async def forward(self, client: UdpClient) -> None:
+        """Serve one client until it is silent. It gets another backend when its own leaves the route."""
+        with contained(f"port {self._frontend}"):
+            while await self._proxy(client):
+                await trio.lowlevel.checkpoint()
+
+    async def _proxy(self, client: UdpClient) -> bool:
+        """Serve one flow. Returns whether it ended because its backend has left."""
         balancer, client_ip = self._balancer, client.address[0]
         for backend in balancer.candidates(client_ip, trio.current_time(), local=self._dialer.node_id):
-            if not self._allows(client_ip, backend):
+            if (target := self._aim(backend)) is None or not self._allows(client_ip, target):
                 continue
+            client.is_served = partial(balancer.has, backend)
             try:
                 with balancer.connected(backend):
-                    async with self._dialer.dial_udp(backend) as upstream:
+                    async with self._dialer.dial_udp(target) as upstream:
                         balancer.record_success(backend, client_ip, trio.current_time())
                         await exchange(client, upstream, broken=self._dialer.broken, idle_s=self._idle_s)
-                        return
+                        return client.held is not None
             except DialFailed as error:
                 balancer.record_failure(backend, trio.current_time())
                 log.info("mesh_dial_failed", port=str(self._frontend), reason=str(error))
             except self._dialer.broken as error:
                 # The client's next datagram opens another flow.
                 log.info("mesh_flow_ended", port=str(self._frontend), reason=str(error))
-                return
+                return False
+        return False
+
+
+async def _send_to(socket: trio.socket.SocketType, address: tuple[str, int], data: bytes) -> None:
+    await socket.sendto(data, address)

@@ -154,7 +154,9 @@ def command_line(container: AppSpec | SideContainer) -> tuple[tuple[str, ...] | 
 
 def _ports(spec: AppSpec) -> tuple[ContainerPort, ...]:
     return tuple(
-        ContainerPort(container_port=port.container_port, protocol=cast(PortProtocol, port.protocol))
+        ContainerPort(
+            container_port=port.container_port, protocol=cast(PortProtocol, port.protocol), host_port=port.host_port
+        )
         for port in spec.ports
     )
 

@@ -59,7 +59,7 @@ from runtime.engine.process.exec import ProcessExec, run_command
 from runtime.engine.process.identity import wait_ended
 from runtime.engine.process.logs import LogIterator
 from runtime.engine.process.metrics import UsageMeter, tree_usage
-from runtime.engine.process.ports import free_ports, has_address
+from runtime.engine.process.ports import MANY_PORTS, free_ports, has_address
 from runtime.engine.process.task_files import TaskEnd, TaskFiles, TaskRun, TaskStart
 from runtime.engine.process.volumes import Volumes
 from runtime.engine.registry_login import RegistryLogin
@@ -86,6 +86,7 @@ class ProcessEngine:
         self._volumes = Volumes(data_dir / "volumes")
         self._tasks = _load_tasks(self._tasks_folder)
         self._locks: defaultdict[str, anyio.Lock] = defaultdict(anyio.Lock)
+        self._choosing_ports = anyio.Lock()
         self._subscriptions: set[EventSubscription] = set()
         self._meter = UsageMeter()
         self._cpu_groups = CpuGroups()
@@ -184,7 +185,12 @@ class ProcessEngine:
         async with self._exclusive(engine_id) as task:
             if task.running():
                 return
-            self._prepare(task)
+            if len(task.spec.ports) < MANY_PORTS:
+                self._prepare(task, self._map_ports(task, ()))
+            else:
+                async with self._choosing_ports:
+                    others = [other for other in self._tasks.values() if other is not task]
+                    self._prepare(task, await anyio.to_thread.run_sync(self._map_ports, task, others))
             # `-S -I` skip site-packages and the environment, so that the shim starts in about 15 ms.
             launch = await anyio.run_process(
                 [sys.executable, "-S", "-I", _SHIM_PROGRAM, str(task.folder)],
@@ -203,15 +209,18 @@ class ProcessEngine:
             for subscription in self._subscriptions:
                 subscription.watch(task.engine_id, started.shim)
 
-    def _prepare(self, task: TaskFiles) -> None:
-        spec = task.spec
-        previous = task.run
+    def _map_ports(self, task: TaskFiles, others: Sequence[TaskFiles]) -> dict[int, int]:
+        """The port at which the task listens for each container port. `others` keep theirs. Raises EngineBusy."""
+        spec, previous = task.spec, task.run
         if spec.network == "host":
-            port_map = {port.container_port: port.container_port for port in spec.ports}
-        elif spec.network_of is not None:
-            port_map = self._current_run(spec.network_of).port_map
-        else:
-            port_map = free_ports(self._address, spec.ports, previous.port_map if previous else {})
+            return {port.container_port: port.container_port for port in spec.ports}
+        if spec.network_of is not None:
+            return self._current_run(spec.network_of).port_map
+        given = [port for other in others if (run := other.run) is not None for port in run.port_map.values()]
+        return free_ports(self._address, spec.ports, previous.port_map if previous else {}, given)
+
+    def _prepare(self, task: TaskFiles, port_map: dict[int, int]) -> None:
+        spec = task.spec
         owner = user_ids(spec.user) if spec.user else None
         volumes = self._volumes.link(task.root, spec.mounts, time.time(), owner)
         workdir = inside(task.root, spec.workdir) if spec.workdir and spec.workdir != "/" else task.root

@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain, repeat
 
 from runtime.engine.base import ContainerPort, PortProtocol
 from runtime.engine.errors import EngineBusy
 
+MANY_PORTS = 32
+_FOR_MANY = range(65535, 60999, -1), range(32767, 9999, -1), range(60999, 32767, -1)
+"""Where a task with many ports gets them. Linux's default range of ephemeral ports comes last."""
 _ATTEMPTS = 20
 _KINDS: Mapping[PortProtocol, socket.SocketKind] = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 
 
-def free_ports(address: str, ports: Sequence[ContainerPort], previous: Mapping[int, int]) -> dict[int, int]:
+def free_ports(
+    address: str, ports: Sequence[ContainerPort], previous: Mapping[int, int], given: Iterable[int] = ()
+) -> dict[int, int]:
     """Map each container port to a free port at `address`, and to its previous port if that is free.
 
     The ports are not reserved until the task binds them. If another program binds one first, the task exits, and gets
-    other ports at its restart.
+    other ports at its restart. `given` are the ports of other tasks, which they may not have bound yet. Blocks.
 
     Raises:
         EngineBusy: no free port was found.
@@ -24,15 +30,18 @@ def free_ports(address: str, ports: Sequence[ContainerPort], previous: Mapping[i
     wanted: dict[int, list[PortProtocol]] = {}
     for port in ports:
         wanted.setdefault(port.container_port, []).append(port.protocol)
+    used = {*given, *(port.host_port for port in ports)}
+    # The kernel's choices would use up the source ports of all connections of this machine.
+    many = chain(*_FOR_MANY) if len(wanted) >= MANY_PORTS else None
     chosen: dict[int, int] = {}
     for container_port, protocols in wanted.items():
-        candidate = previous.get(container_port, 0)
-        for _ in range(_ATTEMPTS):
-            free = _bindable(address, candidate, protocols)
-            if free is not None and free not in chosen.values():
+        earlier = [previous[container_port]] if container_port in previous else []
+        for candidate in chain(earlier, many or repeat(0, _ATTEMPTS)):
+            free = None if candidate in used else _bindable(address, candidate, protocols)
+            if free is not None and free not in used:
                 chosen[container_port] = free
+                used.add(free)
                 break
-            candidate = 0
         else:
             raise EngineBusy(f"no free port at {address} for container port {container_port}")
     return chosen

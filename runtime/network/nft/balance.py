@@ -3,18 +3,21 @@
 Each frontend has its own chain, found through a verdict map: the cost per connection does not grow with the number of
 services, and a changed backend changes one chain. The order in which a weighted round visits the backends is computed
 beforehand (smooth weighted round-robin).
+
+A group of ports has one chain, too. It is found by a rule that has the group's ranges, so that its size costs nothing.
 """
 
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
-from consensus.model.published_port import PublishedPort
+from consensus.model.published_port import PublishedPort, number_ranges
 from consensus.model.service import Strategy
 from runtime.network.balancer import SmoothRoundRobin
+from runtime.network.frontends import PortGroup, SinglePort, first_port, port_address, port_number
 from runtime.network.nft import match
 from runtime.network.nft.ruleset import Chain, Expression, Hook, NamedSet
 from runtime.network.routes import Backend, Frontend, Route, ServiceAddress
@@ -70,13 +73,15 @@ def is_in(address: str, ranges: Sequence[str]) -> bool:
 
 
 def chain_name(frontend: Frontend) -> str:
+    if isinstance(frontend, PortGroup):
+        return f"{chain_name(frontend.first)}_group"
     if isinstance(frontend, ServiceAddress):
         return f"service_{frontend.virtual_ip.replace('.', '_')}_{frontend.protocol}_{frontend.port}"
     at = f"_{frontend.address.replace('.', '_')}" if frontend.address else ""
     return f"published{at}_{frontend.protocol}_{frontend.host_port}"
 
 
-def map_key(frontend: Frontend) -> tuple[str | int, ...]:
+def map_key(frontend: SinglePort) -> tuple[str | int, ...]:
     """The key of a frontend in its verdict map."""
     if isinstance(frontend, ServiceAddress):
         return frontend.virtual_ip, frontend.protocol, frontend.port
@@ -85,12 +90,13 @@ def map_key(frontend: Frontend) -> tuple[str | int, ...]:
     return frontend.protocol, frontend.host_port
 
 
-def map_name(frontend: Frontend) -> str:
+def map_name(frontend: SinglePort) -> str:
     return PORTS if isinstance(frontend, PublishedPort) and not frontend.address else ADDRESSES
 
 
 def is_redirected(frontend: Frontend) -> bool:
     """Whether the kernel can redirect connections to `frontend`. It cannot for IPv6 and for loopback addresses."""
+    frontend = first_port(frontend)
     if isinstance(frontend, ServiceAddress) or not frontend.address:
         return True
     address = ipaddress.ip_address(frontend.address)
@@ -102,6 +108,7 @@ def _condition(frontend: Frontend) -> list[Expression]:
 
     A published address may be that of another machine.
     """
+    frontend = first_port(frontend)
     protocol = match.equal(match.PROTOCOL, frontend.protocol)
     at_address = isinstance(frontend, PublishedPort) and frontend.address
     return [match.TARGET_IS_THIS_NODE, protocol] if at_address else [protocol]
@@ -112,14 +119,55 @@ def backend_chain(frontend: Frontend, route: Route, overlay: LocalOverlay) -> Ch
     backends = turns(route, overlay)
     if not backends:
         return None
-    if route.policy.strategy == Strategy.IP_HASH:
-        turn: Expression = {"jhash": {"mod": len(backends), "seed": 1, "expr": match.SOURCE}}
-    else:
-        mode = "random" if route.policy.strategy == Strategy.RANDOM else "inc"
-        turn = {"numgen": {"mode": mode, "mod": len(backends), "offset": 0}}
+    if isinstance(frontend, PortGroup):
+        return _group_chain(frontend, route, backends)
     targets = {"set": [[i, {"concat": [backend.address, backend.port]}] for i, backend in enumerate(backends)]}
-    translate: Expression = {"dnat": {"family": "ip", "addr": {"map": {"key": turn, "data": targets}}}}
-    return Chain(((*_condition(frontend), translate),))
+    choice = {"map": {"key": _turn(route, len(backends)), "data": targets}}
+    return Chain(((*_condition(frontend), {"dnat": {"family": "ip", "addr": choice}}),))
+
+
+def _turn(route: Route, count: int) -> Expression:
+    """A number below `count` for each connection."""
+    if route.policy.strategy == Strategy.IP_HASH:
+        return {"jhash": {"mod": count, "seed": 1, "expr": match.SOURCE}}
+    mode = "random" if route.policy.strategy == Strategy.RANDOM else "inc"
+    return {"numgen": {"mode": mode, "mod": count, "offset": 0}}
+
+
+def _group_chain(group: PortGroup, route: Route, backends: Sequence[Backend]) -> Chain:
+    """Replaces the address, and the port only where the containers have other numbers.
+
+    nftables cannot add to a port, so other numbers take a map. Revisions may differ in their numbers. Each rule then
+    takes its share of the connections that reach it.
+    """
+    addresses_by_shift: dict[int, list[str]] = {}
+    for backend in backends:
+        addresses_by_shift.setdefault(backend.port - port_number(group.first), []).append(backend.address)
+    rules: list[tuple[Expression, ...]] = []
+    remaining = len(backends)
+    for shift, addresses in sorted(addresses_by_shift.items()):
+        count = len(addresses)
+        share = [{"match": {"op": "<", "left": _turn(route, remaining), "right": count}}] if count < remaining else []
+        remaining -= count
+        target = {"addr": {"map": {"key": _turn(route, count), "data": {"set": list(enumerate(addresses))}}}}
+        if shift:
+            ports = [(number, number + shift) for number in sorted(group.numbers)]
+            target["port"] = {"map": {"key": match.PORT, "data": {"set": ports}}}
+        rules.append((*_condition(group), *share, {"dnat": {"family": "ip", **target}}))
+    return Chain(tuple(rules))
+
+
+def group_rule(group: PortGroup, numbers: Collection[int]) -> tuple[Expression, ...]:
+    """The rule of the base chains that sends connections to `numbers`, which are ports of `group`, to its chain."""
+    address = port_address(group.first)
+    anywhere = [match.TARGET_IS_THIS_NODE, match.unequal(match.TARGET, match.network(_LOOPBACK))]
+    ports = [first if first == last else {"range": [first, last]} for first, last in number_ranges(numbers)]
+    return (
+        match.equal(match.PROTOCOL, group.protocol),
+        match.equal(match.PORT, {"set": ports}),
+        *([match.equal(match.TARGET, address)] if address else anywhere),
+        {"goto": {"target": chain_name(group)}},
+    )
 
 
 def proxy_chain(frontend: Frontend, overlay: LocalOverlay, port: int) -> Chain:
@@ -145,7 +193,7 @@ def hairpins(addresses: Sequence[str]) -> NamedSet:
     return NamedSet(type=("ipv4_addr", "ipv4_addr"), elements={(address, address): None for address in addresses})
 
 
-def base_chains(overlay: LocalOverlay) -> dict[str, Chain]:
+def base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expression, ...]] = ()) -> dict[str, Chain]:
     """The chains that the kernel calls for incoming, locally created and outgoing connections.
 
     All are of type nat, which only the first packet of a connection passes. Three chains of type filter with one rule
@@ -163,6 +211,7 @@ def base_chains(overlay: LocalOverlay) -> dict[str, Chain]:
             match.unequal(match.TARGET, match.network(_LOOPBACK)),
             match.goto_by(frontend_port, PORTS),
         ),
+        *group_rules,
         (match.equal(match.TARGET, match.network(overlay.service_range)), *not_excluded, reject),
     )
     return {

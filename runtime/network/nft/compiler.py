@@ -10,12 +10,14 @@ from consensus.model.network import IPV6 as IPV6_CAPABILITY
 from consensus.model.network import Network, OverlayMode
 from consensus.model.published_port import PublishedPort
 from consensus.state import State
+from consensus.steps import Steps, finished, pieces
+from runtime.network.frontends import PortGroup
 from runtime.network.nft import balance
 from runtime.network.nft.balance import ADDRESSES, HAIRPINS, PORTS, LocalOverlay
 from runtime.network.nft.filter import ContainerAddresses, LocalSubnet, policy_rules
 from runtime.network.nft.isolation import Members
 from runtime.network.nft.isolation import Network as CheckedNetwork
-from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Family, Key, NamedSet, Ruleset
+from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Key, NamedSet, Ruleset
 from runtime.network.nft.udp_backends import Endpoint, UdpBackends
 from runtime.network.overlay.plan import gateway, gateway6, tunnel_address
 from runtime.network.overlay.ranges import OwnNetwork, within
@@ -80,6 +82,7 @@ class Compiler:
         self._taken: frozenset[PublishedPort] = frozenset()
         self._base_chains: dict[str, Chain] = {}
         self._frontend_chains: dict[str, Chain] = {}
+        self._group_rules: dict[PortGroup, tuple[Expression, ...]] = {}
         self._chain_by_key: dict[str, dict[Key, str]] = {ADDRESSES: {}, PORTS: {}}
         self._maps: dict[str, NamedSet] = {}
         self._local_addresses: dict[str, frozenset[str]] = {}
@@ -100,6 +103,17 @@ class Compiler:
         taken: Set[PublishedPort] = frozenset(),
         own_networks: Iterable[OwnNetwork] = (),
     ) -> Ruleset | None:
+        """Takes all steps of `update_in_steps` at once."""
+        return finished(self.update_in_steps(state, touched_apps, proxied, taken, own_networks))
+
+    def update_in_steps(
+        self,
+        state: State,
+        touched_apps: Iterable[str],
+        proxied: Mapping[Frontend, int],
+        taken: Set[PublishedPort] = frozenset(),
+        own_networks: Iterable[OwnNetwork] = (),
+    ) -> Steps[Ruleset | None]:
         """Brings the rulesets up to date and returns `ruleset`.
 
         Args:
@@ -115,24 +129,26 @@ class Compiler:
             return None
         previous_state, self._state = self._state, state
         touched = written = set(state.task_owners if self._overlay is None else touched_apps)
-        changed = self._table.update(state, touched)
+        changed = yield from self._table.update_in_steps(state, touched)
         excluded = within(own_networks, (*overlay.ranges, overlay.service_range))
         overlay = replace(overlay, excluded=tuple(network.subnet for network in excluded))
         overlay_changed = overlay != self._overlay
         if overlay_changed:
-            self._overlay, self._base_chains = overlay, balance.base_chains(overlay)
+            self._overlay = overlay
             changed |= self._table.routes.keys()
             touched = {task.app for task in state.tasks_on_node(overlay.node_id)} | self._local_addresses.keys()
-        changed |= self._taken ^ taken
+        if self._taken != taken:
+            changed |= (self._taken ^ taken) & self._table.routes.keys()
+            changed |= {frontend for frontend in self._table.routes if isinstance(frontend, PortGroup)}
         self._taken = frozenset(taken)
         previously_proxied, self._proxied = self._proxied, dict(proxied)
-        changed |= {
-            frontend
-            for frontend in previously_proxied.keys() | proxied.keys()
-            if previously_proxied.get(frontend) != proxied.get(frontend)
-        }
-        for frontend in changed:
-            self._update_frontend(frontend, overlay)
+        if previously_proxied != self._proxied:
+            changed |= {frontend for frontend, _ in previously_proxied.items() ^ self._proxied.items()}
+        group_rules = dict(self._group_rules)
+        yield from self._update_frontends(changed, overlay)
+        if overlay_changed or group_rules != self._group_rules:
+            rules = [self._group_rules[group] for group in sorted(self._group_rules, key=balance.chain_name)]
+            self._base_chains = balance.base_chains(overlay, rules)
         self._update_hairpins(state, overlay, touched)
         self._update_networks(state, overlay, written | state.task_owners if overlay_changed else written)
         if overlay_changed or any(getattr(state, name) is not getattr(previous_state, name) for name in _POLICY_INPUTS):
@@ -144,20 +160,42 @@ class Compiler:
         """The overlay, and the UDP frontends that lost a backend since the last call, with their current backends."""
         return self._overlay, self._udp_backends.take_changed()
 
+    def _update_frontends(self, frontends: Collection[Frontend], overlay: LocalOverlay) -> Steps[None]:
+        # Removed frontends come first: a group and its successor may have the same chain.
+        routes = self._table.routes
+        for exists in (False, True):
+            for piece in pieces(frontends, weight=20):
+                for frontend in piece:
+                    if (frontend in routes) is exists and balance.is_redirected(frontend):
+                        self._update_frontend(frontend, overlay)
+                        if isinstance(frontend, PortGroup):
+                            yield
+                yield
+
     def _update_frontend(self, frontend: Frontend, overlay: LocalOverlay) -> None:
         route = self._table.routes.get(frontend)
-        if frontend.protocol == "udp" and balance.is_redirected(frontend):
+        if frontend.protocol == "udp":
             self._update_udp_backends(frontend, route, overlay)
-        if not balance.is_redirected(frontend):
-            return
-        chain_name, chain_by_key = balance.chain_name(frontend), self._chain_by_key[balance.map_name(frontend)]
+        chain_name = balance.chain_name(frontend)
         chain = None if route is None else self._chain(frontend, route, overlay)
         if chain is None:
             self._frontend_chains.pop(chain_name, None)
-            chain_by_key.pop(balance.map_key(frontend), None)
         else:
             self._frontend_chains[chain_name] = chain
-            chain_by_key[balance.map_key(frontend)] = chain_name
+        if isinstance(frontend, PortGroup):
+            self._update_group_rule(frontend, has_chain=chain is not None)
+        elif chain is None:
+            self._chain_by_key[balance.map_name(frontend)].pop(balance.map_key(frontend), None)
+        else:
+            self._chain_by_key[balance.map_name(frontend)][balance.map_key(frontend)] = chain_name
+
+    def _update_group_rule(self, group: PortGroup, *, has_chain: bool) -> None:
+        """Ports that other programs hold are left to them."""
+        taken = {port.host_port for port in self._taken if group.port(port.host_port) == port}
+        if has_chain and (numbers := group.numbers - taken):
+            self._group_rules[group] = balance.group_rule(group, numbers)
+        else:
+            self._group_rules.pop(group, None)
 
     def _chain(self, frontend: Frontend, route: Route, overlay: LocalOverlay) -> Chain | None:
         if frontend in self._taken:

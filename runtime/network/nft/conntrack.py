@@ -3,6 +3,7 @@
 NAT rules are applied to the first packet of a connection only. A UDP client that keeps using one socket therefore keeps
 sending to the backend of its first datagram, even after that backend is gone. Without its entry, the client's next
 datagram gets a new backend. TCP does not need this, because the connections of a stopped backend end.
+The entries also tell the proxy of a group of ports which port a datagram was sent to.
 
 Message layouts: linux/netfilter/nfnetlink_conntrack.h; for the filter's flags net/netfilter/nf_internals.h.
 """
@@ -13,8 +14,9 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Set
 
+from runtime.network.frontends import Frontend, PortGroup, first_port, port_address, port_number
 from runtime.network.netlink_dump import dump
 from runtime.network.netlink_messages import (
     ACKNOWLEDGE,
@@ -30,7 +32,6 @@ from runtime.network.netlink_messages import (
 from runtime.network.nft.balance import LocalOverlay, is_in
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.udp_backends import Endpoint
-from runtime.network.routes import Frontend, ServiceAddress
 
 _NETLINK_NETFILTER = 12
 _GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2
@@ -41,6 +42,9 @@ _SOURCE, _TARGET = 1, 2
 _NUMBER, _SOURCE_PORT, _TARGET_PORT = 1, 2, 3
 _BY_TARGET, _BY_PROTOCOL, _BY_TARGET_PORT = 1 << 1, 1 << 3, 1 << 5
 _READ_BYTES = 8192
+_UDP = attribute(_NUMBER, bytes([socket.IPPROTO_UDP]))
+_MAX_FILTERED_DUMPS = 16
+"""The kernel walks its whole table for each dump. For more ports, one dump of all UDP entries is faster."""
 
 
 def delete_stale(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay) -> int:
@@ -50,48 +54,74 @@ def delete_stale(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOver
     """
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER) as kernel:
-            stale = [
-                original
-                for frontend in frontends
-                for original in _stale_entries(frontend, frontends[frontend], overlay)
-            ]
+            stale = list(_stale_entries(frontends, overlay))
             return sum(_delete(kernel, original) for original in stale)
     except OSError as error:
         raise NftError(f"stale connection tracking entries cannot be deleted: {error.strerror}") from error
 
 
-def _stale_entries(frontend: Frontend, backends: Set[Endpoint], overlay: LocalOverlay) -> Iterator[bytes]:
+def original_port(client: Endpoint, proxy: Endpoint) -> int:
+    """The port to which a UDP client sent, before the kernel redirected its datagrams to `proxy`. Raises OSError.
+
+    UDP sockets have no SO_ORIGINAL_DST. The kernel answers before `send` returns, so this does not block.
+    """
+    addresses = attribute(_SOURCE, socket.inet_aton(proxy[0])), attribute(_TARGET, socket.inet_aton(client[0]))
+    ports = attribute(_SOURCE_PORT, proxy[1].to_bytes(2)), attribute(_TARGET_PORT, client[1].to_bytes(2))
+    reply = nested(_REPLY, nested(_ADDRESSES, *addresses), nested(_PROTOCOL, _UDP, *ports))
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, _NETLINK_NETFILTER) as kernel:
+        kernel.send(message(_GET, _FAMILY_HEADER + reply))
+        kind, body = next(messages(kernel.recv(_READ_BYTES)))
+    if kind == ERROR:
+        raise OSError(error_code(body), os.strerror(error_code(body)))
+    _, target = _source_and_target(_by_type(body[len(_FAMILY_HEADER) :])[_ORIGINAL])
+    return target[1]
+
+
+def _stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay) -> Iterator[bytes]:
     """The original addresses of each stale entry, in the encoding by which the kernel identifies it."""
-    address = frontend.virtual_ip if isinstance(frontend, ServiceAddress) else frontend.address or None
-    port = frontend.port if isinstance(frontend, ServiceAddress) else frontend.host_port
-    for entry in _entries_to(address, port):
+    # By address ("" for any) and port. Several frontends have a port if it has moved from one to another.
+    frontends_at: dict[Endpoint, list[Frontend]] = {}
+    for frontend in frontends:
+        first = first_port(frontend)
+        for number in frontend.numbers if isinstance(frontend, PortGroup) else (port_number(first),):
+            frontends_at.setdefault((port_address(first), number), []).append(frontend)
+    filters: Iterable[Endpoint | None] = frontends_at if len(frontends_at) <= _MAX_FILTERED_DUMPS else (None,)
+    for entry in (entry for filter_ in filters for entry in _udp_entries(filter_)):
         _, target = _source_and_target(entry[_ORIGINAL])
         backend, _ = _source_and_target(entry[_REPLY])
-        if (address, port) != (target[0] if address else None, target[1]) or backend == target:
-            # Kernels before 5.8 return all entries. And where both are equal, no rule replaced the destination.
+        if backend == target:
+            # No rule replaced the destination.
             continue
+        found = frontends_at.get(target, [])
         # The same port may be published by other programs, such as Docker, or belong to a virtual address.
-        is_of_frontend = address is not None or (
-            is_in(backend[0], overlay.ranges) and not is_in(target[0], (overlay.service_range,))
-        )
-        if is_of_frontend and backend not in backends:
+        at_any = frontends_at.get(("", target[1]))
+        if at_any and is_in(backend[0], overlay.ranges) and not is_in(target[0], (overlay.service_range,)):
+            found = [*found, *at_any]
+        if found and not any(_leads_to(frontend, frontends[frontend], target[1], backend) for frontend in found):
             yield entry[_ORIGINAL]
 
 
-def _entries_to(address: str | None, port: int) -> Iterator[dict[int, bytes]]:
-    """The attributes of each UDP entry for a port of `address` or, if that is None, of any address."""
-    protocol = nested(
-        _PROTOCOL,
-        attribute(_NUMBER, bytes([socket.IPPROTO_UDP])),
-        attribute(_TARGET_PORT, port.to_bytes(2)),
-    )
-    flags = _BY_PROTOCOL | _BY_TARGET_PORT
-    addresses = b""
-    if address is not None:
+def _leads_to(frontend: Frontend, backends: Set[Endpoint], port: int, backend: Endpoint) -> bool:
+    """`backends` are those of the frontend's first port, and the proxy, which has one port for all."""
+    offset = port - port_number(first_port(frontend))
+    return backend in backends or (backend[0], backend[1] - offset) in backends
+
+
+def _udp_entries(target: Endpoint | None) -> Iterator[dict[int, bytes]]:
+    """The attributes of each UDP entry for `target`, whose address may be "" for any, or of all UDP entries.
+
+    Kernels before 5.8 do not filter by the target.
+    """
+    flags, addresses, port = _BY_PROTOCOL, b"", b""
+    if target is not None:
+        flags |= _BY_TARGET_PORT
+        port = attribute(_TARGET_PORT, target[1].to_bytes(2))
+    if target is not None and target[0]:
         flags |= _BY_TARGET
-        addresses = nested(_ADDRESSES, attribute(_TARGET, socket.inet_aton(address)))
+        addresses = nested(_ADDRESSES, attribute(_TARGET, socket.inet_aton(target[0])))
+    original = nested(_ORIGINAL, addresses, nested(_PROTOCOL, _UDP, port))
     filter_ = nested(_FILTER, attribute(1, struct.pack("=I", flags)))
-    for body in dump(_NETLINK_NETFILTER, _GET, _FAMILY_HEADER + nested(_ORIGINAL, addresses, protocol) + filter_):
+    for body in dump(_NETLINK_NETFILTER, _GET, _FAMILY_HEADER + original + filter_):
         entry = _by_type(body[len(_FAMILY_HEADER) :])
         if _by_type(_by_type(entry[_ORIGINAL])[_PROTOCOL])[_NUMBER][0] == socket.IPPROTO_UDP:
             yield entry

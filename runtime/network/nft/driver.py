@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Set
+from itertools import islice
 
 import structlog
 import trio
@@ -27,9 +28,14 @@ from runtime.network.nft.ruleset import IPV6, Command, Ruleset, changes, remove_
 from runtime.network.overlay import netlink_reader
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.ranges import OwnNetwork
+from runtime.network.pacing import run_paced
 from runtime.network.route_table import affects_routes
 
 log = structlog.get_logger()
+
+_MAX_INLINE_CHAINS = 500
+"""Larger rulesets are compared in a thread: a change of all their chains would hold the event loop."""
+_MAX_LOGGED_FRONTENDS = 20
 
 
 class PacketRulesConfig(Struct, frozen=True, kw_only=True):
@@ -174,13 +180,14 @@ class PacketRules:
         overlay, frontends = self._compiler.take_changed_udp()
         if overlay is None or not frontends:
             return
+        fronts = sorted(map(str, islice(frontends, _MAX_LOGGED_FRONTENDS)))
         try:
             deleted = await trio.to_thread.run_sync(conntrack.delete_stale, frontends, overlay)
         except NftError as error:
-            log.warning("datagrams_not_moved", fronts=sorted(map(str, frontends)), reason=str(error))
+            log.warning("datagrams_not_moved", fronts=fronts, reason=str(error))
             return
         if deleted:
-            log.info("datagrams_moved", fronts=sorted(map(str, frontends)), clients=deleted)
+            log.info("datagrams_moved", fronts=fronts, clients=deleted)
 
     async def _ensure_bridge(self) -> str | None:
         check_all = trio.current_time() >= self._next_bridge_check_s
@@ -250,8 +257,9 @@ class PacketRules:
     async def _reconcile(self) -> None:
         touched, self._touched_apps = self._touched_apps, set()
         state = self._machine.state
+        proxied, taken = dict(self._mesh.proxied), self._mesh.taken
         try:
-            wanted = self._compiler.update(state, touched, self._mesh.proxied, self._mesh.taken, self._own_networks)
+            wanted = await run_paced(self._compiler.update_in_steps(state, touched, proxied, taken, self._own_networks))
         except BaseException:
             self._touched_apps |= touched
             raise
@@ -262,7 +270,13 @@ class PacketRules:
             self._set_enforced(None)
             return
         wanted6 = self._compiler.ruleset6 if self._compiler.ruleset6.chains or self._in_kernel6 else None
-        commands = [*_commands(self._in_kernel, wanted), *(_commands(self._in_kernel6, wanted6) if wanted6 else ())]
+        before, before6 = self._in_kernel, self._in_kernel6
+
+        def compare() -> list[Command]:
+            return [*_commands(before, wanted), *(_commands(before6, wanted6) if wanted6 else ())]
+
+        is_large = max(len(wanted.chains), 0 if before is None else len(before.chains)) > _MAX_INLINE_CHAINS
+        commands = await trio.to_thread.run_sync(compare) if is_large else compare()
         if commands:
             await self._nft.apply(commands)
             self._in_kernel, self._in_kernel6 = wanted, wanted6

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import ipaddress
 import struct
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import count
 from typing import Any
 
-from runtime.network.netlink_messages import ACKNOWLEDGE, attribute, message, nested
+from runtime.network.netlink_messages import ACKNOWLEDGE, AttributeTooLong, attribute, message, nested
 from runtime.network.nft.ruleset import Command, Expression
 
 _SUBSYSTEM = 10
@@ -54,9 +54,16 @@ def transaction(commands: Sequence[Command]) -> bytes | None:
     None if there are no commands, the batch is too large, or a command is not supported.
     """
     map_ids = count(1)
+    changes: list[_Change] = []
+    size = 0
     try:
-        changes = [message for command in commands for message in _messages(command, map_ids)]
-    except (_Unsupported, KeyError, TypeError, ValueError):
+        for command in commands:
+            for change in _messages(command, map_ids):
+                changes.append(change)
+                size += len(change[2])
+                if size > _MAX_BYTES:
+                    return None
+    except (_Unsupported, AttributeTooLong, KeyError, TypeError, ValueError):
         return None
     if not changes:
         return None
@@ -103,7 +110,7 @@ def _messages(command: Command, map_ids: Iterator[int]) -> Iterator[_Change]:
             yield from _rule(family, table, fields["chain"], fields["expr"], map_ids)
         case (("add" | "delete"), "element"):
             kind_and_flags = (_NEW_ELEMENTS, _CREATE) if verb == "add" else (_DELETE_ELEMENTS, 0)
-            elements = nested(3, *(_element(element) for element in fields["elem"]))
+            elements = _list(3, (_element(element) for element in fields["elem"]))
             yield _change(*kind_and_flags, family, table, text(2, fields["name"]), elements)
         case _:
             raise _Unsupported
@@ -112,6 +119,16 @@ def _messages(command: Command, map_ids: Iterator[int]) -> Iterator[_Change]:
 def _change(kind: int, flags: int, family: int, *attributes: bytes) -> _Change:
     kind, body = request(kind, family, *attributes)
     return kind, flags, body
+
+
+def _list(kind: int, items: Iterable[bytes]) -> bytes:
+    """Nests `items`, and gives up as soon as they exceed a transaction."""
+    joined = bytearray()
+    for item in items:
+        joined += item
+        if len(joined) > _MAX_BYTES:
+            raise _Unsupported
+    return nested(kind, bytes(joined))
 
 
 def _element(element: Any) -> bytes:
@@ -160,6 +177,8 @@ def _rule(
             if isinstance(address, str):
                 encoded += _fixed_target(address, fields["port"])
                 continue
+            if "port" in fields:
+                raise _Unsupported
             map_id = next(map_ids)
             yield from _target_map(family, table, map_id, address["map"]["data"]["set"])
             encoded += _mapped_target(address["map"]["key"], map_id)
@@ -215,11 +234,14 @@ def _target_map(family: int, table: bytes, map_id: int, targets: Sequence[Any]) 
         nested(9, number(1, len(targets))),
         attribute(13, _HOST_ORDER),
     )
-    elements = nested(3, *(_target(turn, target) for turn, target in targets))
+    elements = _list(3, (_target(turn, target) for turn, target in targets))
     yield _change(_NEW_ELEMENTS, _CREATE, family, table, name, number(4, map_id), elements)
 
 
 def _target(turn: int, target: Any) -> bytes:
+    if isinstance(target, str):
+        # An address without a port needs another type of map.
+        raise _Unsupported
     key = nested(1, attribute(1, struct.pack("=I", turn)))
     return nested(1, key, nested(2, attribute(1, _key(target))))
 

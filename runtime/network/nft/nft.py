@@ -13,16 +13,24 @@ from runtime.network.nft.errors import NftError
 from runtime.network.nft.ruleset import TABLE, Command, Family
 
 
+def change_or_write_script(commands: Sequence[Command]) -> str | None:
+    """Applies `commands` through netlink, or returns them as input for nft. Blocks. Raises NftError."""
+    transaction = encoding.transaction(commands)
+    if transaction is not None:
+        netlink.change(transaction)
+        return None
+    # One call for all commands would hold the interpreter's lock, and so the event loop, until it ends.
+    return '{"nftables": [' + ", ".join(json.dumps(command) for command in commands) + "]}"
+
+
 class Nft:
     """All methods raise NftError."""
 
     async def apply(self, commands: Sequence[Command]) -> None:
         """Applies all commands in one transaction, or none of them."""
-        transaction = encoding.transaction(commands)
-        if transaction is None:
-            await self._run(["nft", "-j", "-f", "-"], json.dumps({"nftables": list(commands)}))
-        else:
-            await trio.to_thread.run_sync(netlink.change, transaction)
+        script = await trio.to_thread.run_sync(change_or_write_script, commands)
+        if script is not None:
+            await self._run(["nft", "-j", "-f", "-"], script)
 
     async def generation(self) -> int:
         """A number that changes with every change of the kernel's rules, including those of other programs."""

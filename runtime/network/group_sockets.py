@@ -1,0 +1,218 @@
+"""The sockets of all published groups of ports, served by one task.
+
+A task for each of 10,000 sockets would take a hundred MB, and starting or cancelling them would hold the event loop.
+Sockets belong to ports, not to groups: they stay open while a deployment splits or extends a range.
+"""
+
+from __future__ import annotations
+
+import errno
+import select
+import socket
+from collections.abc import Callable, Iterable, Mapping, Set
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus.model.published_port import PublishedPort
+from consensus.steps import pieces
+from runtime.backoff import Backoff
+from runtime.network.host_ports import ports_listened_on
+from runtime.network.open_files import FileBudget
+from runtime.network.tcp_port import IP_FREEBIND
+
+log = structlog.get_logger()
+
+Place = tuple[str, str]
+"""A protocol, and an address at which ports are published ("" for all)."""
+_BACKLOG = 512
+_READY_PER_STEP = 64
+_SOCKET_WORK = 10
+
+
+class ClosedPortSet(Struct, frozen=True):
+    """Ports at one place that could not be opened for the same reason. `errno` is EMFILE if the budget is spent."""
+
+    place: Place
+    errno: int
+    numbers: frozenset[int]
+
+
+def open_socket(host: str, port: int, protocol: str) -> socket.socket:
+    """A socket that does not block, bound to an address that this machine need not have yet. Raises OSError."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    opened = socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM)
+    try:
+        opened.setblocking(False)
+        opened.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
+        if family == socket.AF_INET6:
+            opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        if protocol == "tcp":
+            opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        opened.bind((host, port))
+        if protocol == "tcp":
+            opened.listen(_BACKLOG)
+    except BaseException:
+        opened.close()
+        raise
+    return opened
+
+
+class GroupSockets:
+    """Keeps the wanted ports open, and tries again those that it could not open.
+
+    Args:
+        bind_address: the address of ports that are published at all addresses.
+        ready: takes one connection or datagram from the socket of a port.
+        report: gets the ports that are closed, and those among them at which another program listens.
+    """
+
+    def __init__(
+        self,
+        bind_address: str,
+        files: FileBudget,
+        backoff: Backoff,
+        *,
+        ready: Callable[[PublishedPort, socket.socket], None],
+        report: Callable[[list[ClosedPortSet], frozenset[PublishedPort]], None],
+    ) -> None:
+        self._bind_address = bind_address
+        self._files = files
+        self._backoff = backoff
+        self._ready = ready
+        self._report = report
+        self._wanted: Mapping[Place, Set[int]] = {}
+        self._open: dict[Place, dict[int, list[socket.socket]]] = {}
+        self._by_descriptor: dict[int, tuple[PublishedPort, socket.socket]] = {}
+        self._changed = trio.Event()
+        self._closed_some = trio.Event()
+
+    def want(self, ports: Mapping[Place, Set[int]]) -> None:
+        if ports != self._wanted:
+            self._wanted = ports
+            self._changed.set()
+
+    def wants(self, number: int, protocol: str) -> bool:
+        """Whether a port is wanted at all addresses."""
+        return number in self._wanted.get((protocol, ""), ())
+
+    def is_open(self, port: PublishedPort) -> bool:
+        return port.host_port in self._open.get((port.protocol, port.address), ())
+
+    def numbers(self, protocol: str) -> set[int]:
+        """The ports that are wanted or still open, at any address."""
+        known: Iterable[tuple[Place, Iterable[int]]] = (*self._wanted.items(), *self._open.items())
+        return set().union(*(numbers for place, numbers in known if place[0] == protocol))
+
+    async def wait_released(self, port: PublishedPort) -> None:
+        """Returns when no socket that is no longer wanted has the number of `port`."""
+        number = port.host_port
+        while any(
+            place[0] == port.protocol and number in sockets and number not in self._wanted.get(place, ())
+            for place, sockets in self._open.items()
+        ):
+            await self._closed_some.wait()
+
+    async def run(self) -> None:
+        """Runs until cancelled, which closes all sockets."""
+        with select.epoll() as poller:
+            try:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._serve, poller)
+                    await self._keep(poller)
+            finally:
+                with trio.CancelScope(shield=True):
+                    await self._close_except({}, poller)
+
+    async def _serve(self, poller: select.epoll) -> None:
+        while True:
+            await trio.lowlevel.wait_readable(poller)
+            for descriptor, _ in poller.poll(0, _READY_PER_STEP):
+                self._ready(*self._by_descriptor[descriptor])
+
+    async def _keep(self, poller: select.epoll) -> None:
+        while True:
+            self._changed = trio.Event()
+            wanted = self._wanted
+            await self._close_except(wanted, poller)
+            closed: list[ClosedPortSet] = []
+            for place, numbers in wanted.items():
+                closed += await self._open_missing(place, numbers, poller)
+            self._report(closed, await self._find_taken(closed))
+            with trio.move_on_after(self._backoff.next_s() if closed else float("inf")):
+                await self._changed.wait()
+                self._backoff.reset()
+
+    async def _close_except(self, wanted: Mapping[Place, Set[int]], poller: select.epoll) -> None:
+        for place, sockets in list(self._open.items()):
+            for piece in pieces(sockets.keys() - wanted.get(place, ()), weight=_SOCKET_WORK):
+                for number in piece:
+                    self._close(sockets.pop(number), poller)
+                await trio.lowlevel.checkpoint()
+            if not sockets:
+                del self._open[place]
+        self._closed_some.set()
+        self._closed_some = trio.Event()
+
+    def _close(self, sockets: Iterable[socket.socket], poller: select.epoll) -> None:
+        for each in sockets:
+            # A child process that is being started has a copy, which would keep the socket in the poller.
+            poller.unregister(each)
+            del self._by_descriptor[each.fileno()]
+            each.close()
+            self._files.give_back(1)
+
+    async def _open_missing(self, place: Place, numbers: Set[int], poller: select.epoll) -> list[ClosedPortSet]:
+        sockets = self._open.setdefault(place, {})
+        missing = sorted(numbers - sockets.keys())
+        failed: dict[int, list[int]] = {}
+        for piece in pieces(missing, weight=_SOCKET_WORK):
+            for number in piece:
+                try:
+                    sockets[number] = self._open_port(PublishedPort(number, *place), poller)
+                except OSError as error:
+                    failed.setdefault(error.errno or 0, []).append(number)
+            await trio.lowlevel.checkpoint()
+        return [ClosedPortSet(place, code, frozenset(numbers)) for code, numbers in failed.items()]
+
+    def _open_port(self, port: PublishedPort, poller: select.epoll) -> list[socket.socket]:
+        """One socket for each address family. Raises OSError."""
+        host = port.address or self._bind_address
+        sockets: list[socket.socket] = []
+        try:
+            for each in (host, "0.0.0.0") if host == "::" else (host,):
+                sockets.append(self._open_watched(each, port, poller))
+        except OSError:
+            self._close(sockets, poller)
+            raise
+        return sockets
+
+    def _open_watched(self, host: str, port: PublishedPort, poller: select.epoll) -> socket.socket:
+        self._files.take(1, for_group=True)
+        opened = None
+        try:
+            opened = open_socket(host, port.host_port, port.protocol)
+            poller.register(opened, select.EPOLLIN)
+        except OSError:
+            if opened is not None:
+                opened.close()
+            self._files.give_back(1)
+            raise
+        self._by_descriptor[opened.fileno()] = port, opened
+        return opened
+
+    async def _find_taken(self, closed: Iterable[ClosedPortSet]) -> frozenset[PublishedPort]:
+        """A port that is in use may be the source port of a connection, to which the kernel's rules do no harm."""
+        taken: set[PublishedPort] = set()
+        for ports in closed:
+            protocol, address = ports.place
+            try:
+                numbers = await trio.to_thread.run_sync(
+                    ports_listened_on, address or self._bind_address, protocol, ports.numbers.__contains__
+                )
+            except OSError as error:
+                log.warning("ports_not_looked_at", reason=str(error))
+                numbers = set(ports.numbers) if ports.errno == errno.EADDRINUSE else set()
+            taken.update(PublishedPort(number, protocol, address) for number in numbers)
+        return frozenset(taken)

@@ -1,0 +1,31 @@
+"""Reads from /proc at which ports the programs of this machine listen. All functions raise OSError."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from runtime.network.proc_net import listening_tcp, listening_udp
+
+PROC = Path("/proc")
+_PARSERS = {"tcp": listening_tcp, "udp": listening_udp}
+
+
+def ephemeral_ports(proc: Path = PROC) -> range:
+    """The ports that the kernel gives to sockets that ask for none (ip_local_port_range)."""
+    first, last = map(int, (proc / "sys/net/ipv4/ip_local_port_range").read_text().split())
+    return range(first, last + 1)
+
+
+def ports_listened_on(bind: str, protocol: str, matters: Callable[[int], bool], proc: Path = PROC) -> set[int]:
+    """The ports for which `matters` is true and that cannot be opened on the address `bind`. Blocks."""
+    ports: set[int] = set()
+    for name in (protocol, f"{protocol}6"):
+        try:
+            with (proc / "self/net" / name).open() as lines:
+                next(lines, None)
+                ports.update(port.host_port for port in _PARSERS[protocol](lines, bind, matters))
+        except FileNotFoundError:
+            # This kernel has no IPv6.
+            continue
+    return ports

@@ -1,0 +1,29 @@
+"""Takes the steps of long work without holding the event loop."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from typing import TypeVar
+
+import trio
+
+from consensus.steps import Steps
+
+T = TypeVar("T")
+_SLICE_S = 0.005
+
+
+async def run_paced(steps: Steps[T]) -> T:
+    """The result of `steps`. Other tasks run every 5 ms, so that short work is done without a break."""
+    with closing(steps):
+        deadline_s = time.perf_counter() + _SLICE_S
+        while True:
+            try:
+                next(steps)
+            except StopIteration as end:
+                result: T = end.value
+                return result
+            if time.perf_counter() >= deadline_s:
+                await trio.lowlevel.checkpoint()
+                deadline_s = time.perf_counter() + _SLICE_S

@@ -1,0 +1,122 @@
+"""The part of the mesh that serves groups of ports: a balancer and a proxy for each group, and the sockets of all."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections.abc import Callable, Iterable
+from functools import partial
+
+import structlog
+
+from consensus.model.published_port import PublishedPort
+from runtime.backoff import Backoff
+from runtime.network.balancer import Balancer
+from runtime.network.closed_ports import ClosedPorts
+from runtime.network.frontends import PortGroup
+from runtime.network.group_proxy import GroupProxy
+from runtime.network.group_sockets import ClosedPortSet, GroupSockets, Place
+from runtime.network.open_files import FileBudget
+from runtime.network.routes import Route
+
+log = structlog.get_logger()
+
+
+class _Served:
+    """A group on this node. `in_kernel`: whether the kernel's rules lead clients to it without its ports' sockets."""
+
+    def __init__(self, balancer: Balancer, proxy: GroupProxy) -> None:
+        self.balancer = balancer
+        self.proxy = proxy
+        self.in_kernel = False
+
+
+class PortGroups:
+    """
+    Args:
+        closed: reports published ports that clients cannot reach.
+        set_taken: gets the published ports at which other programs listen.
+
+    Attributes:
+        sockets: those of the published groups.
+    """
+
+    def __init__(
+        self,
+        bind_address: str,
+        files: FileBudget,
+        backoff: Backoff,
+        *,
+        closed: ClosedPorts | None,
+        set_taken: Callable[[frozenset[PublishedPort]], None],
+    ) -> None:
+        self._closed = closed
+        self._set_taken = set_taken
+        self._served: dict[PortGroup, _Served] = {}
+        self._published: dict[Place, list[_Served]] = {}
+        self._last_report: tuple[list[ClosedPortSet], frozenset[PublishedPort]] = [], frozenset()
+        self.sockets = GroupSockets(bind_address, files, backoff, ready=self._take, report=self._report)
+
+    def take_redirected(self, group: PortGroup, gateway: socket.socket) -> None:
+        """Takes one connection or datagram from the socket to which the kernel redirects all ports of `group`."""
+        if (served := self._served.get(group)) is not None:
+            served.proxy.take(gateway)
+
+    def put(
+        self, group: PortGroup, route: Route, make: Callable[[], tuple[Balancer, GroupProxy]], *, in_kernel: bool
+    ) -> None:
+        """Serves `group` by `route` from the next `commit` on. `make` is called if the group is new."""
+        if group not in self._served:
+            self._served[group] = _Served(*make())
+        self._served[group].balancer.set_route(route)
+        self._served[group].in_kernel = in_kernel
+
+    def remove(self, group: PortGroup) -> None:
+        if (served := self._served.pop(group, None)) is not None:
+            served.proxy.end_udp_flows()
+
+    def commit(self) -> None:
+        """Opens and closes the ports of the groups that were put or removed."""
+        self._published = {}
+        for group, served in self._served.items():
+            if isinstance(group.first, PublishedPort):
+                self._published.setdefault((group.protocol, group.first.address), []).append(served)
+        self.sockets.want({place: _numbers(groups) for place, groups in self._published.items()})
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        try:
+            await self.sockets.run()
+        finally:
+            self._report([], frozenset())
+
+    def _take(self, port: PublishedPort, ready: socket.socket) -> None:
+        """A port that belongs to no group is about to be closed."""
+        for served in self._published.get((port.protocol, port.address), ()):
+            if port.host_port in served.proxy.group.numbers:
+                served.proxy.take(ready, port.host_port)
+                return
+
+    def _report(self, closed: list[ClosedPortSet], taken: frozenset[PublishedPort]) -> None:
+        """A port without a socket is no problem if the kernel redirects it, unless another program has it."""
+        for ports in closed:
+            if ports not in self._last_report[0]:
+                first = PublishedPort(min(ports.numbers), *ports.place)
+                reason = errno.errorcode.get(ports.errno, "")
+                log.warning("ports_not_open", first=str(first), count=len(ports.numbers), reason=reason)
+        self._last_report = closed, taken
+        self._set_taken(taken)
+        if self._closed is not None:
+            self._closed.failed_in_groups(part for ports in closed for part in self._unreachable(ports, taken))
+
+    def _unreachable(self, ports: ClosedPortSet, taken: Iterable[PublishedPort]) -> list[ClosedPortSet]:
+        held = ports.numbers & {port.host_port for port in taken if (port.protocol, port.address) == ports.place}
+        redirected = _numbers(served for served in self._published.get(ports.place, ()) if served.in_kernel)
+        closed_set = partial(ClosedPortSet, ports.place)
+        if ports.errno == errno.EADDRINUSE:
+            return [closed_set(ports.errno, held | (ports.numbers - redirected))]
+        return [closed_set(errno.EADDRINUSE, held), closed_set(ports.errno, ports.numbers - redirected - held)]
+
+
+def _numbers(groups: Iterable[_Served]) -> frozenset[int]:
+    return frozenset().union(*(served.proxy.group.numbers for served in groups))

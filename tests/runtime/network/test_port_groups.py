@@ -1,0 +1,163 @@
+"""Groups of ports: the same routes as single ports, at a cost that does not grow with their size."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from unittest.mock import patch
+
+import pytest
+import trio
+import trio.testing
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.model.app_spec import AppSpec, Port
+from consensus.model.published_port import PublishedPort, number_ranges
+from consensus.model.task import Health, TaskState, TaskStatus
+from runtime.network import port_layout
+from runtime.network.frontends import PortGroup, port_number
+from runtime.network.group_sockets import open_socket
+from runtime.network.open_files import FileBudget
+from runtime.network.route_table import RouteTable
+from runtime.network.routes import Route, service_routes, shift_backend
+from tests.consensus.making import Feed, spec
+from tests.runtime.network.test_mesh import Net
+from tests.runtime.network.test_routes import serve
+
+FIRST = 21_000
+
+
+def port_range(count: int, *, first: int = FIRST, shift: int = 0, protocol: str = "udp") -> list[Port]:
+    return [Port(number + shift, number, protocol) for number in range(first, first + count)]
+
+
+def routes_by_port(feed: Feed) -> dict:
+    """The routes of the service `turn`, with each group taken apart."""
+    routes = {}
+    for frontend, route in service_routes(feed.state, feed.state.services["turn"]).items():
+        if not isinstance(frontend, PortGroup):
+            routes[frontend] = route
+            continue
+        for number in frontend.numbers:
+            offset = number - port_number(frontend.first)
+            backends = tuple(shift_backend(feed.state, backend, offset) for backend in route.backends)
+            routes[frontend.port(number)] = Route(route.service, route.policy, backends, route.weights)
+    return routes
+
+
+_PORTS = st.dictionaries(st.integers(100, 115), st.sampled_from([0, 0, 0, 500]), min_size=1).map(
+    lambda shifts: [Port(number + shift, number, "udp") for number, shift in shifts.items()]
+)
+
+
+@given(_PORTS, _PORTS)
+@settings(deadline=None, max_examples=60)
+def test_groups_lead_where_their_single_ports_would(old: list[Port], new: list[Port]) -> None:
+    """Also while replicas of two revisions with other ports serve."""
+    feed = Feed()
+    feed.add_nodes(1)
+    feed.accepted(c.DeployApp(spec("turn", 2, ports=old)))
+    serve(feed, "turn")
+    start_update(feed, spec("turn", 2, ports=new, env={"A": "b"}))
+    singles = routes_by_port(feed)
+    with patch.object(port_layout, "MIN_GROUP_PORTS", 2):
+        assert routes_by_port(feed) == singles
+
+
+def start_update(feed: Feed, new: AppSpec) -> None:
+    """Makes `new` the app's spec with one serving replica, while the old ones still serve."""
+    state = feed.state
+    app, task = state.apps[new.name], feed.tasks(new.name)[0]
+    feed.machine.state = replace(
+        state,
+        apps=state.apps.set(new.name, replace(app, spec=new, revision=999)),
+        specs=state.specs.set((new.name, 999), new),
+        tasks=state.tasks.set(task.id, replace(task, revision=999)),
+    )
+
+
+def test_a_range_is_two_frontends_and_reports_of_replicas_do_not_lay_it_out_again() -> None:
+    feed, table = Feed(), RouteTable()
+    feed.add_nodes(1)
+    feed.accepted(c.DeployApp(spec("turn", 3, ports=port_range(10_001))))
+    assert len(table.update(feed.state, {"turn"})) == 2
+    serve(feed, "turn")
+    with patch("runtime.network.routes.lay_out", side_effect=AssertionError("laid out again")):
+        assert len(table.update(feed.state, {"turn"})) == 2
+    assert [len(route.backends) for route in table.routes.values()] == [3, 3]
+
+
+@given(st.sets(st.integers(1, 40)))
+def test_ranges_have_exactly_the_numbers_and_never_touch(numbers: set[int]) -> None:
+    ranges = number_ranges(numbers)
+    assert [n for first, last in ranges for n in range(first, last + 1)] == sorted(numbers)
+    assert all(last + 1 not in numbers for _, last in ranges)
+
+
+def test_groups_leave_files_for_single_ports_and_those_for_the_daemon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
+    files = FileBudget()
+    files.take(512, for_group=True)
+    with pytest.raises(OSError, match="limit of 1024 open files") as raised:
+        files.take(1, for_group=True)
+    assert raised.value.errno == errno.EMFILE
+    files.take(128)
+    with pytest.raises(OSError, match="limit of 1024 open files"):
+        files.take(1)
+
+
+async def until(condition) -> None:
+    with trio.fail_after(20):
+        while not condition():  # noqa: ASYNC110
+            await trio.sleep(0.01)
+
+
+async def test_ports_of_a_group_reach_their_container_ports_on_another_node(nursery: trio.Nursery) -> None:
+    """One port is held by another program at first, and is opened when that has ended."""
+    net = Net(nursery)
+    await net.start()
+    mesh, held = net.meshes["n2"], PublishedPort(FIRST + 7, "tcp")
+    with open_socket(net.addresses["n2"], held.host_port, "tcp"):
+        (task_id,) = await net.cluster.deploy(
+            AppSpec(name="turn", image="i", ports=port_range(64, shift=-20_000, protocol="tcp")), "n1"
+        )
+        await until(lambda: mesh.taken == {held})
+        assert mesh.taken_for_good == {held}
+    port_map = {1000 + offset: await net.container(f"c{offset}") for offset in (0, 7, 63)}
+    status = TaskStatus(
+        state=TaskState.RUNNING, health=Health.HEALTHY, ip_address=net.container_address, port_map=port_map
+    )
+    await net.cluster.do(c.ReportTasks(node_id="n1", reports=[c.TaskReport(task_id, status)]))
+    await until(lambda: not mesh.taken)
+    assert [await net.name_at("n2", FIRST + offset) for offset in (0, 7, 63)] == [b"c0", b"c7", b"c63"]
+    await net.cluster.do(c.DeleteApp("turn"))
+    await until(lambda: not mesh.own_numbers()["tcp"])
+    with socket.socket() as client:
+        assert client.connect_ex((net.addresses["n2"], FIRST)) == errno.ECONNREFUSED
+
+
+@pytest.mark.parametrize("count", [1, 64])
+async def test_a_udp_client_follows_its_replica_to_another_port(nursery: trio.Nursery, count: int) -> None:
+    net = Net(nursery)
+    await net.start()
+    (task_id,) = await net.cluster.deploy(AppSpec(name="turn", image="i", ports=port_range(count)), "n1")
+    await until(lambda: len(net.meshes["n2"].own_numbers()["udp"]) == count)
+    with trio.socket.socket(type=socket.SOCK_DGRAM) as client:
+        for _ in range(2):
+            with trio.socket.from_stdlib_socket(open_socket(net.container_address, 0, "udp")) as server:
+                status = TaskStatus(
+                    state=TaskState.RUNNING,
+                    health=Health.HEALTHY,
+                    ip_address=net.container_address,
+                    port_map={FIRST: server.getsockname()[1]},
+                )
+                await net.cluster.do(c.ReportTasks(node_id="n1", reports=[c.TaskReport(task_id, status)]))
+                await trio.testing.wait_all_tasks_blocked()
+                await client.sendto(b"?", (net.addresses["n2"], FIRST))
+                with trio.fail_after(20):
+                    _, sender = await server.recvfrom(9)
+                    await server.sendto(b"!", sender)
+                    assert await client.recvfrom(9) == (b"!", (net.addresses["n2"], FIRST))
