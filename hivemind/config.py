@@ -12,7 +12,7 @@ import re
 import secrets
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 import yaml
@@ -42,6 +42,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
             the lifetime of a token.
         offline_start_after_s: a daemon that finds no leader starts its tasks after this time, from its own replica.
         safe_mode: the daemon starts without its optional parts.
+        reserved_memory: in bytes.
         trivy: a name in PATH or a path; ``off``: this node scans no images.
         first_start: names of the given settings that matter only when founding or joining a cluster.
     """
@@ -58,6 +59,8 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     cluster_secret: str | None = None
     runtime: str = "auto"
     docker_host: str | None = None
+    reserved_memory: int | Literal["auto", "off"] = "auto"
+    reserved_pids: int | Literal["auto", "off"] = "auto"
     labels: Mapping[str, str] = {}
     credential_helpers: Mapping[str, str] = {}
     trivy: str = "trivy"

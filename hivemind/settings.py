@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from api.proxies import Network
 from consensus.model.network import Encryption, OverlayMode, range_problem
+from consensus.model.quantity import memory_bytes
 from runtime.engine.registry_login import place_of
 
 NODE_ID = re.compile(r"[a-z0-9][a-z0-9.-]{0,62}")
@@ -53,6 +54,24 @@ def _boolean(value: str) -> bool:
     if value.lower() not in ("true", "on", "yes", "1", "false", "off", "no", "0"):
         raise ValueError
     return value.lower() in ("true", "on", "yes", "1")
+
+
+def _reserve(parse: Callable[[str], int]) -> Callable[[str], int | str]:
+    def parse_reserve(value: str) -> int | str:
+        if value in ("auto", "off"):
+            return value
+        if (amount := parse(value)) <= 0:
+            raise ValueError
+        return amount
+
+    return parse_reserve
+
+
+def _size(value: str) -> int:
+    """A number without a unit is most likely meant as megabytes."""
+    if (size := memory_bytes(value)) < 1 << 20:
+        raise ValueError
+    return size
 
 
 def _address(value: str) -> str:
@@ -229,6 +248,18 @@ SETTINGS: tuple[Setting, ...] = (
         "What runs containers; auto chooses at a node's first start.",
     ),
     Setting("docker_host", _docker_host, "unix:///… or tcp://…", "The Docker engine's address."),
+    Setting(
+        "reserved_memory",
+        _reserve(_size),
+        "auto, off, or a size such as 512M",
+        "Memory that the containers leave to the daemon, the engine and the system.",
+    ),
+    Setting(
+        "reserved_pids",
+        _reserve(int),
+        "auto, off, or a number",
+        "Processes and threads that the containers leave to the daemon, the engine and the system.",
+    ),
     Setting("label", _labels, "key=value", "A label of this node.", env="HIVEMIND_LABELS", repeatable=True),
     Setting(
         "credential_helper",

@@ -24,6 +24,7 @@ from consensus.machine import Machine
 from consensus.state import State
 from hivemind.installation import unpack
 from hivemind.installation.script import script
+from runtime import oom_scores
 
 _PIECE_BYTES = 1 << 18
 _MOST_TOKENS = 200
@@ -73,7 +74,10 @@ def _packed(folder: Path) -> tuple[IO[bytes], str]:
     file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115 It stays open.
     # In a process of its own: packing would hold this one's interpreter for some seconds.
     done = subprocess.run(
-        [sys.executable, "-m", "hivemind.installation.program"], stdout=file, stderr=subprocess.PIPE, check=False
+        oom_scores.unprotected([sys.executable, "-m", "hivemind.installation.program"]),
+        stdout=file,
+        stderr=subprocess.PIPE,
+        check=False,
     )
     if done.returncode != 0:
         file.close()

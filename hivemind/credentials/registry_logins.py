@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from consensus.model.secret import Secret, SecretUnavailable
 from consensus.state import State
+from runtime import oom_scores
 from runtime.engine.errors import LoginUnavailable
 from runtime.engine.registry_login import RegistryLogin, best_place, place_of, usual_username
 
@@ -85,7 +86,7 @@ async def _ask_helper(place: str, name: str) -> RegistryLogin:
     try:
         with trio.fail_after(HELPER_TIMEOUT_S):
             answer = await trio.run_process(
-                [program, "get"],
+                oom_scores.unprotected([program, "get"]),
                 stdin=_SERVERS.get(place, place.partition("/")[0]).encode(),
                 capture_stdout=True,
                 stderr=subprocess.DEVNULL,

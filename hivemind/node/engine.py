@@ -26,6 +26,7 @@ from runtime.engine.base import Engine, EngineInfo
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError, EngineUnavailable
+from runtime.engine.reserve import Reserve, ReserveSettings
 from runtime.engine.select import EngineKind, EngineName, open_engine, select_engine
 
 log = structlog.get_logger()
@@ -67,7 +68,9 @@ async def find_engine(config: DaemonConfig) -> NodeEngine:
         return await _choose(config)
     name: EngineName = "process" if memory.facts.engine == "process" else "docker"
     docker_host = config.docker_host or os.environ.get("DOCKER_HOST") or memory.docker_host or None
-    engine = await open_engine(name, docker_host=docker_host, data_dir=_folder(config), address=config.advertise)
+    engine = await open_engine(
+        name, docker_host=docker_host, data_dir=_folder(config), address=config.advertise, reserve=_reserve(config)
+    )
     if asked not in ("auto", name):
         try:
             await _check_unused(engine, identity, asked)
@@ -91,13 +94,21 @@ def _asked(config: DaemonConfig) -> EngineKind:
     return "process" if config.runtime == "process" else "docker"
 
 
+def _reserve(config: DaemonConfig) -> Reserve:
+    return Reserve(ReserveSettings(config.reserved_memory, config.reserved_pids))
+
+
 def _folder(config: DaemonConfig) -> Path:
     return config.data_dir / "engine"
 
 
 async def _choose(config: DaemonConfig) -> NodeEngine:
     engine = await select_engine(
-        _asked(config), docker_host=config.docker_host, data_dir=_folder(config), address=config.advertise
+        _asked(config),
+        docker_host=config.docker_host,
+        data_dir=_folder(config),
+        address=config.advertise,
+        reserve=_reserve(config),
     )
     return NodeEngine(engine, await engine.info())
 

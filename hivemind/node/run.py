@@ -37,6 +37,7 @@ from hivemind.observability.loop_lag import LoopLag
 from hivemind.own_address import LOOPBACK, await_network
 from hivemind.peer.identity import Identity
 from membership import MembershipError
+from runtime import oom_scores
 from runtime.engine.errors import EngineError
 from runtime.network.overlay.choice import Choice, Claim, choose
 
@@ -62,6 +63,7 @@ def run_daemon(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> 
         config = read_again()
     reload = signals.SettingsReload(config, read_again, threshold)
     _raise_file_limit()
+    _protect_from_oom_killer()
     heap.tune_malloc()
     lag = LoopLag()
     try:
@@ -88,6 +90,11 @@ def _raise_file_limit() -> None:
     """Every peer, client and container needs open files, and the soft limit is often 1,024."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def _protect_from_oom_killer() -> None:
+    if (score := oom_scores.protect()) >= 0:
+        log.info("not_protected_from_oom_killer", oom_score_adj=score, reason="that takes root with CAP_SYS_RESOURCE")
 
 
 async def _main(config: DaemonConfig, lag: LoopLag, reload: Callable[[], None]) -> None:

@@ -7,6 +7,7 @@ process/      the embedded engine: tasks as supervised processes, for machines w
 registry_login  logins to image registries, and which of them an image needs; `registry_token`: their tokens
 access        sets who may write to a volume; `sub_directories` creates directories in it
 select        chooses and opens the node's engine
+reserve       limits all containers together, to keep memory and process ids for the node; `cgroups`: control groups
 env_file      variables with secret values
 emulation     the foreign architectures that this machine can emulate
 log_notices   notices in a log that say where lines are missing

@@ -13,6 +13,7 @@ from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineUnavailable
 from runtime.engine.process.engine import ProcessEngine
+from runtime.engine.reserve import Reserve
 
 EngineName = Literal["docker", "process"]
 EngineKind = Literal["auto", "docker", "process"]
@@ -20,25 +21,30 @@ EngineKind = Literal["auto", "docker", "process"]
 _log = structlog.get_logger()
 
 
-async def open_engine(name: EngineName, *, docker_host: str | None, data_dir: Path, address: str) -> Engine:
+async def open_engine(
+    name: EngineName, *, docker_host: str | None, data_dir: Path, address: str, reserve: Reserve | None = None
+) -> Engine:
     """Open the engine, without checking that it answers.
 
     Args:
         docker_host: Docker's address; None means `$DOCKER_HOST`, or else the default socket.
         data_dir: where the embedded engine stores its tasks.
         address: this machine's IP address, on which the embedded engine's tasks listen.
+        reserve: limits all containers together.
 
     Raises:
         ValueError: `docker_host` is not an address.
     """
     if name == "docker":
-        return DockerEngine(Docker(docker_host), address=address)
+        return DockerEngine(Docker(docker_host), address=address, reserve=reserve)
     engine = await anyio.to_thread.run_sync(lambda: ProcessEngine(data_dir, address=address))
     await engine.adopt()
     return engine
 
 
-async def select_engine(kind: EngineKind, *, docker_host: str | None, data_dir: Path, address: str) -> Engine:
+async def select_engine(
+    kind: EngineKind, *, docker_host: str | None, data_dir: Path, address: str, reserve: Reserve | None = None
+) -> Engine:
     """Select and open the engine of a new node. `auto` selects Docker if it answers, or else the embedded engine.
 
     The daemon's log records the choice and its reason. The other arguments are those of `open_engine`.
@@ -48,7 +54,9 @@ async def select_engine(kind: EngineKind, *, docker_host: str | None, data_dir: 
     """
     why = "it was asked for"
     if kind != "process":
-        engine = await open_engine("docker", docker_host=docker_host, data_dir=data_dir, address=address)
+        engine = await open_engine(
+            "docker", docker_host=docker_host, data_dir=data_dir, address=address, reserve=reserve
+        )
         try:
             await engine.ping()
         except EngineUnavailable as error:
@@ -62,6 +70,6 @@ async def select_engine(kind: EngineKind, *, docker_host: str | None, data_dir: 
         else:
             _log.info("engine_selected", engine="docker", why=why if kind == "docker" else "it answers")
             return engine
-    engine = await open_engine("process", docker_host=None, data_dir=data_dir, address=address)
+    engine = await open_engine("process", docker_host=None, data_dir=data_dir, address=address, reserve=reserve)
     _log.info("engine_selected", engine="process", data_dir=str(data_dir), address=address, why=why)
     return engine

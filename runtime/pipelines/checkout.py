@@ -22,6 +22,7 @@ import trio
 
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
+from runtime import oom_scores
 from runtime.request_errors import REQUEST_ERRORS
 from runtime.user_urls import UserUrls
 
@@ -222,7 +223,7 @@ async def _git(folder: Path, show: Show, settings: Mapping[str, str], *arguments
     }
     command = ["git", "-c", "core.hooksPath=/dev/null", "-c", "gc.auto=0", "-c", "versionsort.suffix=-", *arguments]
     done = await trio.run_process(
-        command,
+        oom_scores.unprotected(command, env=environment),
         cwd=folder,
         env=environment,
         stdin=subprocess.DEVNULL,

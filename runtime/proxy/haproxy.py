@@ -21,6 +21,8 @@ import structlog
 import trio
 from msgspec import Struct
 
+from runtime import oom_scores
+
 log = structlog.get_logger()
 
 USER = "haproxy"
@@ -160,6 +162,8 @@ class Haproxy:
         if before is None:
             await self._start(program)
         else:
+            # HAProxy inherits the daemon's protection, but an older version may have started it.
+            oom_scores.protect(before.master)
             await self._reload(before)
 
     async def save(self, config: str) -> None:

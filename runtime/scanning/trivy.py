@@ -18,6 +18,7 @@ from pathlib import Path
 import trio
 
 from consensus.model.image_scan import ImageNotScanned, ScannerMissing
+from runtime import oom_scores
 from runtime.scanning.confinement import Confinement, nobody, offline, unprivileged
 
 DATABASE = "db"
@@ -135,7 +136,12 @@ class Trivy:
         }
         with trio.move_on_after(timeout_s) as limit:
             done = await trio.run_process(
-                command, cwd=place, env=environment, capture_stderr=True, check=False, **confinement.options
+                oom_scores.unprotected(command),
+                cwd=place,
+                env=environment,
+                capture_stderr=True,
+                check=False,
+                **confinement.options,
             )
         if limit.cancelled_caught:
             raise ImageNotScanned(f"Trivy took longer than {timeout_s:g} s")

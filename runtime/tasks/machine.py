@@ -412,7 +412,8 @@ class TaskMachine:
             return
         unhealthy = self._must_stop
         failed = unhealthy or container.exit_code != 0 or bool(container.error) or container.interrupted
-        message = self.status.message if unhealthy else exit_message(container)
+        is_limited = self._spec is not None and self._spec.resources.memory_limit is not None
+        message = self.status.message if unhealthy else exit_message(container, has_memory_limit=is_limited)
         if unhealthy and not self._failed_post_start:
             message = f"unhealthy: {message}"
         self._end_run(TaskState.FAILED if failed else TaskState.COMPLETED, message)

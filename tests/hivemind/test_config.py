@@ -107,6 +107,8 @@ def test_a_misspelt_variable_is_reported() -> None:
 _VALUES: dict[str, tuple[str, object]] = {
     "name": ("web-1", "web-1"),
     "data_dir": ("/srv/hivemind", Path("/srv/hivemind")),
+    "reserved_memory": ("512Mi", 512 << 20),
+    "reserved_pids": ("off", "off"),
     "bind": ("127.0.0.9", "127.0.0.9"),
     "advertise": ("10.1.2.3", "10.1.2.3"),
     "api_port": ("5000", 5000),

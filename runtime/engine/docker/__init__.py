@@ -6,6 +6,7 @@ values         pure: converts between the types of `runtime.engine.base` and the
                of images
 builds         builds images; `buildkit`, pure: the log of a build
 pushes         names images, and pushes them to a registry
+placement      puts containers into the control group that keeps the node's reserve
 step_cgroups   limits the steps of BuildKit, which takes no limits
 caches         volumes that stay between the runs of pipelines
 workspaces     runs commands of pipelines in containers that share a directory

@@ -49,6 +49,7 @@ from runtime.engine.docker.followed_log import open_log
 from runtime.engine.docker.images import EngineImages
 from runtime.engine.docker.json_file import json_files
 from runtime.engine.docker.networks import DockerEngineNetworks
+from runtime.engine.docker.placement import ContainerPlacer
 from runtime.engine.docker.sub_paths import bound_sub_paths, make_directory
 from runtime.engine.docker.values import (
     container_config,
@@ -84,6 +85,7 @@ from runtime.engine.errors import (
     PathNotFound,
 )
 from runtime.engine.registry_login import RegistryLogin
+from runtime.engine.reserve import Reserve
 
 T = TypeVar("T")
 _PARALLEL_INSPECTS = 8
@@ -93,11 +95,13 @@ _RATE_S = 1.0
 class DockerEngine:
     """An `Engine` that uses, and finally closes, a Docker client.
 
-    `address` is this machine's, at which containers with the network of the engine's machine are reached.
+    `address` is this machine's, at which containers with the network of the engine's machine are reached. With
+    `reserve`, all containers are limited together.
     """
 
-    def __init__(self, docker: Docker, *, address: str = "127.0.0.1") -> None:
+    def __init__(self, docker: Docker, *, address: str = "127.0.0.1", reserve: Reserve | None = None) -> None:
         self._docker = docker
+        self._placer = ContainerPlacer(docker, reserve)
         self._log_driver: str | None = None
         self._data_root = ""
         self._images = EngineImages(docker)
@@ -120,7 +124,7 @@ class DockerEngine:
 
     @property
     def workspaces(self) -> DockerWorkspaces:
-        return DockerWorkspaces(self._docker)
+        return DockerWorkspaces(self._docker, self._placer)
 
     async def info(self) -> EngineInfo:
         with translated({}):
@@ -176,11 +180,11 @@ class DockerEngine:
             config = container_config(
                 with_env_file(spec), self._log_driver, podman=self._docker.is_podman, address=address
             )
-            return (await self._docker.containers.create(config, name=spec.name)).id
+            return (await self._placer.create(config, spec.name)).id
 
     async def start(self, engine_id: str) -> None:
         with translated(CONTAINER_ERRORS):
-            await self._docker.containers.container(engine_id).start()
+            await self._placer.start(self._docker.containers.container(engine_id))
 
     async def stop(self, engine_id: str, *, grace_s: float | None = None, signal: str | None = None) -> None:
         container = self._docker.containers.container(engine_id)
@@ -219,6 +223,9 @@ class DockerEngine:
         with translated(CONTAINER_ERRORS):
             document = await self._docker.containers.container(engine_id).show()
             state = container_state(document, self._engine_address, engine_started_s=self._engine_started_s)
+        if state.status == "exited" and self._placer.cannot_start(document):
+            # The agent replaces a dead container.
+            return replace(state, status="dead")
         if state.pid is not None:
             # The pid is of use only if the engine is on this machine and in this pid namespace.
             self._sees_processes = self._docker.docker_host.startswith("unix:") and _process(state.pid).exists()
@@ -265,6 +272,7 @@ class DockerEngine:
             # After a restart, the engine may have another log driver.
             now_s, self._log_driver = system_time_s(info), log_driver(info)
             self._data_root = data_root(info)
+            await self._placer.follow(info)
             since = f"{now_s:.6f}"
             self._engine_started_s = await self._fetch_start_time()
             async with self._docker.events.subscribe(since=since, filters=filters) as subscriber:

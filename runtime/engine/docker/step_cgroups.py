@@ -21,10 +21,13 @@ import anyio.to_thread
 from msgspec import Struct
 from msgspec.structs import replace
 
+from runtime import oom_scores
+from runtime.engine.cgroups import Cgroups
+
 MOST_PROCESSES = 4096
 CPU_SHARES = 256
 """A quarter of the default: the apps of the node come first."""
-OOM_SCORE = 500
+OOM_SCORE = oom_scores.HELPER
 """If the node's memory runs out, the kernel ends steps before apps."""
 PERIOD_US = 100_000
 _LEAST_QUOTA_US = 1000
@@ -57,22 +60,16 @@ class StepCgroups:
     """The groups of all steps that BuildKit runs on this machine."""
 
     def __init__(self, groups: Path = Path("/sys/fs/cgroup"), proc: Path = Path("/proc")) -> None:
-        self._groups = groups
+        self._cgroups = Cgroups(groups, proc)
         self._proc = proc
-        self._unified = (groups / "cgroup.controllers").exists()
+        self._unified = self._cgroups.is_unified
         # Version 1 has a hierarchy for each controller. runc creates this group after those for CPU and memory.
-        self._main = groups if self._unified else groups / "pids"
+        self._main = self._cgroups.folder("pids")
 
     @property
     def obstacle(self) -> str:
         """Why the steps cannot be limited; "" if they can."""
-        if "/.." in (self._proc / "1/cgroup").read_text():
-            return "the daemon's container needs the cgroup namespace of the machine (`--cgroupns host`)"
-        try:
-            (self._main / "cgroup.procs").open("r+").close()
-        except OSError as error:
-            return f"the daemon cannot change the control groups of this machine: {error}"
-        return ""
+        return self._cgroups.obstacle
 
     async def hold(self, limits: StepLimits) -> None:
         """Limit the steps as soon as they have begun, alone and together, until the call is cancelled."""
@@ -93,7 +90,7 @@ class StepCgroups:
 
     def _end_largest(self, steps: list[Path], most_bytes: int) -> None:
         """End the step with the most memory if all of them together have more than they may."""
-        used = {step: self._memory_bytes(step) for step in steps}
+        used = {step: self._cgroups.memory_bytes(self._group(step)) for step in steps}
         if sum(used.values()) <= most_bytes:
             return
         for process in _processes(max(steps, key=used.__getitem__)):
@@ -101,17 +98,8 @@ class StepCgroups:
                 with suppress(ProcessLookupError):
                     os.kill(int(process), signal.SIGKILL)
 
-    def _memory_bytes(self, step: Path) -> int:
-        """The memory of the step's programs, without cached files, which the kernel drops when it needs room."""
-        names = ("anon", "shmem") if self._unified else ("total_rss", "total_shmem")
-        try:
-            lines = (self._group(step, "memory") / "memory.stat").read_text().splitlines()
-        except OSError:
-            return 0
-        return sum(int(value) for name, _, value in (line.partition(" ") for line in lines) if name in names)
-
-    def _group(self, step: Path, controller: str) -> Path:
-        return step if self._unified else self._groups / controller / step.relative_to(self._main)
+    def _group(self, step: Path) -> str:
+        return str(step.relative_to(self._main))
 
     def _steps(self) -> Iterator[Path]:
         for pattern in _STEPS if self._unified else _STEPS_V1:
@@ -123,7 +111,7 @@ class StepCgroups:
         processes = _processes(step)
         paths: dict[Path, int | str] = {self._proc / process / "oom_score_adj": OOM_SCORE for process in processes}
         for name, value in (_files(limits) if self._unified else _files_v1(limits)).items():
-            paths[self._group(step, name.partition(".")[0]) / name] = value
+            paths[self._cgroups.folder(name.partition(".")[0], self._group(step)) / name] = value
         failed = [path for path, value in paths.items() if not _write(path, str(value))]
         return bool(processes) and not failed
 

@@ -12,6 +12,7 @@ import anyio
 
 from runtime.engine.docker.caches import DockerCaches
 from runtime.engine.docker.errors import translated
+from runtime.engine.docker.placement import ContainerPlacer
 from runtime.engine.docker.step_cgroups import CPU_SHARES, MOST_PROCESSES, OOM_SCORE, StepLimits
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.docker_api.containers import DockerContainer
@@ -29,8 +30,9 @@ _LONGEST_LINE = 64 * 1024
 class DockerWorkspaces:
     """The workspaces of a node on its engine, and their caches."""
 
-    def __init__(self, docker: Docker) -> None:
+    def __init__(self, docker: Docker, placer: ContainerPlacer) -> None:
         self._docker = docker
+        self._placer = placer
         self.caches = DockerCaches(docker)
 
     @asynccontextmanager
@@ -38,7 +40,7 @@ class DockerWorkspaces:
         self, node_id: str, name: str, image: str, files: AsyncIterator[bytes], place: str
     ) -> AsyncIterator[DockerWorkspace]:
         """A workspace with the files of a tar archive, which has them below `place`. Raises EngineError."""
-        workspace = DockerWorkspace(self._docker, node_id, name, image, place)
+        workspace = DockerWorkspace(self._docker, self._placer, node_id, name, image, place)
         try:
             with translated({404: ImageNotFound}):
                 await self._docker.volumes.create({"Name": name, "Labels": {LABEL: node_id}})
@@ -64,8 +66,11 @@ class DockerWorkspaces:
 class DockerWorkspace:
     """Containers that have the volume `name` at ``/place``. `image` is for the one that is never started."""
 
-    def __init__(self, docker: Docker, node_id: str, name: str, image: str, place: str) -> None:
+    def __init__(
+        self, docker: Docker, placer: ContainerPlacer, node_id: str, name: str, image: str, place: str
+    ) -> None:
         self._docker = docker
+        self._placer = placer
         self._name = name
         self._place = f"/{place}"
         self._mount = {"Type": "volume", "Source": name, "Target": self._place, "VolumeOptions": {"NoCopy": True}}
@@ -111,7 +116,7 @@ class DockerWorkspace:
             },
         }
         with translated({404: ImageNotFound}):
-            container = await self._docker.containers.create_or_replace(f"{self._name}-step", config)
+            container = await self._placer.create(config, f"{self._name}-step", replace=True)
             try:
                 # Unlike a followed log, the attached streams never lack the last lines.
                 async with container.attach(stdout=True, stderr=True) as output:

@@ -47,6 +47,14 @@ class Info(Struct, rename="pascal"):
     docker_root_dir: str | None = None
 
 
+class Isolation(Struct, rename="pascal"):
+    """The engine's kernel, and how it uses control groups, from GET /info"""
+
+    kernel_version: str | None = None
+    cgroup_driver: str | None = None
+    security_options: list[str] | None = None
+
+
 class Clock(Struct, rename="pascal"):
     """The engine's clock, and where and how it keeps logs, from GET /info"""
 
@@ -80,6 +88,7 @@ class ContainerConfig(Struct, rename="pascal"):
 
 class HostConfig(Struct, rename="pascal"):
     network_mode: str = ""
+    cgroup_parent: str | None = None
 
 
 class Endpoint(Struct, rename="pascal"):

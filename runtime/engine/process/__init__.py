@@ -28,6 +28,7 @@ files        copies files into and out of a task's directory
 command      the argv, environment and user of a task
 ports        finds free ports at the node's address
 volumes      named volumes and mounts
+task_groups  the control groups that keep the node's reserve
 cpu_groups   CPU limits by control groups
 logs         reads the output that the shim recorded
 events       the event stream

@@ -18,17 +18,38 @@ from contextlib import suppress
 import anyio
 
 from consensus.model.container_access import LogStreamName
+from runtime import oom_scores
 from runtime.engine.base import EXEC_OUTPUT_LIMIT_BYTES, ExecResult
 from runtime.engine.process.task_files import TaskRun
 
 _READ_BYTES = 64 * 1024
 _EXIT_AFTER_EOF_S = 2.0
 _NOT_FOUND_EXIT_CODE = 127
-_WITH_TERMINAL = (
-    "import fcntl, os, sys, termios; fcntl.ioctl(0, termios.TIOCSCTTY, 0); os.execvp(sys.argv[1], sys.argv[1:])"
-)
-"""Runs a command with the tty as its controlling terminal, for job control and Ctrl-C. A `preexec_fn` could do this,
-but is not safe in a process with threads."""
+_LAUNCHER = """
+import fcntl, os, sys, termios
+score, tty, *command = sys.argv[1:]
+try:
+    with open("/proc/self/oom_score_adj", "w") as file:
+        file.write(score)
+except OSError:
+    pass
+if tty:
+    fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+os.execvp(command[0], command)
+"""
+"""Runs a command with an OOM score, and with the tty as its controlling terminal, for job control and Ctrl-C. A
+`preexec_fn` could do this, but is not safe in a process with threads."""
+
+
+def _as_task(run: TaskRun, command: Sequence[str], env: Mapping[str, str], *, tty: bool) -> list[str]:
+    """`command` with the OOM score of tasks. Raises FileNotFoundError if it has no tty and its program is missing."""
+    score = oom_scores.task_score()
+    with_python = [sys.executable, "-S", "-I", "-c", _LAUNCHER, str(score), "tty" if tty else "", *command]
+    if tty:
+        return with_python
+    with_shell = oom_scores.unprotected(command, score=score, env=env, cwd=run.cwd)
+    # The shell starts faster, but drops variables with names such as `a.b`.
+    return with_shell if all(name.isascii() and name.isidentifier() for name in env) else with_python
 
 
 class ProcessExec:
@@ -48,6 +69,8 @@ class ProcessExec:
     @classmethod
     def start(cls, run: TaskRun, command: Sequence[str], *, tty: bool, env: Mapping[str, str] | None) -> ProcessExec:
         """Start the command, which blocks for 1 to 2 ms. Raises OSError if the program does not exist."""
+        variables = {**run.whole_env, **({"TERM": "xterm"} if tty else {}), **(env or {})}
+        argv = _as_task(run, command, variables, tty=tty)
         if tty:
             ours, theirs = pty.openpty()
             pipes = [(ours, theirs)] * 3
@@ -56,12 +79,12 @@ class ProcessExec:
             pipes = [(stdin_write, stdin_read), os.pipe(), os.pipe()]
         try:
             process = subprocess.Popen(
-                [sys.executable, "-S", "-I", "-c", _WITH_TERMINAL, *command] if tty else list(command),
+                argv,
                 stdin=pipes[0][1],
                 stdout=pipes[1][1],
                 stderr=pipes[2][1],
                 cwd=run.cwd,
-                env={**run.whole_env, **({"TERM": "xterm"} if tty else {}), **(env or {})},
+                env=variables,
                 start_new_session=True,
                 user=run.uid,
                 group=run.gid,

@@ -210,6 +210,24 @@ def set_limit(name: str, soft: int, hard: int) -> None:
         raise OSError(errno.EPERM, str(error)) from error
 
 
+def try_to_write(path: str, text: str) -> None:
+    """Write to a file of the kernel. A task runs also where the kernel does not offer the setting."""
+    try:
+        with open(path, "w") as file:
+            file.write(text)
+    except OSError:
+        return
+
+
+def oom_kills(path: str) -> int:
+    """How many processes of a control group the kernel has killed for memory; 0 without a file that says it."""
+    try:
+        with open(path) as file:
+            return next((int(line.split()[1]) for line in file if line.startswith("oom_kill ")), 0)
+    except OSError:
+        return 0
+
+
 def start_task(run: Mapping[str, Any], libc: ctypes.CDLL) -> tuple[int, int, int]:
     """Start the task; returns its pid, and the pipes of its stdout and stderr. OSError if it cannot be started."""
     out_read, out_write = os.pipe()
@@ -223,6 +241,10 @@ def start_task(run: Mapping[str, Any], libc: ctypes.CDLL) -> tuple[int, int, int
             os.dup2(out_write, 1)
             os.dup2(err_write, 2)
             os.chdir(run["cwd"])
+            # The shim keeps the daemon's protection, since the task would die with it.
+            try_to_write("/proc/self/oom_score_adj", str(run.get("oom_score", 0)))
+            for entrance in run.get("entrances", ()):
+                try_to_write(entrance, "0")
             if run["cgroup_procs"]:
                 with open(run["cgroup_procs"], "w") as procs:
                     procs.write("0")
@@ -362,7 +384,7 @@ def shim(folder: str, ready_fd: int) -> None:
     signal.signal(signal.SIGCHLD, wake)
     signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
     log = Log(os.path.join(folder, "log"), run["log_max_bytes"], run["log_max_files"])
-    started_at_s = time.time()
+    started_at_s, kills_before = time.time(), oom_kills(run.get("oom_events", ""))
     pid, out_read, err_read = start_task(run, libc)
     started = {"shim": identity(os.getpid()), "main": identity(pid), "started_at_s": started_at_s}
     write_json(os.path.join(folder, "shim.json"), started)
@@ -377,7 +399,7 @@ def shim(folder: str, ready_fd: int) -> None:
     end = {
         "exit_code": code if code >= 0 else 128 - code,
         "finished_at_s": finished_at_s,
-        "oom_killed": killed == "memory",
+        "oom_killed": killed == "memory" or oom_kills(run.get("oom_events", "")) > kills_before,
         "error": "more processes than its limit" if killed == "pids" else "",
     }
     write_json(os.path.join(folder, "exit.json"), end)

@@ -38,6 +38,7 @@ class TaskRun(Struct, frozen=True, kw_only=True):
 
     `env_file` has more variables, whose values must not be stored here.
     `groups` are supplementary. `ulimits` has the soft and the hard limit by name; -1 is unlimited.
+    `entrances` and `oom_events` are those of its `TaskGroup`.
     """
 
     argv: tuple[str, ...]
@@ -54,6 +55,9 @@ class TaskRun(Struct, frozen=True, kw_only=True):
     env_file: str = ""
     groups: tuple[int, ...] = ()
     ulimits: dict[str, tuple[int, int]] = {}
+    entrances: tuple[str, ...] = ()
+    oom_events: str = ""
+    oom_score: int = 0
 
     @property
     def whole_env(self) -> dict[str, str]:

@@ -1,0 +1,108 @@
+"""Puts Docker's containers into the control group that keeps the node's reserve."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import Any
+
+import structlog
+
+from runtime.engine.docker_api import Docker, DockerError
+from runtime.engine.docker_api.answers import Container, Isolation, decoded
+from runtime.engine.docker_api.containers import DockerContainer
+from runtime.engine.reserve import Placement, Reserve
+
+log = structlog.get_logger()
+
+
+def read_placement(info: Mapping[str, Any], docker_host: str) -> Placement:
+    """From GET /info."""
+    engine = decoded(Isolation, info)
+    # A socket may also lead into a virtual machine, as that of Docker Desktop does.
+    if not docker_host.startswith("unix:") or engine.kernel_version not in (None, os.uname().release):
+        return Placement(obstacle="the engine runs on another machine")
+    if any("name=rootless" in option for option in engine.security_options or ()):
+        return Placement(obstacle="the engine is rootless")
+    if engine.cgroup_driver not in ("cgroupfs", "systemd"):
+        return Placement(obstacle=f"the engine's cgroup driver is {engine.cgroup_driver or 'unknown'}")
+    return Placement(uses_systemd=engine.cgroup_driver == "systemd")
+
+
+def cgroup_parent(placement: Placement) -> str:
+    """The group as the engine takes it: the name of a slice, or a path."""
+    return placement.group if placement.uses_systemd else f"/{placement.group}"
+
+
+class ContainerPlacer:
+    """Creates and starts containers. Where no `reserve` can be kept, the engine chooses their groups."""
+
+    def __init__(self, docker: Docker, reserve: Reserve | None) -> None:
+        self._docker = docker
+        self._reserve = reserve
+        self._placement: Placement | None = None
+        self._is_refused = self._is_confirmed = False
+
+    async def follow(self, info: Mapping[str, Any]) -> None:
+        """Take note of the engine's GET /info: after a restart, it may have another cgroup driver."""
+        if self._reserve is not None:
+            self._placement = read_placement(info, self._docker.docker_host)
+            self._is_refused = self._is_confirmed = False
+            await self._reserve.ensure(self._placement)
+
+    async def create(self, config: Mapping[str, Any], name: str, *, replace: bool = False) -> DockerContainer:
+        """Create a container, with `replace` in place of any other of this name. Raises DockerError."""
+        containers = self._docker.containers
+
+        async def create(body: Mapping[str, Any]) -> DockerContainer:
+            return await (containers.create_or_replace(name, body) if replace else containers.create(body, name=name))
+
+        settings = await self.prepare()
+        try:
+            return await create({**config, "HostConfig": settings | config["HostConfig"]})
+        except DockerError as error:
+            if not settings or "cgroup" not in error.message.lower():
+                raise
+            refusal = error.message
+        container = await create(config)
+        self._refuse(f"the engine refuses the cgroup: {refusal}")
+        return container
+
+    async def prepare(self) -> dict[str, Any]:
+        """Make sure that the group has its limits. Returns the fields of HostConfig for a container in it."""
+        if self._reserve is None or self._is_refused:
+            return {}
+        placement = self._placement
+        if placement is None:
+            placement = self._placement = read_placement(await self._docker.system.info(), self._docker.docker_host)
+        limits = await self._reserve.ensure(placement)
+        if not limits.amounts:
+            return {}
+        pids = {} if limits.pids_of_one is None else {"PidsLimit": limits.pids_of_one}
+        return {"CgroupParent": cgroup_parent(placement), **pids}
+
+    async def start(self, container: DockerContainer) -> None:
+        """Start a container, and check once that the engine and the daemon mean the same group. Raises DockerError."""
+        parent = (await self.prepare()).get("CgroupParent")
+        await container.start()
+        if parent is None or self._is_confirmed or self._reserve is None:
+            return
+        if self._reserve.cgroups.has_child(parent.lstrip("/"), container.id):
+            self._is_confirmed = True
+            return
+        shown = decoded(Container, await container.show())
+        if shown.state.status == "running" and shown.host_config.cgroup_parent == parent:
+            self._refuse("the engine's containers are not in the cgroups that the daemon sees")
+
+    def cannot_start(self, document: Mapping[str, Any]) -> bool:
+        """Whether a stopped container has its group by a path, which the engine's present cgroup driver refuses.
+
+        `document` is the answer of GET /containers/{id}/json.
+        """
+        if self._placement is None or not self._placement.uses_systemd:
+            return False
+        return decoded(Container, document).host_config.cgroup_parent == cgroup_parent(Placement())
+
+    def _refuse(self, reason: str) -> None:
+        self._is_refused = True
+        log.warning("reserve_not_kept", reason=reason)

@@ -1,0 +1,68 @@
+"""Puts the tasks of the process engine into the control group that keeps the node's reserve."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import PurePath
+
+import structlog
+from msgspec import Struct
+
+from runtime.engine.cgroups import CONTROLLERS, Cgroups
+from runtime.engine.reserve import GROUP, Limits, Placement, Reserve
+
+log = structlog.get_logger()
+
+
+class TaskGroup(Struct, frozen=True):
+    """`entrances`: the files to which a process writes 0 to enter the group. `oom_events`: the file with `oom_kill`."""
+
+    entrances: tuple[str, ...] = ()
+    oom_events: str = ""
+
+
+def read_placement(cgroups: Cgroups, daemon_pid: int | str = "self") -> Placement:
+    """Tasks must not escape the limits that an operator has set for the daemon and its children."""
+    for controller in CONTROLLERS:
+        with suppress(OSError):
+            own = PurePath(cgroups.read_group(controller, daemon_pid))
+            for group in (own, *own.parents):
+                if group.name and cgroups.read_limit(controller, str(group)) is not None:
+                    return Placement(obstacle=f"tasks stay in the daemon's cgroup, since /{group} has a limit")
+    return Placement()
+
+
+class TaskGroups:
+    """A group for each task, below the common one. Without a `reserve`, or where it cannot be kept, there is none."""
+
+    def __init__(self, reserve: Reserve | None) -> None:
+        self._reserve = reserve
+        self._placement = Placement() if reserve is None else read_placement(reserve.cgroups)
+
+    async def ensure_limits(self) -> Limits:
+        return Limits() if self._reserve is None else await self._reserve.ensure(self._placement)
+
+    def create(self, engine_id: str, limits: Limits, *, has_pids_limit: bool) -> TaskGroup:
+        """Create the group of a task. An error is only logged."""
+        if self._reserve is None or not limits.amounts:
+            return TaskGroup()
+        cgroups, group = self._reserve.cgroups, f"{GROUP}/{engine_id}"
+        try:
+            for controller in limits.amounts:
+                cgroups.create(controller, group)
+            if limits.pids_of_one is not None and not has_pids_limit:
+                cgroups.write_limit("pids", group, limits.pids_of_one)
+        except OSError as error:
+            log.warning("reserve_not_kept", engine_id=engine_id, reason=str(error))
+            return TaskGroup()
+        entrances = {str(cgroups.folder(controller, group) / "cgroup.procs") for controller in limits.amounts}
+        events = cgroups.folder("memory", group) / ("memory.events" if cgroups.is_unified else "memory.oom_control")
+        return TaskGroup(tuple(sorted(entrances)), str(events) if "memory" in limits.amounts else "")
+
+    def forget(self, engine_id: str) -> None:
+        """Remove the group of a task that has exited."""
+        if self._reserve is None:
+            return
+        for controller in CONTROLLERS:
+            with suppress(OSError):
+                self._reserve.cgroups.folder(controller, f"{GROUP}/{engine_id}").rmdir()

@@ -1,0 +1,195 @@
+"""Keeps memory and process ids for the daemon, the engine and the system.
+
+All containers of the node run below one control group, whose limits are the machine's capacity minus the reserve. If
+they reach these limits, the kernel kills a process or refuses a new one among the containers, and nowhere else. kubelet
+does the same with the group of its pods.
+
+With the cgroup driver systemd, the group is a slice and systemd sets its limits: it would reset limits that were
+written to the files.
+
+Sources: runc, docs/systemd.md; Docker, daemon/oci_linux.go (withCgroups); Podman, libpod/runtime_ctr.go.
+"""
+
+from __future__ import annotations
+
+import mmap
+import subprocess
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Literal
+
+import anyio
+import anyio.to_thread
+import structlog
+from msgspec import Struct
+
+from consensus.model.quantity import size_text
+from runtime.engine.cgroups import CONTROLLERS, Cgroups, Controller
+
+log = structlog.get_logger()
+
+Amount = int | Literal["auto", "off"]
+"""A reserve as it is set: bytes or processes."""
+GROUP = "hivemind"
+SLICE = "hivemind.slice"
+_BASE_BYTES = 256 << 20
+_MOST_BYTES = 2 << 30
+_PIDS = 4096
+"""Docker takes about 12 threads for each container, and a node has up to 253."""
+_LEAST: Mapping[Controller, int] = {"memory": 64 << 20, "pids": 64}
+"""A reserve that leaves less to the containers is a mistake."""
+_PROPERTIES: Mapping[Controller, str] = {"memory": "MemoryMax", "pids": "TasksMax"}
+_SYSTEMCTL_TIMEOUT_S = 20.0
+_RETRY_S = 60.0
+
+
+class ReserveSettings(Struct, frozen=True):
+    """The daemon's settings `reserved_memory` and `reserved_pids`."""
+
+    memory: Amount = "auto"
+    pids: Amount = "auto"
+
+
+class Placement(Struct, frozen=True):
+    """How an engine makes the groups of its containers. `obstacle`: why they cannot have a common one, or ""."""
+
+    uses_systemd: bool = False
+    obstacle: str = ""
+
+    @property
+    def group(self) -> str:
+        return SLICE if self.uses_systemd else GROUP
+
+
+class Limits(Struct, frozen=True):
+    """What all containers together may use. `problems` says why a part of the reserve is missing."""
+
+    amounts: Mapping[Controller, int] = {}
+    problems: tuple[str, ...] = ()
+
+    @property
+    def pids_of_one(self) -> int | None:
+        """The default limit of a container. With all process ids, one would keep the others from starting."""
+        return self.amounts["pids"] // 2 if "pids" in self.amounts else None
+
+    def __str__(self) -> str:
+        return " and ".join(_amount_text(controller, amount) for controller, amount in self.amounts.items())
+
+
+def default_reserve(controller: Controller, capacity: int) -> int:
+    """At most a quarter, which on a small machine is no more than the daemon, the engine and the system use anyway."""
+    return min(capacity // 4, min(_MOST_BYTES, _BASE_BYTES + capacity // 32) if controller == "memory" else _PIDS)
+
+
+def plan_limits(settings: ReserveSettings, placement: Placement, cgroups: Cgroups) -> Limits:
+    """The limits that this machine should have. It changes nothing."""
+    wanted: dict[Controller, Amount] = {"memory": settings.memory, "pids": settings.pids}
+    if set(wanted.values()) == {"off"}:
+        return Limits()
+    if obstacle := placement.obstacle or cgroups.obstacle:
+        return Limits(problems=(obstacle,))
+    amounts, problems = dict[Controller, int](), []
+    for controller, amount in wanted.items():
+        if amount == "off":
+            continue
+        try:
+            if not cgroups.has(controller):
+                problems.append(f"the kernel's cgroup controller `{controller}` is not enabled")
+                continue
+            capacity = cgroups.capacity(controller)
+        except (OSError, ValueError, IndexError) as error:
+            problems.append(f"the machine's capacity of {controller} is unknown: {error}")
+            continue
+        left = capacity - (default_reserve(controller, capacity) if amount == "auto" else amount)
+        if left < _LEAST[controller]:
+            left = capacity - default_reserve(controller, capacity)
+            has = _amount_text(controller, capacity)
+            problems.append(f"reserved_{controller} leaves containers too little of {has}, so the default applies")
+        # The kernel counts whole pages.
+        amounts[controller] = left - left % mmap.PAGESIZE if controller == "memory" else left
+    return Limits(amounts, tuple(problems))
+
+
+def run_systemctl(arguments: Sequence[str]) -> None:
+    """Run the machine's systemctl, also from a container that shares its processes. Raises OSError."""
+    in_container = not Path("/run/systemd/system").is_dir()
+    command = [*(("nsenter", "--target", "1", "--mount", "--") if in_container else ()), "systemctl", *arguments]
+    try:
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=_SYSTEMCTL_TIMEOUT_S
+        )
+    except subprocess.TimeoutExpired as error:
+        raise OSError(f"systemctl did not answer within {_SYSTEMCTL_TIMEOUT_S:g} s") from error
+    if done.returncode != 0:
+        raise OSError(" ".join(done.stderr.split()) or f"systemctl ended with exit code {done.returncode}")
+
+
+class Reserve:
+    """The common group of this node's containers."""
+
+    def __init__(
+        self,
+        settings: ReserveSettings,
+        cgroups: Cgroups | None = None,
+        systemctl: Callable[[Sequence[str]], None] = run_systemctl,
+    ) -> None:
+        self.cgroups = cgroups or Cgroups()
+        self._settings = settings
+        self._systemctl = systemctl
+        self._lock = anyio.Lock()
+        self._last: tuple[Placement, Limits] | None = None
+        self._retry_at_s = 0.0
+
+    async def ensure(self, placement: Placement) -> Limits:
+        """Give the group its limits, and return those that the kernel shows. Problems are logged, and never raised.
+
+        Call it before each start of a container: anyone may remove an empty group, and a machine can get more memory.
+        """
+        async with self._lock:
+            last = self._last
+            if last and last[0] == placement and last[1].problems and anyio.current_time() < self._retry_at_s:
+                return last[1]
+            limits = await anyio.to_thread.run_sync(self._apply, placement)
+            self._last, self._retry_at_s = (placement, limits), anyio.current_time() + _RETRY_S
+        if last is None or last[1] != limits:
+            if limits.amounts:
+                log.info("containers_limited", cgroup=placement.group, together=str(limits))
+            for problem in limits.problems:
+                log.warning("reserve_not_kept", reason=problem)
+        return limits
+
+    def _apply(self, placement: Placement) -> Limits:
+        plan, group = plan_limits(self._settings, placement, self.cgroups), placement.group
+        if placement.obstacle or self.cgroups.obstacle:
+            return plan
+        amounts, problems = dict[Controller, int](), list(plan.problems)
+        for controller in CONTROLLERS:
+            wanted = plan.amounts.get(controller)
+            if self.cgroups.read_limit(controller, group) != wanted:
+                try:
+                    self._set_limit(controller, placement, wanted)
+                except OSError as error:
+                    problems.append(f"the limit of {controller} was not set for the cgroup {group}: {error}")
+            if wanted is not None and (shown := self.cgroups.read_limit(controller, group)) is not None:
+                amounts[controller] = shown
+        return Limits(amounts, tuple(problems))
+
+    def _set_limit(self, controller: Controller, placement: Placement, limit: int | None) -> None:
+        """Raises OSError."""
+        group = placement.group
+        if controller == "memory" and limit is not None and (used := self.cgroups.memory_bytes(group)) > limit:
+            # The kernel would kill containers until they fit.
+            raise OSError(f"the containers use {size_text(used)}, which is more than {size_text(limit)}")
+        if placement.uses_systemd:
+            value = "infinity" if limit is None else limit
+            self._systemctl(["set-property", "--runtime", group, f"{_PROPERTIES[controller]}={value}"])
+            self._systemctl(["start", group])
+        else:
+            self.cgroups.create(controller, group)
+            self.cgroups.write_limit(controller, group, limit)
+        if (shown := self.cgroups.read_limit(controller, group)) != limit:
+            raise OSError(f"the kernel shows {shown or 'no limit'} instead of {limit or 'none'}")
+
+
+def _amount_text(controller: Controller, amount: int) -> str:
+    return f"{amount >> 20} MiB of memory" if controller == "memory" else f"{amount} processes"
