@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
+import os
 from pathlib import Path
 
+import pytest
+
+from hivemind.config import load
+from hivemind.lifecycle.errors import StartupError
+from hivemind.node import run
 from hivemind.node.data_dir import refuse_foreign_files
 from hivemind.node.lockfile import locked
 
 
-def test_a_daemon_refuses_a_directory_whose_files_it_would_delete(tmp_path: Path) -> None:
+async def test_a_daemon_refuses_a_directory_whose_files_it_would_delete(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     file = tmp_path / "pipelines/deploy.yaml"
     file.parent.mkdir()
     file.write_text("mine")
-    command = [sys.executable, "-m", "hivemind", "daemon", "--data-dir", str(tmp_path), "--runtime", "process"]
-    done = subprocess.run([*command, "--bind", "127.0.0.1"], capture_output=True, text=True, timeout=120, check=False)
-    assert (done.returncode, f"the files in {file.parent} would be deleted" in done.stderr) == (1, True), done.stderr
-    assert sorted(tmp_path.rglob("*")) == [file.parent, file]
+    monkeypatch.setattr(run, "locked", lambda data_dir: pytest.fail("the daemon goes on"))
+    with pytest.raises(StartupError, match=f"the files in {file.parent} would be deleted"):
+        await run._main(load({"data_dir": str(tmp_path), "bind": "127.0.0.1"}, {}), None, None)
+    assert os.listdir(tmp_path) == ["pipelines"]
 
 
 def test_other_files_and_those_of_a_daemon_are_no_obstacle(tmp_path: Path) -> None:
