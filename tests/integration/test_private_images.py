@@ -26,6 +26,12 @@ def test_logins_are_used_at_once(docker_host: str, tmp_path: Path) -> None:
         async with Docker(docker_host) as docker:
             return await registry.push(docker, "team/web:1")
 
+    async def prune_with_own_name() -> None:
+        async with Docker(docker_host) as docker:
+            await docker.images.tag(image, f"{host}/team/web", tag="before-upgrade")
+            assert image not in (await trio.to_thread.run_sync(hivemind, "image", "prune")).stdout
+            await docker.images.delete(f"{host}/team/web:before-upgrade")
+
     folder = tmp_path / "registry"
     folder.mkdir()
     with (
@@ -64,6 +70,8 @@ def test_logins_are_used_at_once(docker_host: str, tmp_path: Path) -> None:
         assert image not in hivemind("image", "prune", "--dry-run").stdout
         assert host in hivemind("registry", "ls").stdout
         assert hivemind("app", "delete", "web").exit_code == 0
+        wait_until(lambda: image in hivemind("image", "prune", "--dry-run").stdout, 60.0, "it is unused", poll_s=0.3)
+        trio.run(prune_with_own_name)
         wait_until(lambda: image in hivemind("image", "prune").stdout, 60.0, "the image is removed", poll_s=0.3)
         assert hivemind("registry", "logout", host).exit_code == 0
         assert host not in hivemind("registry", "ls").stdout
