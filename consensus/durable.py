@@ -7,6 +7,7 @@ import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -20,6 +21,7 @@ def private_file(path: Path) -> AbstractContextManager[BinaryIO]:
 def replacing(path: Path, mode: int) -> Iterator[BinaryIO]:
     """Open a new file that durably replaces `path` at the end of the block, unless the block raises.
 
+    The file's `name` is its temporary path, for a check before the block ends.
     Writers of one path take turns, also those of different processes. The umask applies to `mode`. Raises OSError.
     """
     # /dev/stdout is a link, which leads to a regular file if the output is redirected.
@@ -42,7 +44,7 @@ def _create_locked(path: Path, mode: int) -> BinaryIO:
     """Create `path`, locked until it is closed. Only the holder of a file's lock may rename or remove it."""
     while True:
         try:
-            file = os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb")
+            file = open(path, "xb", opener=partial(os.open, mode=mode))  # noqa: SIM115 - the caller closes it
         except FileExistsError:
             _remove_abandoned(path)
             continue

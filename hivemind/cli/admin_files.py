@@ -52,6 +52,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
         if data_dir is not None:
             failed = offline.back_up(data_dir, file)
             os.chmod(file, 0o600)
+            about = restoring.describe(file)
             for entry in failed[:_ENTRIES_SHOWN]:
                 click.echo(f"warning: the backup lacks one command: {entry}", err=True)
             if len(failed) > _ENTRIES_SHOWN:
@@ -59,7 +60,12 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
         else:
             with private_file(file) as target:
                 session.run(lambda client: client.backup(target.write, consistent=not stale))
-        about = restoring.describe(file)
+                target.flush()
+                # HTTP does not always tell: a proxy may end a broken answer like a whole one.
+                try:
+                    about = restoring.describe(Path(target.name))
+                except ValueError as error:
+                    raise ValueError(f"{file} was not written: {error}") from error
     click.echo(f"Wrote the state at index {about['index']} to {file} ({about['apps']} apps, {about['users']} users)")
 
 

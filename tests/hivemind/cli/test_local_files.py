@@ -15,6 +15,7 @@ import pytest
 
 from hivemind.cli import tar_stream
 from hivemind.cli.volume_files import write_backup
+from hivemind.client import Client
 from runtime.volumes.archive import read_archive
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 from tests.hivemind.cli.test_tar_stream import opened
@@ -50,6 +51,19 @@ async def test_only_a_whole_archive_replaces_a_backup(tmp_path: Path, compressio
             await write_backup(Server(answer), "data", file, compression, None)
         assert [path.read_bytes() for path in file.parent.iterdir()] == [archive]
     assert read_archive(tmp_path / "restored", io.BytesIO(file.read_bytes())).size_bytes == 5000
+
+
+async def test_only_a_whole_state_replaces_a_backup_of_the_cluster(
+    hivemind: Hivemind, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def cut_short(client: Client, write: Any, *, consistent: bool) -> None:
+        write(b"the first half")
+
+    monkeypatch.setattr(Client, "backup", cut_short)
+    (tmp_path / "cluster.backup").write_text("earlier")
+    done = await hivemind("admin", "backup", str(tmp_path / "cluster.backup"))
+    assert (tmp_path / "cluster.backup").read_text() == "earlier"
+    assert (done.exit_code, "was not written" in done.stderr) == (1, True), done.output
 
 
 def test_a_broken_copy_leaves_the_earlier_file(tmp_path: Path) -> None:
