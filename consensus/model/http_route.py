@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from ipaddress import ip_network
 from typing import Annotated, Any, Literal
 from urllib.parse import urlsplit
 
@@ -15,13 +14,17 @@ from msgspec.structs import force_setattr, replace
 from consensus.model.health_check import ProbePort
 from consensus.model.namespace import Reference
 from consensus.model.quantity import Duration, Memory, duration_problems, duration_s, memory_bytes, unreadable
+from consensus.model.urls import range_problems
 
 AUTO = "auto"
 OFF = "off"
 WILDCARD = "*."
+LONGEST_TIMEOUT_S = (2**31 - 1) // 1000
+"""HAProxy counts milliseconds in 31 bits."""
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _DOMAIN = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
 _PATH = re.compile(r"/([A-Za-z0-9._~!$&'()*+,;=:@/-]|%[0-9A-Fa-f]{2})*")
+_ESCAPED_CONTROL = re.compile(r"%[01]")
 _ADDRESS = re.compile(r"https?://[A-Za-z0-9.-]+(:[0-9]{1,5})?" + rf"({_PATH.pattern})?")
 _QUERY_TEXT = r"([A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-Fa-f]{2})*"
 _QUERY = re.compile(rf"(\?{_QUERY_TEXT})?(#{_QUERY_TEXT})?")
@@ -121,13 +124,15 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         yield from unreadable("domain", valid_domain, self.domain)
         if not _PATH.fullmatch(self.path) or "//" in self.path:
             yield "path", f"expected a path such as /api, with other characters as %XX, got {self.path!r}"
+        elif _ESCAPED_CONTROL.search(self.path):
+            yield "path", f"expected a path without control characters, got {self.path!r}"
         yield from unreadable("max_body", lambda _: self.max_body_bytes, self.max_body)
-        yield from duration_problems(self, ("timeout",), positive=("timeout",))
+        unread = list(duration_problems(self, ("timeout",), positive=("timeout",)))
+        yield from unread
+        if not unread and self.timeout_s > LONGEST_TIMEOUT_S:
+            yield "timeout", f"expected at most {LONGEST_TIMEOUT_S}s, which is nearly 25 days, got {self.timeout}"
         for i, each in enumerate(self.allow_from):
-            try:
-                ip_network(each, strict=False)
-            except ValueError:
-                yield f"allow_from[{i}]", f"expected a range of addresses such as 10.0.0.0/8, got {each!r}"
+            yield from range_problems(f"allow_from[{i}]", each, strict=False)
         if self.redirection is not None:
             yield from self._redirect_problems(self.redirection)
 

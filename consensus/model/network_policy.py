@@ -9,7 +9,6 @@ one. Without a namespace, all selectors are about the containers of all namespac
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Literal
 
@@ -17,6 +16,7 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from consensus.model.namespace import NAME_PATTERN, Name
+from consensus.model.urls import range_problems
 from consensus.model.workload import PortNumber
 
 Direction = Literal["ingress", "egress"]
@@ -225,7 +225,4 @@ def _rule_problems(path: str, ports: list[PortRange], peers: Mapping[str, list[P
             elif peer.selector is not None:
                 yield from peer.selector.problems(f"{where}.selector")
             elif peer.ip_block is not None:
-                try:
-                    ipaddress.ip_network(peer.ip_block)
-                except ValueError:
-                    yield f"{where}.ip_block", f"expected a range such as 10.0.0.0/8, got {peer.ip_block!r}"
+                yield from range_problems(f"{where}.ip_block", peer.ip_block, strict=True)

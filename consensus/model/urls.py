@@ -1,4 +1,4 @@
-"""Checks of the URLs and servers that users name. Errors are pairs of field and message.
+"""Checks of the URLs, servers and ranges of addresses that users name. Errors are pairs of field and message.
 
 They are for requests only. Stored rows may have values that do not pass, since earlier versions accepted them.
 """
@@ -44,6 +44,21 @@ def server_problems(field: str, text: str) -> Iterator[tuple[str, str]]:
         yield field, f"expected a host name or an IP address, got {host[:100]!r}"
     elif port and not (re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) < 65536):
         yield field, f"expected a port from 1 to 65535, got {port[:20]!r}"
+
+
+def range_problems(field: str, text: str, *, strict: bool) -> Iterator[tuple[str, str]]:
+    """Why `text` is no range of IP addresses. `strict`: whether the bits of the host must be 0."""
+    try:
+        is_range = bool(ipaddress.ip_network(text, strict=strict)) and text == without_zone(text)
+    except ValueError:
+        is_range = False
+    if not is_range:
+        yield field, f"expected a range of addresses such as 10.0.0.0/8, got {text[:100]!r}"
+
+
+def without_zone(text: str) -> str:
+    """A stored range without the zone, as in ``fe80::%eth0/64``. Python allows any text there, other programs none."""
+    return re.sub("%[^/]*", "", text)
 
 
 def _is_host(text: str) -> bool:

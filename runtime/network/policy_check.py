@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from consensus.model.network_policy import Direction, NetworkPolicy, Peer
 from consensus.model.task import Task
+from consensus.model.urls import without_zone
 from consensus.state import State
 from runtime.network.nft.filter import ContainerAddresses
 from runtime.network.routes import Backend, Frontend, ServiceAddress
@@ -81,7 +82,7 @@ def _admitted(
         if not rule.peers:
             return None
         for peer in rule.peers:
-            admitted.update([peer.ip_block] if peer.ip_block else [])
+            admitted.update([without_zone(peer.ip_block)] if peer.ip_block else [])
             admitted.update(addresses.selected_by(peer.selector) if peer.selector is not None else [])
     return frozenset(admitted)
 

@@ -9,6 +9,7 @@ Sources: configuration manual of HAProxy 2.6, §2.2 (quoting), §4.2 and §7.
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -16,8 +17,9 @@ from urllib.parse import unquote, urlsplit
 
 from msgspec import Struct
 
-from consensus.model.http_route import OFF, WILDCARD, HttpRoute
+from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, HttpRoute
 from consensus.model.service import Strategy
+from consensus.model.urls import without_zone
 from runtime.network.policy_check import Clients
 from runtime.proxy import apache_hashes, body_limit
 from runtime.proxy.htpasswd import User
@@ -206,7 +208,7 @@ def _scripts(targets: Iterable[RouteTarget], access: Mapping[str, Access]) -> di
     scripts = {}
     if by_lua := {name: own for name, each in access.items() if (own := [user for user in each.users if user.by_lua])}:
         scripts[apache_hashes.FILE] = apache_hashes.script(by_lua)
-    if any(target.route.max_body for target in targets):
+    if any(target.route.max_body is not None for target in targets):
         scripts[body_limit.FILE] = body_limit.SCRIPT
     return scripts
 
@@ -355,7 +357,8 @@ def _maps(targets: Sequence[RouteTarget], answer: Callable[[RouteTarget], str]) 
 
 def _key(route: HttpRoute) -> str:
     """How the domain and path of a route begin the keys of its requests. A wildcard begins with a dot."""
-    path = unquote(route.path, errors="surrogateescape").replace(" ", "%20")
+    # Spaces and control characters would end the key or its line in the file.
+    path = re.sub(r"[\0- ]", lambda found: f"%{ord(found[0]):02X}", unquote(route.path, errors="surrogateescape"))
     return route.domain.removeprefix("*") + (f"{path}{_END}" if route.exact else f"{path.rstrip('/')}/")
 
 
@@ -386,7 +389,7 @@ def _is_address(domain: str) -> bool:
 
 def _ranges(acl: str, ranges: Sequence[str]) -> Iterator[str]:
     """The lines of an ACL that holds for clients in `ranges`. Raises ValueError for what is no range."""
-    networks = [str(ipaddress.ip_network(each, strict=False)) for each in ranges]
+    networks = [str(ipaddress.ip_network(without_zone(each), strict=False)) for each in ranges]
     for first in range(0, len(networks), _WORDS):
         yield f"acl {acl} src {' '.join(networks[first : first + _WORDS])}"
 
@@ -445,7 +448,7 @@ def _backend(target: RouteTarget, access: Access | None, *, relayed: bool) -> It
         yield f"http-request redirect code {redirect.status} {place}"
         return
     yield from _BALANCE.get(target.strategy, ("balance roundrobin",))
-    yield f"timeout server {round(route.timeout_s * 1000)}ms"
+    yield f"timeout server {round(min(route.timeout_s, LONGEST_TIMEOUT_S) * 1000)}ms"
     if relayed:
         # A relay has accepted the connection before it knows whether the replica does.
         yield "retry-on conn-failure empty-response"

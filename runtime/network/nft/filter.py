@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from consensus.model.network_policy import Direction, NetworkPolicy, Peer, PortRange, Rule, Selector
 from consensus.model.task import Task
+from consensus.model.urls import without_zone
 from consensus.state import State
 from runtime.network.nft import match
 from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook, NamedSet, Ruleset, set_of
@@ -188,7 +189,7 @@ def _ranges(peers: Iterable[Peer], addresses: ContainerAddresses, family: Family
     texts: list[str] = []
     for peer in peers:
         if peer.ip_block is not None:
-            texts.append(peer.ip_block)
+            texts.append(without_zone(peer.ip_block))
         elif peer.selector is not None:
             texts += addresses.selected_by(peer.selector)
     networks = [network for network in map(ipaddress.ip_network, texts) if network.version == version]

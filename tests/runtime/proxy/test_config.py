@@ -159,6 +159,28 @@ def test_haproxy_accepts_all_options(tmp_path: Path) -> None:
     ] == []
 
 
+@pytest.mark.haproxy
+@pytest.mark.parametrize(
+    ("route", "refused"),
+    [
+        ({"max_body": 0}, []),
+        ({"timeout": "30d"}, ["timeout"]),
+        ({"allow_from": ("fe80::%eth0\nfrontend x/64",)}, ["allow_from[0]"]),
+        ({"path": "/a%0Aother.example.com/%09no-route"}, ["path"]),
+    ],
+)
+def test_a_stored_route_with_odd_values_harms_no_other(route: dict, refused: list[str], tmp_path: Path) -> None:
+    odd = target(**route)
+    assert [name for name, _ in odd.route.problems()] == refused
+    config = compiled(odd, folder=tmp_path)
+    assert (config.files["http.hosts"] + config.files["http.paths"]).split()[1:] == [odd.name]
+    for name, content in {**config.files, "haproxy.cfg": config.text}.items():
+        (tmp_path / name).write_text(content)
+    command = [find_program(), "-c", "-f", tmp_path / "haproxy.cfg"]
+    checked = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert checked.returncode == 0, checked.stderr
+
+
 def test_plain_http_leads_to_https_once_there_is_a_certificate() -> None:
     shop, blog = target(tls="auto"), target("blog", domain="blog.example.com", tls="auto")
     old = target("old", domain="example.com", tls="auto", redirect="https://shop.example.com")
