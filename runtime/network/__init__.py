@@ -17,6 +17,7 @@ udp_port         the proxy of one UDP frontend; `datagrams` copies its datagrams
 port_groups      the mesh's groups of ports; `group_sockets` keeps them open, and `group_proxy` forwards their flows
 open_files       the share of the daemon's open files that ports may take
 pacing           takes the steps of long work without holding the event loop
+reply_source     pure: lets a UDP proxy answer from the address that was asked
 bulk             bulk transfers in threads; `gathering` receives bulk data in large pieces
 dial             connections to a replica on this node or, through a peer stream, on another one
 namespaces       sockets in the network namespaces of containers

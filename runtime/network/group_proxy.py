@@ -10,6 +10,7 @@ from functools import partial
 import structlog
 import trio
 
+from runtime.network import reply_source
 from runtime.network.datagrams import DATAGRAM_BYTES
 from runtime.network.frontends import PortGroup
 from runtime.network.nft import conntrack
@@ -23,6 +24,8 @@ _FILES_PER_CONNECTION = 2
 _TRUSTED_SILENCE_S = 5.0
 """The kernel keeps its entry of a silent UDP client for 30 s. Afterwards the same client may mean another port."""
 _Address = tuple[str, int]
+_Flow = tuple[socket.socket, int, _Address, reply_source.Ancillary]
+"""The socket, the number of the port, the client, and the address of this node that it has asked."""
 
 
 class _Redirect:
@@ -59,7 +62,7 @@ class GroupProxy:
         self._max_flows = max_flows
         self._flows = 0
         self._is_full = False
-        self._clients: dict[tuple[socket.socket, int, _Address], tuple[UdpClient, trio.CancelScope]] = {}
+        self._clients: dict[_Flow, tuple[UdpClient, trio.CancelScope]] = {}
         self._redirects: dict[_Address, _Redirect] = {}
 
     def take(self, ready: socket.socket, number: int | None = None) -> None:
@@ -100,16 +103,17 @@ class GroupProxy:
             self._release()
 
     def _receive(self, ready: socket.socket, number: int | None) -> None:
-        data, address = ready.recvfrom(DATAGRAM_BYTES)
+        data, target, _, address = ready.recvmsg(DATAGRAM_BYTES, reply_source.ANCILLARY_BYTES)
         redirect = None if number else self._find_redirect(ready, address)
         number = redirect.number if redirect else number
         if number is None or number not in self.group.numbers:
             return
-        key = ready, number, address
+        source = reply_source.choose(target)
+        key = ready, number, address, source
         if key not in self._clients:
             if not self._admit():
                 return
-            self._clients[key] = UdpClient(address, partial(_send, ready, address)), trio.CancelScope()
+            self._clients[key] = UdpClient(address, partial(_send, ready, address, source)), trio.CancelScope()
             self._nursery.start_soon(self._run_flow, key)
         if redirect is not None:
             self._redirects[address] = redirect
@@ -123,7 +127,7 @@ class GroupProxy:
         known.seen_s = now_s
         return known
 
-    async def _run_flow(self, key: tuple[socket.socket, int, _Address]) -> None:
+    async def _run_flow(self, key: _Flow) -> None:
         client, scope = self._clients[key]
         try:
             with scope:
@@ -155,8 +159,8 @@ class GroupProxy:
         self._files.give_back(_FILES_PER_CONNECTION)
 
 
-async def _send(own: socket.socket, address: _Address, data: bytes) -> None:
+async def _send(own: socket.socket, address: _Address, source: reply_source.Ancillary, data: bytes) -> None:
     """A datagram for which the socket has no room is dropped, as on any network. Raises OSError."""
     await trio.lowlevel.checkpoint()
     with suppress(BlockingIOError):
-        own.sendto(data, address)
+        own.sendmsg([data], source, 0, address)

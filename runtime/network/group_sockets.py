@@ -18,6 +18,7 @@ from msgspec import Struct
 from consensus.model.published_port import PublishedPort
 from consensus.steps import pieces
 from runtime.backoff import Backoff
+from runtime.network import reply_source
 from runtime.network.host_ports import ports_listened_on
 from runtime.network.open_files import FileBudget
 from runtime.network.tcp_port import IP_FREEBIND
@@ -50,6 +51,8 @@ def open_socket(host: str, port: int, protocol: str) -> socket.socket:
             opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         if protocol == "tcp":
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        else:
+            opened.setsockopt(*reply_source.report_option(family))
         opened.bind((host, port))
         if protocol == "tcp":
             opened.listen(_BACKLOG)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import cast
 
 import structlog
 import trio
 
+from runtime.network import reply_source
 from runtime.network.balancer import Balancer
 from runtime.network.datagrams import DATAGRAM_BYTES, exchange
 from runtime.network.dial import Dialer, DialFailed
@@ -21,6 +23,8 @@ MAX_CLIENTS = 1024
 MAX_QUEUED_DATAGRAMS = 64
 """Per client, while its backend is being dialled; further datagrams are dropped."""
 _RECEIVE_PAUSE_S = 0.01
+_Flow = tuple[tuple[str, int], reply_source.Ancillary]
+"""A client's address, and the address of this node that it has asked."""
 
 
 async def bind_udp(address: str, port: int) -> list[trio.socket.SocketType]:
@@ -33,6 +37,7 @@ async def bind_udp(address: str, port: int) -> list[trio.socket.SocketType]:
             if family == trio.socket.AF_INET6:
                 socket.setsockopt(trio.socket.IPPROTO_IPV6, trio.socket.IPV6_V6ONLY, 1)
             socket.setsockopt(trio.socket.IPPROTO_IP, IP_FREEBIND, 1)
+            socket.setsockopt(*reply_source.report_option(family))
             await socket.bind((host, port))
     except BaseException:
         for socket in sockets:
@@ -94,7 +99,7 @@ class UdpPort:
         self._balancer = balancer
         self._dialer = dialer
         self._idle_s = idle_s
-        self._clients: dict[tuple[str, int], UdpClient] = {}
+        self._clients: dict[_Flow, UdpClient] = {}
 
     async def serve(self, socket: trio.socket.SocketType) -> None:
         """Receive until cancelled, then close `socket`."""
@@ -102,25 +107,27 @@ class UdpPort:
             async with trio.open_nursery() as nursery:
                 while True:
                     try:
-                        data, address = await socket.recvfrom(DATAGRAM_BYTES)
+                        data, target, _, sender = await socket.recvmsg(DATAGRAM_BYTES, reply_source.ANCILLARY_BYTES)
                     except OSError as error:
                         # An ICMP error for an earlier datagram, or a lack of memory; the socket remains usable.
                         log.info("mesh_datagram_failed", port=str(self._frontend), reason=str(error))
                         await trio.sleep(_RECEIVE_PAUSE_S)
                         continue
-                    client = self._clients.get(address)
+                    address = cast("tuple[str, int]", sender)
+                    flow = address, reply_source.choose(target)
+                    client = self._clients.get(flow)
                     if client is None:
                         if len(self._clients) >= MAX_CLIENTS:
                             continue
-                        client = self._clients[address] = UdpClient(address, partial(_send_to, socket, address))
-                        nursery.start_soon(self._handle_flow, client)
+                        client = self._clients[flow] = UdpClient(address, partial(_send_to, socket, flow))
+                        nursery.start_soon(self._handle_flow, flow)
                     client.enqueue(data)
 
-    async def _handle_flow(self, client: UdpClient) -> None:
+    async def _handle_flow(self, flow: _Flow) -> None:
         try:
-            await self.forward(client)
+            await self.forward(self._clients[flow])
         finally:
-            del self._clients[client.address]
+            del self._clients[flow]
 
     async def forward(self, client: UdpClient) -> None:
         """Serve one client until it is silent. It gets another backend when its own leaves the route."""
@@ -151,5 +158,6 @@ class UdpPort:
         return False
 
 
-async def _send_to(socket: trio.socket.SocketType, address: tuple[str, int], data: bytes) -> None:
-    await socket.sendto(data, address)
+async def _send_to(socket: trio.socket.SocketType, flow: _Flow, data: bytes) -> None:
+    address, source = flow
+    await socket.sendmsg([data], source, 0, address)

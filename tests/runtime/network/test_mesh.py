@@ -313,6 +313,28 @@ async def test_datagrams_reach_a_replica_from_every_node_and_return() -> None:
             net.nursery.cancel_scope.cancel()
 
 
+async def test_datagrams_are_answered_from_the_address_that_was_asked() -> None:
+    """The route to the client has another source, as for a container that asks its own node."""
+    async with trio.open_nursery() as nursery:
+        net = Net(nursery)
+        net.addresses = {"n1": "0.0.0.0"}
+        await net.start()
+        port = free_port("0.0.0.0")
+        with (
+            trio.socket.socket(type=trio.socket.SOCK_DGRAM) as server,
+            trio.socket.socket(type=trio.socket.SOCK_DGRAM) as client,
+            trio.fail_after(30),
+        ):
+            await server.bind((net.container_address, 0))
+            await net.deploy("dns", port, {"n1": server.getsockname()[1]}, "udp")
+            await net.opened("n1", port, "udp")
+            for address in ("127.0.56.1", "127.0.56.2"):
+                await client.sendto(b"who", (address, port))
+                await server.sendto(*await server.recvfrom(100))
+                assert await client.recvfrom(100) == (b"who", (address, port))
+        nursery.cancel_scope.cancel()
+
+
 async def test_the_bind_address_of_both_families_opens_ports_on_both() -> None:
     """``::`` means all IPv4 and IPv6 addresses."""
     async with trio.open_nursery() as nursery:
