@@ -9,6 +9,7 @@ import pytest
 
 from tests.e2e.clusters import Clusters
 from tests.e2e.lab_cluster import LabCluster
+from tests.e2e.reach_table import app_key
 from tests.lab.lab import Lab
 from tests.support.git_server import GitServer
 from tests.support.leaders import catch_up
@@ -88,11 +89,11 @@ def _clean_up(cluster: LabCluster) -> None:
         cluster.delete(1, f"/tenants/{tenant['id']}?cascade=true&volumes=true")
     for pipeline in cluster.get(1, "/cicd/pipelines", limit=1000)["pipelines"]:
         cluster.delete(1, f"/cicd/pipelines/{pipeline['name']}")
-    apps = [app["name"] for app in cluster.get(1, "/apps", limit=1000)["apps"]]
-    for name in apps:
-        cluster.delete(1, f"/apps/{name}")
-    for name in apps:
-        cluster.wait_no_containers(name)
+    apps = cluster.get(1, "/apps", limit=1000)["apps"]
+    for app in apps:
+        cluster.delete(1, f"/apps/{app['name']}?namespace={app['namespace']}")
+    for app in apps:
+        cluster.wait_no_containers(app_key(app))
     for path, key in (("/volumes", "volumes"), ("/security/network-policies", "policies")):
         for each in cluster.get(1, path, limit=1000)[key]:
             cluster.delete(1, f"{path}/{each['name']}")

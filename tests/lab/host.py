@@ -157,7 +157,11 @@ class Host:
 
     def pids(self, program: str) -> list[int]:
         """The pids on this machine of the host's processes with this name, of which the kernel keeps 15 characters."""
-        return [pid for pid in self._cgroups.pids(self.name) if process_name(pid) == program]
+        return [pid for pid in self.all_pids() if process_name(pid) == program]
+
+    def all_pids(self) -> list[int]:
+        """The pids on this machine of all processes of the host, including those in its containers."""
+        return list(self._cgroups.pids(self.name))
 
     # ---- the engine
 

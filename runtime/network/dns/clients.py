@@ -11,7 +11,7 @@ from consensus.model.isolation import Isolation
 from consensus.model.namespace import DEFAULT
 from consensus.state import State
 from runtime.network.dns.addresses import in_overlay, task_at
-from runtime.network.overlay.plan import gateway
+from runtime.network.overlay.plan import node_addresses
 
 
 class Client(Struct, frozen=True):
@@ -70,8 +70,8 @@ class Clients:
         state yet."""
         task = task_at(state, address)
         if task is None:
-            gateways = (gateway(node.subnet) for node in state.nodes.values() if node.subnet)
-            return None if in_overlay(state, address) and address not in gateways else EVERYBODY
+            of_nodes = (each for node in state.nodes.values() if node.subnet for each in node_addresses(node.subnet))
+            return None if in_overlay(state, address) and address not in of_nodes else EVERYBODY
         spec = state.spec_of(task)
         near = {namespace for network in spec.networks for namespace in self._namespaces.get(network, ())}
         return Client(spec.namespace, state.isolation_of(spec), tuple(sorted(near - {spec.namespace})))

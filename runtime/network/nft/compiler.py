@@ -19,7 +19,7 @@ from runtime.network.nft.isolation import Members
 from runtime.network.nft.isolation import Network as CheckedNetwork
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Key, NamedSet, Ruleset
 from runtime.network.nft.udp_backends import Endpoint, UdpBackends
-from runtime.network.overlay.plan import gateway, gateway6, tunnel_address
+from runtime.network.overlay.plan import gateway, gateway6, node_addresses
 from runtime.network.overlay.ranges import OwnNetwork, within
 from runtime.network.route_table import RouteTable
 from runtime.network.routes import Frontend, Route
@@ -42,7 +42,7 @@ def local_overlay(state: State, node_id: str) -> LocalOverlay | None:
         gateway=gateway(node.subnet),
         ranges=network.ranges,
         service_range=network.service_range,
-        node_addresses=frozenset(address(subnet) for subnet in subnets for address in (gateway, tunnel_address)),
+        node_addresses=frozenset(address for subnet in subnets for address in node_addresses(subnet)),
     )
 
 
@@ -58,8 +58,8 @@ def local_subnet6(state: State, node_id: str) -> LocalSubnet | None:
     own = _own_subnet6(state, node_id)
     if own is None:
         return None
-    node_addresses = frozenset(gateway6(node.subnet6) for node in state.nodes.values() if node.subnet6 is not None)
-    return LocalSubnet(IPV6, own, node_addresses)
+    gateways = frozenset(gateway6(node.subnet6) for node in state.nodes.values() if node.subnet6 is not None)
+    return LocalSubnet(IPV6, own, gateways)
 
 
 class Compiler:
@@ -244,10 +244,10 @@ class Compiler:
         )
 
     def _update_networks(self, state: State, overlay: LocalOverlay, touched: Collection[str]) -> None:
-        cluster, own6 = state.cluster, _own_subnet6(state, overlay.node_id)
-        checked = [CheckedNetwork(IPV4, overlay.subnet, overlay.gateway, overlay.ranges, overlay.service_range)]
+        cluster, own6 = state.cluster, local_subnet6(state, overlay.node_id)
+        checked = [CheckedNetwork(IPV4, overlay.subnet, overlay.node_addresses, overlay.ranges, overlay.service_range)]
         if own6 is not None and cluster is not None:
-            checked.append(CheckedNetwork(IPV6, own6, gateway6(own6), cluster.network.ranges6))
+            checked.append(CheckedNetwork(IPV6, own6.subnet, own6.node_addresses, cluster.network.ranges6))
         if not self._members.update(state, touched) and checked == self._checked_networks:
             return
         self._checked_networks = checked

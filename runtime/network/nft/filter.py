@@ -138,6 +138,7 @@ def _forward(local: LocalSubnet, *, is_egress_limited: bool) -> Chain:
         *([] if local.family is IPV4 else [(match.NEIGHBOUR_DISCOVERY, match.ACCEPT)]),
         (match.ESTABLISHED, match.ACCEPT),
         (match.equal(source, f"@{_NODES}"), match.ACCEPT),
+        *match.accept_name_queries(local.family, _NODES),
         (match.equal(source, "@closed_egress"), match.jump("egress")),
         (match.equal(target, "@closed_ingress"), match.jump("ingress")),
     ]

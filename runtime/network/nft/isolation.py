@@ -20,6 +20,7 @@ from runtime.network.nft import match
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Hook, Key, NamedSet, Ruleset, set_of
 
 _CHECKS, _MEMBERS, _INTERNAL, _CONFINED = "networks", "isolated", "internal", "confined"
+_NODES = "node_addresses"
 _CACHED = 16384
 """Names and chains that are kept, because all rules are made again when a container starts."""
 _BEFORE_MASQUERADE = 80
@@ -31,14 +32,16 @@ class Network(Struct, frozen=True):
     """One family of the overlay, as this node sees it.
 
     Attributes:
-        subnet, gateway: the addresses of this node's containers, and its own.
+        subnet: the addresses of this node's containers.
+        node_addresses: the addresses of the nodes themselves. A node's packets have that of its bridge or that of its
+            tunnel, depending on their route.
         ranges: the addresses of all containers.
         service_range: that of virtual addresses; empty for a family without them.
     """
 
     family: Family
     subnet: str
-    gateway: str
+    node_addresses: frozenset[str]
     ranges: tuple[str, ...]
     service_range: str = ""
 
@@ -144,6 +147,7 @@ class Members:
         return Ruleset(
             sets={
                 _MEMBERS: NamedSet(type=(family.address,), elements=targets, verdicts=True),
+                _NODES: set_of(sorted(network.node_addresses), family),
                 _INTERNAL: set_of(internal, family),
                 _CONFINED: set_of(confined, family),
                 **{_name("in", frozenset((group,))): set_of(addresses, family) for group, addresses in groups.items()},
@@ -168,7 +172,8 @@ def _checks(network: Network) -> Chain:
         *((*foreign, *conditions, match.ACCEPT) for conditions in published),
         (*foreign, match.goto_by(target, _MEMBERS)),
         (match.unequal(source, match.network(network.subnet)), match.ACCEPT),
-        (match.equal(source, network.gateway), match.ACCEPT),
+        (match.equal(source, f"@{_NODES}"), match.ACCEPT),
+        *match.accept_name_queries(network.family, _NODES),
         (match.equal(source, f"@{_INTERNAL}"), *outside, match.DROP),
         *((*conditions, match.ACCEPT) for conditions in published),
         (match.goto_by(target, _MEMBERS),),

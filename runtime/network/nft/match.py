@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from runtime.network.nft.ruleset import IPV4, Expression, Family
+from runtime.network.overlay.plan import DNS_PORT
 
 
 def source(family: Family) -> Expression:
@@ -63,6 +64,16 @@ def concatenation(*parts: Expression) -> Expression:
 def goto_by(key: Expression, name: str) -> Expression:
     """Continues in the chain that the verdict map `name` has for `key`, or with the next rule if it has none."""
     return {"vmap": {"key": key, "data": f"@{name}"}}
+
+
+def accept_name_queries(family: Family, nodes: str) -> list[tuple[Expression, ...]]:
+    """Rules that let DNS queries pass to the addresses in the set `nodes`.
+
+    A container's second resolver is on another node, and answers it as the first one does. Resolvers have only IPv4.
+    """
+    protocols = ("udp", "tcp") if family is IPV4 else ()
+    to_a_node = equal(target(family), f"@{nodes}")
+    return [(to_a_node, equal(PROTOCOL, protocol), equal(PORT, DNS_PORT), ACCEPT) for protocol in protocols]
 
 
 def jump(chain: str) -> Expression:

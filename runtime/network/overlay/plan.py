@@ -155,6 +155,11 @@ def tunnel_address(subnet: str) -> str:
     return str(ipaddress.IPv4Network(subnet)[0])
 
 
+def node_addresses(subnet: str) -> tuple[str, str]:
+    """The addresses in a subnet that belong to the node itself. Its packets may have either as their source."""
+    return gateway(subnet), tunnel_address(subnet)
+
+
 def mac_of(address: str) -> str:
     octets = ipaddress.IPv4Address(address).packed
     return ":".join([_MAC_PREFIX, *(f"{octet:02x}" for octet in octets)])

@@ -66,6 +66,11 @@ def test_a_name_is_found_in_the_clients_own_namespace_first(
     assert [target.address for target in found] == [ADDRESSES["db", owner]]
 
 
+@pytest.mark.parametrize("address", ["10.244.0.1", "10.244.0.0"])
+def test_a_node_is_not_taken_for_a_new_container_over_any_route(cluster: Feed, address: str) -> None:
+    assert Clients(cluster.state).at(cluster.state, address) == Client()
+
+
 def test_a_client_is_in_the_namespace_of_its_container(cluster: Feed) -> None:
     clients = Clients(cluster.state)
     assert not clients.alike
