@@ -32,7 +32,8 @@ from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError
 from runtime.network.overlay import wireguard
-from runtime.network.overlay.choice import Claim, choose
+from runtime.network.overlay.choice import choose
+from runtime.network.overlay.claim import Claim
 from runtime.node import disks
 from runtime.proxy.haproxy import ProxyError, find_program
 

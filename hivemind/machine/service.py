@@ -9,8 +9,11 @@ import time
 from importlib.resources import files
 from pathlib import Path
 
+import trio
+
 from hivemind.config import DaemonConfig, load
 from hivemind.observability.service_manager import LEAVING
+from runtime.network.dns.standby_keeper import end_standby, socket_path
 
 NAME = "hivemind.service"
 UNITS = Path("/etc/systemd/system")
@@ -62,7 +65,7 @@ def install(config: Path) -> DaemonConfig:
 
 
 def uninstall() -> None:
-    """Stops the service and removes the unit. The settings and the data stay.
+    """Stops the service and its DNS standby, and removes the unit. The settings and the data stay.
 
     Waits for a node that leaves its cluster.
 
@@ -75,6 +78,7 @@ def uninstall() -> None:
     while _property("ActiveState") == "active" and _property("StatusText") == LEAVING:
         time.sleep(_LOOK_PAUSE_S)
     _systemctl("disable", "--now", NAME)
+    trio.run(end_standby, socket_path())
     (UNITS / NAME).unlink()
     _systemctl("daemon-reload")
 

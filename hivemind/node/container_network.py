@@ -67,11 +67,12 @@ class ContainerNetwork:
     async def remove(self) -> None:
         """For a node that is no longer in the cluster. What cannot be removed is logged."""
         try:
+            await self._names.remove()
             await self._packet_rules.remove()
             await self._overlay.remove()
             keys.forget(self._data_dir)
             rule_store.forget(self._data_dir)
-        except (OverlayError, EngineError, NftError) as error:
+        except (OverlayError, EngineError, NftError, OSError) as error:
             log.warning("overlay_not_removed", reason=str(error))
 
 

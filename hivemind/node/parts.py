@@ -95,6 +95,7 @@ from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.peer.channel import PeerChannel
+from hivemind.peer.identity import FOLDER as IDENTITY_FOLDER
 from hivemind.peer.identity import Identity
 from membership import PRESETS, FileIncarnationStore, Keyring, Membership, MemberState, UdpTransport
 from runtime import labels
@@ -113,8 +114,10 @@ from runtime.history.sampler import UsageSampler
 from runtime.logs.kept_logs import KeptLogs
 from runtime.network.closed_ports import ClosedPorts
 from runtime.network.dns import resolv_conf
+from runtime.network.dns.addresses import is_resolver
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.service import NameService
+from runtime.network.dns.standby_keeper import StandbyKeeper, socket_path
 from runtime.network.dns.upstream import Upstream
 from runtime.network.mesh import Mesh, MeshConfig
 from runtime.network.nft.compiler import local_overlay
@@ -123,7 +126,7 @@ from runtime.network.overlay import keys, rule_store
 from runtime.network.overlay.attachment import default_network
 from runtime.network.overlay.driver import Overlay
 from runtime.network.overlay.kernel import HostKernel
-from runtime.network.overlay.plan import BRIDGE, gateway
+from runtime.network.overlay.plan import BRIDGE
 from runtime.network.overlay.prober import Prober
 from runtime.network.overlay.reporter import overlay_reporter
 from runtime.network.port_reporter import PortReporter, ports_in_use
@@ -306,7 +309,7 @@ class Parts:
         )
         dead = DeadNodes(membership)
         resolver = _resolver(machine, dead, packet_rules)
-        names = NameService(resolver)
+        names = NameService(resolver, _standby_keeper(core, dead), self.cluster_view.caught_up)
         targets = ProbeTargets(machine, membership)
         prober = Prober(targets.must_answer, containers_of=targets.containers_of)
         overlay = _overlay(core, names, prober)
@@ -537,11 +540,19 @@ def _namespace_of(machine: Machine, task: Task) -> str | None:
 
 
 def _resolver(machine: Machine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:
-    def is_own(address: str) -> bool:
-        return any(node.subnet and gateway(node.subnet) == address for node in machine.state.nodes.values())
-
-    upstream = Upstream(lambda: resolv_conf.read(is_own))
+    upstream = Upstream(lambda: resolv_conf.read(partial(is_resolver, machine.state)))
     return Resolver(machine, dead=lambda: dead.ids, upstream=upstream, filter_=packet_rules)
+
+
+def _standby_keeper(core: NodeCore, dead: DeadNodes) -> StandbyKeeper:
+    return StandbyKeeper(
+        core.machine,
+        cluster_id=core.identity.cluster_id,
+        node_id=core.node_id,
+        dead=lambda: dead.ids,
+        identity=core.config.data_dir / IDENTITY_FOLDER,
+        path=socket_path(),
+    )
 
 
 def _overlay(core: NodeCore, names: NameService, prober: Prober) -> Overlay | None:

@@ -39,7 +39,9 @@ from hivemind.peer.identity import Identity
 from membership import MembershipError
 from runtime import oom_scores
 from runtime.engine.errors import EngineError
-from runtime.network.overlay.choice import Choice, Claim, choose
+from runtime.network.dns.standby_keeper import end_standby, name_owner, socket_path
+from runtime.network.overlay.choice import Choice, choose
+from runtime.network.overlay.claim import Claim
 
 log = structlog.get_logger()
 
@@ -124,6 +126,9 @@ async def _run_daemon(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> N
             return
         if engine.away is None:
             await trio.to_thread.run_sync(engine_memory.save, config.data_dir, engine.memory(node_facts))
+        if overlay.mode is OverlayMode.OFF:
+            # If an earlier daemon had the overlay, its standby would answer from old records for good.
+            await end_standby(socket_path(), owner=name_owner(identity.cluster_id, identity.node_id))
         steps = first_steps.load(config.data_dir)
         core = make_core(
             config,

@@ -1,4 +1,4 @@
-"""Finds and ends daemons and what they leave running on purpose: shims, their tasks and the proxy."""
+"""Finds and ends daemons and what they leave running on purpose: shims, their tasks, the proxy and the DNS standby."""
 
 from __future__ import annotations
 
@@ -6,13 +6,15 @@ from pathlib import Path
 
 import psutil
 
+STANDBY = "runtime.network.dns.standby"
+"""Occurs in the command line of a DNS standby."""
 _DAEMONS = ("daemon", "tests.faults.log_node")
 _GONE = (psutil.NoSuchProcess, psutil.AccessDenied, psutil.ZombieProcess)
 
 
 def processes_of(folder: Path) -> list[psutil.Process]:
-    """Daemons, shims and proxies whose arguments name a path in `folder`, processes in a task's directory there, and
-    all their descendants. Unrelated programs with files in `folder`, such as an editor, are not included.
+    """Daemons and what outlives them, if their arguments name a path in `folder`, processes in a task's directory
+    there, and all their descendants. Unrelated programs with files in `folder`, such as an editor, are not included.
     """
     processes: dict[int, psutil.Process] = {}
     for process in psutil.process_iter():
@@ -46,5 +48,6 @@ def _belongs(process: psutil.Process, folder: str) -> bool:
         words, cwd = process.cmdline(), process.cwd()
     except _GONE:
         return False
-    is_ours = any("shim" in word or word in _DAEMONS for word in words) or Path(*words[:1]).name == "haproxy"
+    is_ours = any("shim" in word or STANDBY in word or word in _DAEMONS for word in words)
+    is_ours = is_ours or Path(*words[:1]).name == "haproxy"
     return (is_ours and any(word.startswith(folder) for word in words)) or (cwd.startswith(folder) and "/tasks/" in cwd)

@@ -9,6 +9,7 @@ from consensus.model import network
 from consensus.model.network import Network
 from consensus.model.task import Task
 from consensus.state import State
+from runtime.network.overlay.plan import gateway
 
 _CACHED_SUBNETS = 16384
 """A node has at most two: IPv4 and IPv6."""
@@ -18,6 +19,11 @@ def in_overlay(state: State, address: str) -> bool:
     """Whether an address is in one of the overlay's ranges."""
     overlay = network_of(state)
     return network.in_ranges((*overlay.ranges, *overlay.ranges6), address)
+
+
+def is_resolver(state: State, address: str) -> bool:
+    """Whether the resolver of a node has this address."""
+    return any(node.subnet and gateway(node.subnet) == address for node in state.nodes.values())
 
 
 def network_of(state: State) -> Network:

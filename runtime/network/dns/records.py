@@ -86,6 +86,16 @@ def failure(wire: bytes) -> bytes:
     return _error(dns.message.from_wire(wire), dns.rcode.SERVFAIL).variants[0]
 
 
+def failure_if_query(wire: bytes) -> bytes | None:
+    """As `failure`, for a message that was not checked yet. None if it is not a valid query."""
+    if len(wire) < HEADER_BYTES or wire[2] & 0x80:
+        return None
+    try:
+        return failure(wire)
+    except dns.exception.DNSException:
+        return None
+
+
 def denial_if_cluster_name(wire: bytes) -> bytes | None:
     """As `denial`; None if the name does not look like a cluster name.
 

@@ -2,22 +2,25 @@
 
 Repeated queries are answered from a cache without parsing them. The cache is cleared when any part of the state that
 answers depend on changes, so that no name outlives its endpoint.
+
+The daemon and its standby both run this resolver on the same sockets, and one takes over from the other. So a query
+that was read must not get lost: see `Resolver.serve`.
 """
 
 from __future__ import annotations
 
 import errno
 import ipaddress
+import math
 import socket
-from collections.abc import Callable, Set
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Set
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Protocol
 
-import structlog
 import trio
 from msgspec import Struct, field
 
-from consensus.machine import Machine
 from consensus.state import State
 from runtime.network.dns import records
 from runtime.network.dns.addresses import in_overlay, task_at
@@ -25,18 +28,19 @@ from runtime.network.dns.cache import ClusterAnswers, ForwardedAnswers, question
 from runtime.network.dns.clients import EVERYBODY, Client, Clients
 from runtime.network.dns.framing import receive_message, send_message
 from runtime.network.dns.records import Answer, Forward
+from runtime.network.dns.sockets import Address, PendingQueries, ResolverSockets
 from runtime.network.dns.upstream import DENIALS, NoAnswer, NoResolver, Upstream
-
-log = structlog.get_logger()
+from runtime.supervision.containment import contain, contained
 
 PORT = 53
-_IP_FREEBIND = 15
 _BATCH = 64
 """How many datagrams are answered before other tasks run: under 2 ms with cached answers."""
 _DATAGRAM_BYTES = 4096
-_RECEIVE_BUFFER_BYTES = 1 << 20
-_MAX_PENDING_FORWARDS = 256
-_MAX_STREAMS = 128
+_PEEKED = 4
+"""How many datagrams of a batch stay in the socket until they are handled, so that a killed process takes none with it.
+That costs a system call for each, which a busy resolver saves."""
+_FINISH_S = 2.0
+"""How long a resolver that stops goes on with the queries that it has read."""
 _STREAM_IDLE_S = 10.0
 _MAX_CACHED_CLIENTS = 4096
 _NEW_CLIENT_S = 2.0
@@ -44,10 +48,16 @@ _NEW_CLIENT_S = 2.0
 _UDP, _TCP = b"u", b"t"
 _CACHED_CODES = (0, 3)
 """NOERROR and NXDOMAIN."""
+_NXDOMAIN = 3
+_AUTHORITATIVE = 0x04
+"""The flag AA, in the third byte of a message."""
 _RCODE = 0x0F
 """Mask for the fourth byte of a message, or the second byte without its id."""
-
-Address = tuple[str, int]
+_NOT_DELIVERABLE = (
+    *(errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM),
+    *(errno.ENETUNREACH, errno.ENETDOWN, errno.EHOSTUNREACH, errno.EPERM, errno.EACCES, errno.EINVAL, errno.EMSGSIZE),
+)
+"""The send buffer is full, or no such answer can go to the client's address. A client that still waits asks again."""
 
 
 class DnsCounters(Struct):
@@ -79,6 +89,16 @@ class Filter(Protocol):
     async def enforced_changed(self) -> None: ...
 
 
+class StateSource(Protocol):
+    """Has the current state, and tells when tasks change. Implemented by `consensus.machine.Machine`."""
+
+    @property
+    def state(self) -> State: ...
+
+    def on_touch(self, listener: Callable[[Set[str]], None]) -> None: ...
+    def off_touch(self, listener: Callable[[Set[str]], None]) -> None: ...
+
+
 class Resolver:
     """
     Args:
@@ -86,12 +106,21 @@ class Resolver:
         dead: returns the nodes that gossip considers dead. The resolver compares the sets by identity, so an unchanged
             set must be the same object.
         upstream: answers queries for names outside of the cluster.
+        refuses_unknown: for a state that no longer changes. A container that it lacks gets SERVFAIL at once, if answers
+            depend on who asks. Its engine then asks the resolver of another node.
     """
 
     def __init__(
-        self, machine: Machine, *, dead: Callable[[], Set[str]], upstream: Upstream, filter_: Filter | None = None
+        self,
+        machine: StateSource,
+        *,
+        dead: Callable[[], Set[str]],
+        upstream: Upstream,
+        filter_: Filter | None = None,
+        refuses_unknown: bool = False,
     ) -> None:
         self._machine = machine
+        self._refuses_unknown = refuses_unknown
         self._filter = filter_
         self._dead = dead
         self._upstream = upstream
@@ -102,43 +131,64 @@ class Resolver:
         self._is_client_allowed: dict[str, bool] = {}
         self._clients = Clients(machine.state)
         self._known_clients: dict[str, Client] = {}
-        self._pending_forwards = 0
+        self._unfinished: set[trio.CancelScope] = set()
+        self._finish_by_s = math.inf
         self.counters = DnsCounters()
 
     async def run(
         self, address: str, *, port: int = PORT, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Serves until cancelled. Reports the port as started.
+        """Serves on sockets of its own until cancelled. Reports the port as started.
 
         Raises:
             OSError: the port is in use.
         """
-        with _bound(address, port, socket.SOCK_DGRAM) as datagrams:
-            port = datagrams.getsockname()[1]
-            with _bound(address, port, socket.SOCK_STREAM) as listening:
-                listening.listen(_MAX_STREAMS)
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._serve_udp, datagrams, nursery)
-                    nursery.start_soon(self._serve_tcp, trio.socket.from_stdlib_socket(listening))
-                    task_status.started(port)
-                    await trio.sleep_forever()
+        with ResolverSockets.bind(address, port) as sockets, PendingQueries() as pending:
+            task_status.started(sockets.address[1])
+            await self.serve(sockets, pending)
+
+    async def serve(
+        self, sockets: ResolverSockets, pending: PendingQueries, unanswered: Iterable[tuple[bytes, Address]] = ()
+    ) -> None:
+        """Serves until cancelled, and then finishes the queries that it has read, for up to 2 s.
+
+        `unanswered`: the datagrams that another process has read from `sockets`, with their clients.
+        """
+        self._finish_by_s = math.inf
+        with trio.socket.from_stdlib_socket(sockets.listening.dup()) as listening:
+            async with trio.open_nursery() as nursery:
+
+                def handle(query: bytes, client: Address) -> None:
+                    try:
+                        self._handle_datagram(sockets.datagrams, query, client, pending, nursery)
+                    except Exception as error:
+                        contain("query", error)
+
+                try:
+                    for query, client in unanswered:
+                        handle(query, client)
+                    nursery.start_soon(trio.serve_listeners, self._serve_stream, [trio.SocketListener(listening)])
+                    await _read_datagrams(sockets.datagrams, handle)
+                finally:
+                    self._finish_by_s = trio.current_time() + _FINISH_S
+                    for scope in self._unfinished:
+                        scope.deadline = self._finish_by_s
+
+    @contextmanager
+    def _finishing(self) -> Iterator[None]:
+        """Lets the work on one query outlast the cancellation of `serve`, and keeps its errors from other queries."""
+        with contained("query"), trio.CancelScope(shield=True, deadline=self._finish_by_s) as scope:
+            self._unfinished.add(scope)
+            try:
+                yield
+            finally:
+                self._unfinished.remove(scope)
 
     # -- datagrams
 
-    async def _serve_udp(self, datagrams: socket.socket, nursery: trio.Nursery) -> None:
-        while True:
-            await trio.lowlevel.wait_readable(datagrams)
-            for _ in range(_BATCH):
-                try:
-                    query, client = datagrams.recvfrom(_DATAGRAM_BYTES)
-                except BlockingIOError:
-                    break
-                except OSError:
-                    # An ICMP error for an earlier answer; the socket remains usable.
-                    continue
-                self._handle_datagram(datagrams, query, client, nursery)
-
-    def _handle_datagram(self, datagrams: socket.socket, query: bytes, client: Address, nursery: trio.Nursery) -> None:
+    def _handle_datagram(
+        self, datagrams: socket.socket, query: bytes, client: Address, pending: PendingQueries, nursery: trio.Nursery
+    ) -> None:
         counters = self.counters
         counters.queries += 1
         if not self._is_allowed(client[0]):
@@ -150,52 +200,60 @@ class Resolver:
             counters.answers[answer[1] & _RCODE] += 1
             _send(datagrams, query[:2] + answer, client)
         elif answer is not None or asking is None:
-            if self._pending_forwards < _MAX_PENDING_FORWARDS:
-                self._pending_forwards += 1
-                nursery.start_soon(self._answer_later, datagrams, query, client, asking)
-            else:
+            slot = pending.add(query, client)
+            if slot is None:
                 counters.unanswered += 1
+            else:
+                nursery.start_soon(self._answer_later, datagrams, query, client, asking, partial(pending.remove, slot))
 
     async def _answer_later(
-        self, datagrams: socket.socket, query: bytes, client: Address, asking: Client | None
+        self, datagrams: socket.socket, query: bytes, client: Address, asking: Client | None, done: Callable[[], None]
     ) -> None:
-        try:
+        with self._finishing():
             answer = await self._complete_answer(query, client[0], asking, tcp=False)
-        finally:
-            self._pending_forwards -= 1
-        if answer is None:
-            return
-        self.counters.answers[answer[1] & _RCODE] += 1
-        _send(datagrams, query[:2] + answer, client)
+            if answer is not None:
+                self.counters.answers[answer[1] & _RCODE] += 1
+                _send(datagrams, query[:2] + answer, client)
+        done()
 
     # -- streams
 
-    async def _serve_tcp(self, listening: trio.socket.SocketType) -> None:
-        await trio.serve_listeners(self._serve_stream, [trio.SocketListener(listening)])
-
     async def _serve_stream(self, stream: trio.SocketStream) -> None:
-        with suppress(OSError, trio.BrokenResourceError, EOFError):
-            client = stream.socket.getpeername()[0]
-            if not self._is_allowed(client):
-                self.counters.refused += 1
-                return
-            async with stream:
-                while True:
-                    with trio.move_on_after(_STREAM_IDLE_S) as scope:
-                        query = await receive_message(stream)
-                    if scope.cancelled_caught or query is None:
-                        return
-                    self.counters.queries += 1
-                    answer = await self._complete_answer(query, client, self._client_at(client), tcp=True)
-                    if answer is None:
-                        return
-                    self.counters.answers[answer[1] & _RCODE] += 1
-                    await send_message(stream, query[:2] + answer)
+        goes_on = True
+        while goes_on:
+            goes_on = False
+            with self._finishing(), suppress(OSError, trio.BrokenResourceError, EOFError):
+                goes_on = await self._answer_on_stream(stream)
+            if goes_on:
+                # A resolver that stops does not wait for a further query.
+                with trio.move_on_after(_STREAM_IDLE_S) as idle:
+                    await trio.lowlevel.wait_readable(stream.socket)
+                goes_on = not idle.cancelled_caught
+
+    async def _answer_on_stream(self, stream: trio.SocketStream) -> bool:
+        """Answers the next query. Returns whether the connection stays open."""
+        client, query = stream.socket.getpeername()[0], None
+        if not self._is_allowed(client):
+            self.counters.refused += 1
+            return False
+        with trio.move_on_after(_STREAM_IDLE_S):
+            query = await receive_message(stream)
+        if query is None:
+            return False
+        self.counters.queries += 1
+        answer = await self._complete_answer(query, client, self._client_at(client), tcp=True)
+        if answer is None:
+            return False
+        self.counters.answers[answer[1] & _RCODE] += 1
+        await send_message(stream, query[:2] + answer)
+        return True
 
     # -- answers
 
     async def _complete_answer(self, query: bytes, address: str, client: Client | None, *, tcp: bool) -> bytes | None:
         """As `_answer`, but asks an upstream resolver if necessary."""
+        if client is None and self._refuses_unknown:
+            return records.failure_if_query(query)
         if client is None:
             client = await self._new_client_at(address)
         answer = self._answer(query, client, tcp=tcp)
@@ -299,6 +357,9 @@ class Resolver:
             return (isinstance(error, NoResolver) and records.denial_if_cluster_name(query)) or records.failure(query)
         if answer[3] & _RCODE in DENIALS and (denial := records.denial_if_cluster_name(query)) is not None:
             answer = query[:2] + denial
+        elif answer[3] & _RCODE == _NXDOMAIN:
+            # Otherwise Docker 20.10 would also ask the resolver of another node, and wait 4 s if that node is down.
+            answer = answer[:2] + bytes([answer[2] | _AUTHORITATIVE]) + answer[3:]
         self._forwarded_answers.put(_cache_prefix(client, tcp=tcp) + query[2:], answer, trio.current_time())
         return answer[2:]
 
@@ -318,26 +379,28 @@ def _cache_prefix(client: Client, *, tcp: bool) -> bytes:
     return (_TCP if tcp else _UDP) + client.key.encode() + b"/"
 
 
-def _bound(address: str, port: int, kind: socket.SocketKind) -> socket.socket:
-    """A socket bound to `address`, even while no interface has it: the bridge may be created later."""
-    bound = socket.socket(socket.AF_INET, kind | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
-    try:
-        bound.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
-        if kind == socket.SOCK_STREAM:
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        else:
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
-        bound.bind((address, port))
-    except BaseException:
-        bound.close()
-        raise
-    return bound
+async def _read_datagrams(datagrams: socket.socket, handle: Callable[[bytes, Address], None]) -> None:
+    while True:
+        await trio.lowlevel.wait_readable(datagrams)
+        for number in range(_BATCH):
+            try:
+                peeked = datagrams.recvfrom(_DATAGRAM_BYTES, socket.MSG_PEEK) if number < _PEEKED else None
+                if peeked is not None:
+                    handle(*peeked)
+                received = datagrams.recvfrom(_DATAGRAM_BYTES)
+            except BlockingIOError:
+                break
+            except OSError:
+                # An ICMP error for an earlier answer; the socket remains usable.
+                continue
+            # During a takeover, the other process may have taken the one that was handled here.
+            if received != peeked:
+                handle(*received)
 
 
 def _send(datagrams: socket.socket, answer: bytes, client: Address) -> None:
     try:
         datagrams.sendto(answer, client)
     except OSError as error:
-        # With these errors the send buffer is full or the client unreachable; a client that still waits asks again.
-        if error.errno not in (errno.EAGAIN, errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EPERM):
-            log.info("dns_answer_not_sent", client=client[0], reason=str(error))
+        if error.errno not in _NOT_DELIVERABLE:
+            raise

@@ -1,16 +1,20 @@
-"""Runs a resolver on this node's bridge address, and lists the resolvers that new containers use."""
+"""Runs a resolver and its standby on this node's bridge address, and lists the resolvers that new containers use."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Protocol
 
 import structlog
 import trio
 
-from runtime.network.dns.server import Resolver
+from runtime.network.dns.server import PORT, Resolver
+from runtime.network.dns.sockets import PendingQueries, ResolverSockets
+from runtime.network.dns.standby_keeper import Predecessor, StandbyKeeper
 from runtime.network.overlay.plan import OverlayPlan, gateway
+from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
 
@@ -30,14 +34,28 @@ class PlanSource(Protocol):
 
 
 class NameService:
-    """`problem` says why the last attempt to start the resolver failed; None if it succeeded."""
+    """
+    Args:
+        caught_up: returns when this node's replica of the state is up to date.
 
-    def __init__(self, resolver: Resolver) -> None:
+    Attributes:
+        problem: why the last attempt to start the resolver failed; None if it succeeded.
+    """
+
+    def __init__(
+        self, resolver: Resolver, standby: StandbyKeeper, caught_up: Callable[[], Awaitable[None]], *, port: int = PORT
+    ) -> None:
         self._resolver = resolver
+        self._standby = standby
+        self._caught_up = caught_up
+        self._port = port
+        self._scope = trio.CancelScope()
+        self._running = trio.Lock()
+        self._is_removed = False
         self.problem: str | None = None
 
     def resolvers(self, plan: OverlayPlan) -> tuple[str, ...]:
-        """The resolvers for a new container: this node's, and another node's for while this daemon restarts.
+        """The resolvers for a new container: this node's, and another node's in case this one fails.
 
         This node's resolver is listed even shortly before it serves, because a container keeps its list for life.
         """
@@ -49,29 +67,72 @@ class NameService:
         return () if self.problem is None else (self.problem,)
 
     async def run(self, overlay: PlanSource) -> None:
-        """Runs until cancelled. Moves the resolver when the bridge address changes."""
-        while True:
-            plan = overlay.plan
-            if plan is None:
-                await overlay.next_report()
-                continue
-            address = plan.gateway
+        """Runs until cancelled, which leaves the standby answering. Moves the resolver when its address changes."""
+        async with self._running:
+            with trio.CancelScope() as self._scope:
+                while not self._is_removed:
+                    predecessor = await self._standby.meet_predecessor()
+                    try:
+                        await self._take_over(overlay, predecessor)
+                    finally:
+                        if predecessor is not None:
+                            predecessor.close()
+                    await self._standby.remove()
+
+    async def remove(self) -> None:
+        """Stops `run` and ends the standby, for a node that is no longer in the cluster."""
+        self._is_removed = True
+        self._scope.cancel()
+        async with self._running:
+            await self._standby.remove()
+
+    async def _take_over(self, overlay: PlanSource, predecessor: Predecessor | None) -> None:
+        """Serves at the bridge address. Returns when that has changed, or cannot be bound."""
+        if predecessor is not None:
+            # A replica that is still behind would deny names that exist. The log of a restored cluster may be shorter.
+            up_to_date = partial(self._standby.wait_up_to_date, predecessor)
+            await _first_of(up_to_date, self._caught_up, predecessor.wait_ended)
+        while (plan := overlay.plan) is None:
+            await overlay.next_report()
+        if predecessor is None:
+            try:
+                sockets = ResolverSockets.bind(plan.gateway, self._port)
+            except OSError as error:
+                self._note_failure(plan.gateway, error)
+                await trio.sleep(_RETRY_S)
+                return
+            with sockets:
+                await self._serve(overlay, sockets, None)
+        elif predecessor.sockets.address == (plan.gateway, self._port):
+            await predecessor.pause()
+            await self._serve(overlay, predecessor.sockets, predecessor)
+
+    async def _serve(self, overlay: PlanSource, sockets: ResolverSockets, predecessor: Predecessor | None) -> None:
+        address, _ = sockets.address
+        self.problem = None
+        log.info("dns_serving", address=address)
+        with PendingQueries() as pending:
             async with trio.open_nursery() as nursery:
-                try:
-                    await nursery.start(self._resolver.run, address)
-                except OSError as error:
-                    self._note_failure(address, error)
-                    await trio.sleep(_RETRY_S)
-                else:
-                    self.problem = None
-                    log.info("dns_serving", address=address)
-                    while overlay.plan is not None and overlay.plan.gateway == address:
-                        await overlay.next_report()
+                nursery.start_soon(self._resolver.serve, sockets, pending)
+                nursery.start_soon(keep_running, "standby", partial(self._standby.keep, sockets, pending, predecessor))
+                while overlay.plan is not None and overlay.plan.gateway == address:
+                    await overlay.next_report()
                 nursery.cancel_scope.cancel()
 
     def _note_failure(self, address: str, error: OSError) -> None:
         reason = os.strerror(error.errno).lower() if error.errno else str(error)
-        problem = f"no DNS resolver at {address}:53: {reason}"
+        problem = f"no DNS resolver at {address}:{self._port}: {reason}"
         if problem != self.problem:
             log.warning("dns_not_serving", address=address, reason=reason)
         self.problem = problem
+
+
+async def _first_of(*waits: Callable[[], Awaitable[None]]) -> None:
+    async with trio.open_nursery() as nursery:
+
+        async def wait_for(wait: Callable[[], Awaitable[None]]) -> None:
+            await wait()
+            nursery.cancel_scope.cancel()
+
+        for wait in waits:
+            nursery.start_soon(wait_for, wait)

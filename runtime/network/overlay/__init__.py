@@ -2,6 +2,7 @@
 WireGuard or direct routes carry packets to the other nodes.
 
 choice            whether this daemon may change the machine's network at all
+claim             the right to do so, which one daemon per machine holds
 ranges            pure: address ranges that do not collide with the machine's own networks
 plan              pure: what this node's part of the overlay should be, for a State
 kernel_state      pure: the links, routes and entries that the kernel has

@@ -17,9 +17,9 @@ import trio
 from msgspec import Struct
 
 from consensus.model.network import OverlayMode
+from runtime.network.overlay.claim import Claim
 
 _CAP_NET_ADMIN = 12
-_CLAIM = "\0hivemind-overlay"
 _CREDENTIALS = struct.Struct("3i")
 
 
@@ -28,27 +28,6 @@ class Choice(Struct, frozen=True):
 
     mode: OverlayMode
     reason: str = ""
-
-
-class Claim:
-    """The right to set up the overlay, which one daemon per network namespace can hold.
-
-    Implemented by an abstract socket, whose name can be bound once per network namespace.
-    """
-
-    def __init__(self) -> None:
-        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
-
-    def take(self) -> bool:
-        """Returns False if another daemon in this network namespace holds the claim."""
-        try:
-            self._socket.bind(_CLAIM)
-        except OSError:
-            return False
-        return True
-
-    def release(self) -> None:
-        self._socket.close()
 
 
 async def choose(requested: OverlayMode, *, engine: str, docker_host: str, advertise: str, claim: Claim) -> Choice:

@@ -61,6 +61,13 @@ async def dig(port: int, name: str, rdtype: str, *options: str) -> set[str]:
     return set(done.stdout.decode().splitlines())
 
 
+async def test_a_forwarded_denial_is_final_for_the_engine() -> None:
+    async with serving(Cluster()) as (_, port, _):
+        for _ in ("forwarded", "cached"):
+            response = await ask(port, "nobody.example.com")
+            assert (response.rcode(), response.flags & dns.flags.AA) == (dns.rcode.NXDOMAIN, dns.flags.AA)
+
+
 @pytest.mark.skipif(shutil.which("dig") is None, reason="there is no dig here")
 async def test_dig_and_dnspython_agree_on_every_type() -> None:
     cluster = Cluster()

@@ -2,25 +2,19 @@
 
 from __future__ import annotations
 
-from typing import cast
-
+import pytest
 import trio
+from msgspec.structs import replace
 
+from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.service import NameService
+from runtime.network.dns.sockets import ResolverSockets
+from runtime.network.dns.standby_keeper import StandbyKeeper
+from runtime.network.dns.upstream import Upstream
 from runtime.network.overlay.plan import OverlayPlan
+from tests.runtime.network.dns.cluster import Cluster
 from tests.runtime.network.overlay.fakes import plan_of
-
-
-class FakeResolver:
-    def __init__(self) -> None:
-        self.is_taken = False
-
-    async def run(self, address: str, *, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED) -> None:
-        if self.is_taken:
-            raise OSError(98, "Address already in use")
-        task_status.started(53)
-        await trio.sleep_forever()
 
 
 class FakeOverlay:
@@ -31,16 +25,22 @@ class FakeOverlay:
         await trio.sleep_forever()
 
 
-async def test_containers_get_this_nodes_resolver_unless_its_port_is_taken(autojump_clock: trio.abc.Clock) -> None:
-    resolver, overlay = FakeResolver(), FakeOverlay()
-    assert overlay.plan is not None
-    own, other = "10.244.0.1", "10.244.1.1"
-    for is_taken in (False, True):
-        resolver.is_taken = is_taken
-        names = NameService(cast("Resolver", resolver))
-        assert names.resolvers(overlay.plan) == (own, other)
+async def test_containers_get_this_nodes_resolver_unless_its_port_is_taken(
+    autojump_clock: trio.abc.Clock, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    machine, overlay, folder = Cluster().machine, FakeOverlay(), tmp_path_factory.mktemp("dns")
+    overlay.plan = plan = replace(overlay.plan, subnet="127.0.55.0/24")
+    own, other = "127.0.55.1", "10.244.1.1"
+    resolver = Resolver(machine, dead=frozenset, upstream=Upstream(ResolvConf))
+    standby = StandbyKeeper(machine, cluster_id="c", node_id="n1", dead=frozenset, identity=folder, path=folder / "s")
+    with ResolverSockets.bind(own, 0) as taken:
+        names = NameService(resolver, standby, trio.sleep_forever, port=taken.address[1])
+        assert names.resolvers(plan) == (own, other)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(names.run, overlay)
             await trio.sleep(1)
-            assert names.resolvers(overlay.plan) == ((other,) if is_taken else (own, other))
-            nursery.cancel_scope.cancel()
+            assert (names.resolvers(plan), len(names.problems())) == ((other,), 1)
+            taken.close()
+            await trio.sleep(10)
+            assert (names.resolvers(plan), names.problems()) == ((own, other), ())
+            await names.remove()

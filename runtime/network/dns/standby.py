@@ -1,0 +1,211 @@
+"""The standby: a process that answers the queries of containers while their node's daemon is down.
+
+It shares the resolver's sockets with the daemon, and gets each change of the records. It sleeps until the connection to
+the daemon ends, however that happens, and then answers from the last records. The next daemon takes the sockets from
+it, and replaces it (`standby_keeper`).
+
+Each module that it imports costs memory on every node, so it uses neither the state machine nor structlog.
+"""
+
+from __future__ import annotations
+
+import encodings.idna  # noqa: F401 - see `_load_everything`
+import os
+import socket
+import sys
+import traceback
+from collections.abc import Callable, Set
+from contextlib import suppress
+from pathlib import Path
+
+import dns.rdata
+import dns.rdataclass
+import dns.rdatatype
+import msgspec
+import trio
+from msgspec import Struct
+
+from consensus.state import State
+from runtime.network.dns import resolv_conf, standby_link
+from runtime.network.dns.addresses import is_resolver
+from runtime.network.dns.server import Resolver
+from runtime.network.dns.sockets import PendingQueries, ResolverSockets
+from runtime.network.dns.standby_link import Greeting
+from runtime.network.dns.state_copy import StateCopy
+from runtime.network.dns.upstream import Upstream
+from runtime.network.overlay.claim import is_held_by_old_daemon
+from runtime.supervision.containment import current_part
+from runtime.supervision.restarts import keep_running
+
+_CHECK_S = 0.5
+"""How often a standby that answers checks whether it is still wanted."""
+_MAX_TRACEBACKS = 20
+_RECORD_TYPES = ("A", "AAAA", "CNAME", "DNAME", "NS", "OPT", "PTR", "SOA", "SRV", "TXT")
+
+
+class StandbyConfig(Struct, frozen=True, kw_only=True):
+    """The first argument of the program, as JSON. The second one is the folder with the node's identity.
+
+    Attributes:
+        owner: as in `Greeting`.
+        path: of the socket at which the next daemon finds the standby.
+        link_fd, socket_fds, pending_fd: inherited from the daemon.
+    """
+
+    owner: str
+    path: str
+    link_fd: int
+    socket_fds: tuple[int, int]
+    pending_fd: int
+
+
+class _LastState:
+    """The `StateSource` of a state that no longer changes."""
+
+    def __init__(self, state: State) -> None:
+        self.state = state
+
+    def on_touch(self, listener: Callable[[Set[str]], None]) -> None:
+        """Nothing will be touched."""
+
+    def off_touch(self, listener: Callable[[Set[str]], None]) -> None:
+        """Nothing was registered."""
+
+
+class _Tracebacks:
+    """The `FailureSink` of the standby. It prints only the first errors, because its log file is in memory."""
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    def add(self, unit: str, error: BaseException, *, lasting: bool) -> None:
+        self._count += 1
+        if self._count <= _MAX_TRACEBACKS:
+            traceback.print_exception(error)
+
+    def clear(self, unit: str) -> None:
+        """A printed error stays."""
+
+
+class Standby:
+    """`identity`: a folder that exists as long as the node belongs to its cluster."""
+
+    def __init__(self, config: StandbyConfig, identity: Path) -> None:
+        self._config = config
+        self._identity = identity
+        self._path = Path(config.path)
+        self._inode = 0
+        self._sockets = ResolverSockets.adopt(*config.socket_fds)
+        self._copy = StateCopy()
+        self._pausing: set[trio.SocketStream] = set()
+        self._answering = trio.CancelScope()
+        self._link_ended = trio.Event()
+        self._life = trio.CancelScope()
+
+    async def run(self) -> None:
+        """Returns when the standby is no longer wanted."""
+        current_part.set(_Tracebacks())
+        with self._life:
+            async with trio.open_nursery() as nursery:
+                await self._follow_daemon(nursery)
+                if self._copy.commit is None:
+                    return
+                await self._answer_without_daemons(self._copy.commit.dead)
+        if self._is_published():
+            self._path.unlink(missing_ok=True)
+
+    async def _follow_daemon(self, nursery: trio.Nursery) -> None:
+        """Copies the records until the daemon ends."""
+        async with standby_link.as_stream(socket.socket(fileno=self._config.link_fd)) as link:
+            while (received := await standby_link.receive_order(link)) is not None:
+                _, body = received
+                if not self._copy.apply(body):
+                    continue
+                if not self._inode:
+                    nursery.start_soon(self._accept_daemons, self._publish(), nursery)
+                # The daemon may have ended, with further changes in the connection's buffer.
+                with suppress(trio.BrokenResourceError):
+                    await link.send_all(standby_link.CONFIRMATION)
+
+    def _publish(self) -> socket.socket:
+        """Takes the place of the previous standby in one step, and returns the listening socket."""
+        listening, new = socket.socket(socket.AF_UNIX), self._path.with_suffix(f".{os.getpid()}")
+        new.unlink(missing_ok=True)
+        listening.bind(str(new))
+        listening.listen()
+        listening.setblocking(False)
+        self._inode = new.stat().st_ino
+        new.replace(self._path)
+        return listening
+
+    def _is_published(self) -> bool:
+        try:
+            return self._path.stat().st_ino == self._inode
+        except FileNotFoundError:
+            return False
+
+    async def _accept_daemons(self, listening: socket.socket, nursery: trio.Nursery) -> None:
+        with listening:
+            while True:
+                await trio.lowlevel.wait_readable(listening)
+                with suppress(BlockingIOError, ConnectionAbortedError):
+                    nursery.start_soon(self._obey, listening.accept()[0])
+
+    async def _obey(self, connection: socket.socket) -> None:
+        assert self._copy.commit is not None
+        with connection:
+            try:
+                standby_link.send_greeting(
+                    connection, Greeting(self._config.owner, self._copy.commit.index), self._sockets
+                )
+            except ConnectionError:
+                return
+            link = standby_link.as_stream(connection)
+            while (received := await standby_link.receive_order(link)) is not None:
+                if received[0] == standby_link.PAUSE:
+                    self._pausing.add(link)
+                    self._answering.cancel()
+                elif received[0] == standby_link.END:
+                    self._life.cancel()
+            self._pausing.discard(link)
+            self._link_ended.set()
+
+    async def _answer_without_daemons(self, dead: Set[str]) -> None:
+        with PendingQueries(self._config.pending_fd) as of_daemon:
+            unanswered = list(of_daemon.read())
+        state = self._copy.decode()
+        upstream = Upstream(lambda: resolv_conf.read(lambda address: is_resolver(state, address)))
+        resolver = Resolver(_LastState(state), dead=lambda: dead, upstream=upstream, refuses_unknown=True)
+
+        async def answer() -> None:
+            with PendingQueries() as pending:
+                await resolver.serve(self._sockets, pending, [unanswered.pop() for _ in range(len(unanswered))])
+
+        while True:
+            while self._pausing:
+                self._link_ended = trio.Event()
+                await self._link_ended.wait()
+            with trio.CancelScope() as self._answering:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(keep_running, "resolver", answer)
+                    while self._is_wanted():  # noqa: ASYNC110 - other processes change the answer
+                        await trio.sleep(_CHECK_S)
+                    self._life.cancel()
+
+    def _is_wanted(self) -> bool:
+        """Not once it is replaced or the node's data is deleted, nor if a daemon needs the port and cannot ask."""
+        return self._is_published() and self._identity.exists() and not is_held_by_old_daemon()
+
+
+def _load_everything() -> None:
+    """Imports what libraries would import at its first use. By then, an upgrade may have replaced their files."""
+    for name in _RECORD_TYPES:
+        dns.rdata.get_rdata_class(dns.rdataclass.IN, dns.rdatatype.from_text(name))  # type: ignore[no-untyped-call]
+
+
+def main() -> None:
+    config, identity = sys.argv[1:]
+    # Whoever may connect gets the sockets, and can end the standby.
+    os.umask(0o077)
+    _load_everything()
+    trio.run(Standby(msgspec.json.decode(config, type=StandbyConfig), Path(identity)).run)

@@ -1,0 +1,314 @@
+"""The daemon's side of the standby (`standby`): starts it, sends it the records, and replaces or ends it.
+
+Every daemon starts a standby of its own, so that an upgrade replaces it. The previous one ends when the new one has all
+records.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterable, Set
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+import psutil
+import structlog
+import trio
+
+from consensus.machine import Machine, Written
+from runtime.data_mounts.memory_folder import usual_path
+from runtime.network.dns import standby_link, state_copy
+from runtime.network.dns.own_container import leave_own_container
+from runtime.network.dns.sockets import PendingQueries, ResolverSockets
+from runtime.network.dns.standby import StandbyConfig
+from runtime.network.dns.standby_link import Greeting
+from runtime.network.dns.state_copy import RowKey
+
+log = structlog.get_logger()
+
+_PROGRAM = "import sys; sys.path.append(sys.argv.pop(1)); from runtime.network.dns.standby import main; main()"
+_DETACH = '"$@" >&2 & echo $!'
+"""The shell ends at once, so that the standby is nobody's child."""
+_CHECK_S = 10.0
+"""The longest time without a message, by which the daemon notices a standby that hangs."""
+_CONFIRMATION_TIMEOUT_S = 60.0
+_GREETING_TIMEOUT_S = 15.0
+_END_TIMEOUT_S = 5.0
+_BATCH_S = 0.02
+"""The pause after each change, in which further ones are gathered."""
+_POLL_S = 0.02
+
+
+class StandbyError(Exception):
+    """The standby has ended, or hangs."""
+
+
+def socket_path() -> Path:
+    """Where the standby of this network namespace listens. Only one can have the resolver's port there."""
+    return usual_path(f"dns-{os.stat('/proc/self/ns/net').st_ino}.sock")
+
+
+class Predecessor:
+    """The standby that an earlier daemon has left. It answers queries until `pause`, and again after `close`."""
+
+    def __init__(
+        self, link: socket.socket, process: psutil.Process, greeting: Greeting, sockets: ResolverSockets
+    ) -> None:
+        self._link = standby_link.as_stream(link)
+        self._process = process
+        self.greeting = greeting
+        self.sockets = sockets
+
+    async def pause(self) -> None:
+        with suppress(trio.BrokenResourceError):
+            await standby_link.send_order(self._link, standby_link.PAUSE)
+
+    async def wait_ended(self) -> None:
+        with suppress(trio.BrokenResourceError):
+            await self._link.receive_some()
+
+    async def end(self) -> None:
+        """Lets it finish its answers, and returns when it is gone."""
+        with trio.move_on_after(_END_TIMEOUT_S):
+            with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+                await standby_link.send_order(self._link, standby_link.END)
+            await _wait_gone(self._process)
+        await _kill(self._process)
+
+    def close(self) -> None:
+        self._link.socket.close()
+        self.sockets.close()
+
+
+async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> Predecessor | None:
+    """Connects to the standby at `path`; None if none runs. One that hangs is killed, because it holds the port."""
+    with socket.socket(socket.AF_UNIX) as link:
+        link.setblocking(False)
+        try:
+            link.connect(str(path))
+            pid, uid = standby_link.read_peer(link)
+            if uid != os.geteuid() or not pid:
+                return None
+            process = psutil.Process(pid)
+            with trio.move_on_after(_GREETING_TIMEOUT_S):
+                greeting, sockets = await standby_link.receive_greeting(link)
+                return Predecessor(link.dup(), process, greeting, sockets)
+        except (FileNotFoundError, PermissionError, ConnectionError, EOFError, psutil.NoSuchProcess):
+            return None
+    if kill_hanging:
+        log.warning("dns_standby_killed", pid=pid, reason="it does not answer")
+        await _kill(process)
+    return None
+
+
+async def end_standby(path: Path, *, owner: str | None = None) -> None:
+    """Ends the standby at `path`, and removes its files. With `owner`, only if it answers for that node."""
+    found = await find_predecessor(path, kill_hanging=owner is None)
+    if found is not None:
+        try:
+            if owner not in (None, found.greeting.owner):
+                return
+            await found.end()
+        finally:
+            found.close()
+    elif owner is not None:
+        return
+    for file in (path, _log_path(path)):
+        file.unlink(missing_ok=True)
+
+
+def name_owner(cluster_id: str, node_id: str) -> str:
+    """The `owner` of a node's standby."""
+    return f"{cluster_id}/{node_id}"
+
+
+class StandbyKeeper:
+    """
+    Args:
+        dead: returns the nodes that gossip considers dead.
+        identity: a folder that exists as long as the node belongs to its cluster.
+        path: see `socket_path`.
+    """
+
+    def __init__(
+        self,
+        machine: Machine,
+        *,
+        cluster_id: str,
+        node_id: str,
+        dead: Callable[[], Set[str]],
+        identity: Path,
+        path: Path,
+    ) -> None:
+        self._machine = machine
+        self._node_id = node_id
+        self._owner = name_owner(cluster_id, node_id)
+        self._dead = dead
+        self._identity = identity.absolute()
+        self._path = path
+        self._process: psutil.Process | None = None
+
+    async def meet_predecessor(self) -> Predecessor | None:
+        """The standby that answers for this node. One of another node or cluster is ended."""
+        found = await find_predecessor(self._path)
+        if found is None or found.greeting.owner == self._owner:
+            return found
+        try:
+            await found.end()
+        finally:
+            found.close()
+        return None
+
+    async def wait_up_to_date(self, predecessor: Predecessor) -> None:
+        """Returns when this node's replica is as new as the predecessor's records."""
+        await self._machine.watch.reached(predecessor.greeting.index)
+
+    async def keep(self, sockets: ResolverSockets, pending: PendingQueries, predecessor: Predecessor | None) -> None:
+        """Starts a standby once the node has a task, and keeps it up to date. It takes over when this is cancelled.
+
+        Raises:
+            StandbyError, OSError: there is no standby any more; call this again.
+        """
+        index = self._machine.watch.index
+        while predecessor is None and not any(self._machine.state.tasks_on_node(self._node_id)):
+            index = await self._machine.watch.changed(index)
+        self._process = None
+        own_end, other_end = socket.socketpair()
+        with own_end:
+            try:
+                with other_end:
+                    await self._start(other_end, sockets, pending)
+                await self._feed(standby_link.as_stream(own_end), predecessor)
+            except Exception:
+                # It would take the end of the connection for the end of the daemon.
+                with trio.CancelScope(shield=True):
+                    await self._kill_own()
+                raise
+
+    async def remove(self) -> None:
+        """Ends all standbys of this node, after `keep` was cancelled."""
+        await self._kill_own()
+        await end_standby(self._path)
+
+    async def _kill_own(self) -> None:
+        if self._process is not None:
+            await _kill(self._process)
+
+    async def _start(self, link: socket.socket, sockets: ResolverSockets, pending: PendingQueries) -> None:
+        config = StandbyConfig(
+            owner=self._owner,
+            path=str(self._path),
+            link_fd=link.fileno(),
+            socket_fds=sockets.fds,
+            pending_fd=pending.fd,
+        )
+        arguments = [str(Path(__file__).parents[3]), msgspec.json.encode(config).decode(), str(self._identity)]
+        self._path.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
+        _log_path(self._path).unlink(missing_ok=True)
+        # Shielded, because `remove` must learn the process id.
+        with _log_path(self._path).open("xb") as messages, trio.CancelScope(shield=True):
+            started = await trio.run_process(
+                ["/bin/sh", "-c", _DETACH, "sh", sys.executable, "-I", "-c", _PROGRAM, *arguments],
+                stdin=subprocess.DEVNULL,
+                capture_stdout=True,
+                stderr=messages,
+                pass_fds=(config.link_fd, *config.socket_fds, config.pending_fd),
+                cwd="/",
+                # The daemon's variables may have secrets.
+                env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},
+                start_new_session=True,
+            )
+            try:
+                self._process = psutil.Process(int(started.stdout))
+            except psutil.NoSuchProcess as error:
+                raise StandbyError(self._explain_end()) from error
+            try:
+                await trio.to_thread.run_sync(leave_own_container, self._process.pid)
+            except OSError as error:
+                log.warning("dns_standby_ends_with_container", reason=str(error))
+
+    async def _feed(self, link: trio.SocketStream, predecessor: Predecessor | None) -> None:
+        """Sends all rows, and then each change."""
+        changed: set[RowKey] = set()
+        due = trio.Event()
+        sent = self._machine.state
+
+        def note(written: Written | None) -> None:
+            if written is None:
+                changed.update(state_copy.list_keys(sent), state_copy.list_keys(self._machine.state))
+            else:
+                changed.update(key for key in written if key[0] in state_copy.ROW_TYPES)
+            if changed:
+                due.set()
+
+        self._machine.on_write(note)
+        try:
+            await self._send(link, state_copy.list_keys(sent))
+            log.info("dns_standby_ready", pid=self._process and self._process.pid)
+            async with trio.open_nursery() as nursery:
+                if predecessor is not None:
+                    nursery.start_soon(predecessor.end)
+                while True:
+                    await self._wait_for(due, link)
+                    keys, changed, due, sent = changed, set(), trio.Event(), self._machine.state
+                    await self._send(link, keys)
+                    await trio.sleep(_BATCH_S)
+        finally:
+            self._machine.off_write(note)
+
+    async def _wait_for(self, due: trio.Event, link: trio.SocketStream) -> None:
+        """Returns when a change or a check is due, or the standby has ended."""
+        with trio.move_on_after(_CHECK_S):
+            async with trio.open_nursery() as nursery:
+
+                async def watch_standby() -> None:
+                    await trio.lowlevel.wait_readable(link.socket)
+                    nursery.cancel_scope.cancel()
+
+                nursery.start_soon(watch_standby)
+                await due.wait()
+                nursery.cancel_scope.cancel()
+
+    async def _send(self, link: trio.SocketStream, keys: Iterable[RowKey]) -> None:
+        """Sends rows of the current state, and waits until the standby has them. Raises StandbyError."""
+        updates = state_copy.encode_updates(self._machine.state, keys, self._machine.index, self._dead())
+        try:
+            with trio.fail_after(_CONFIRMATION_TIMEOUT_S):
+                for update in updates:
+                    await standby_link.send_order(link, standby_link.UPDATE, update)
+                is_confirmed = await link.receive_some(1) == standby_link.CONFIRMATION
+        except trio.TooSlowError as error:
+            raise StandbyError(f"the DNS standby has not answered for {_CONFIRMATION_TIMEOUT_S:g} s") from error
+        except trio.BrokenResourceError as error:
+            raise StandbyError(self._explain_end()) from error
+        if not is_confirmed:
+            raise StandbyError(self._explain_end())
+
+    def _explain_end(self) -> str:
+        try:
+            lines = _log_path(self._path).read_text(errors="replace").splitlines()
+        except FileNotFoundError:
+            lines = []
+        return ": ".join(["the DNS standby has ended", *lines[-1:]])
+
+
+def _log_path(path: Path) -> Path:
+    return path.with_suffix(".log")
+
+
+async def _kill(process: psutil.Process) -> None:
+    # psutil checks that the process id was not given to another process.
+    with suppress(psutil.NoSuchProcess):
+        process.kill()
+    with trio.move_on_after(_END_TIMEOUT_S):
+        await _wait_gone(process)
+
+
+async def _wait_gone(process: psutil.Process) -> None:
+    with suppress(psutil.NoSuchProcess):
+        while process.is_running() and process.status() != psutil.STATUS_ZOMBIE:  # noqa: ASYNC110 - not a child
+            await trio.sleep(_POLL_S)

@@ -1,0 +1,104 @@
+"""The standby's copy of the rows on which answers depend. Pure.
+
+The standby runs the same code on the same rows as the daemon, so that both answer alike. It keeps the rows encoded,
+which takes a fraction of the memory, until it has to answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Set
+from itertools import islice
+from typing import Any
+
+import msgspec
+from immutables import Map
+from msgspec import Struct
+
+from consensus.fingerprint import row_of
+from consensus.indexes import with_indexes
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.cluster import Cluster
+from consensus.model.node import Node
+from consensus.model.service import Service
+from consensus.model.task import Task
+from consensus.model.tenant import Tenant
+from consensus.state import State
+
+ROW_TYPES: dict[str, type[Struct]] = {
+    "cluster": Cluster,
+    "nodes": Node,
+    "apps": App,
+    "specs": AppSpec,
+    "tasks": Task,
+    "services": Service,
+    "tenants": Tenant,
+}
+"""The tables that the resolver reads."""
+_ROWS_PER_UPDATE = 50
+"""Encoding this many rows takes at most about 1 ms."""
+
+RowKey = tuple[str, Any]
+"""A table, and a key in it."""
+
+
+class Commit(Struct, frozen=True):
+    """The end of a change: the log index of the state, and the nodes that gossip considers dead."""
+
+    index: int
+    dead: frozenset[str]
+
+
+class Update(Struct, frozen=True):
+    """Rows as (table, key, encoded row), where None deletes the row. They take effect together, at the next commit."""
+
+    rows: list[tuple[str, str | tuple[str, int], bytes | None]]
+    commit: Commit | None = None
+
+
+def list_keys(state: State) -> Iterator[RowKey]:
+    """Yields the keys of all rows that a copy of `state` has."""
+    for table in ROW_TYPES:
+        yield from ((table, key) for key in ([""] if table == "cluster" else getattr(state, table)))
+
+
+def encode_updates(state: State, keys: Iterable[RowKey], index: int, dead: Set[str]) -> Iterator[bytes]:
+    """Yields the messages that bring the rows `keys` of a copy to `state`."""
+    remaining = iter(keys)
+    while chunk := list(islice(remaining, _ROWS_PER_UPDATE)):
+        rows = ((table, key, row_of(state, table, key)) for table, key in chunk)
+        encoded = [(table, key, None if row is None else msgspec.msgpack.encode(row)) for table, key, row in rows]
+        yield msgspec.msgpack.encode(Update(encoded))
+    yield msgspec.msgpack.encode(Update([], Commit(index, frozenset(dead))))
+
+
+class StateCopy:
+    """`commit` is the last one that was applied; None while the copy is incomplete."""
+
+    def __init__(self) -> None:
+        self._tables: dict[str, dict[Any, bytes]] = {table: {} for table in ROW_TYPES}
+        self._uncommitted: list[Update] = []
+        self.commit: Commit | None = None
+
+    def apply(self, message: bytes) -> bool:
+        """Takes a message of `encode_updates`, and returns whether it has completed a change."""
+        update = msgspec.msgpack.decode(message, type=Update)
+        self._uncommitted.append(update)
+        if update.commit is None:
+            return False
+        for table, key, row in (row for each in self._uncommitted for row in each.rows):
+            if row is None:
+                self._tables[table].pop(key, None)
+            else:
+                self._tables[table][key] = row
+        self._uncommitted.clear()
+        self.commit = update.commit
+        return True
+
+    def decode(self) -> State:
+        """The state as of the last commit, in which all other tables are empty."""
+        tables: dict[str, Any] = {}
+        for table, rows in self._tables.items():
+            decoder = msgspec.msgpack.Decoder(ROW_TYPES[table])
+            tables[table] = Map((key, decoder.decode(row)) for key, row in rows.items())
+        return with_indexes(State(cluster=tables.pop("cluster").get(""), **tables))
