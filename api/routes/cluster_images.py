@@ -47,7 +47,7 @@ class ClusterImageItem(Struct, frozen=True, kw_only=True):
     size: int
     architectures: list[str]
     nodes: list[str]
-    status: Literal["available", "unavailable", "lost"]
+    status: Literal["available", "unavailable", "lost"] = "available"
     made_from: str
     older: int
     pushed_at: str

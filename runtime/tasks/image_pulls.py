@@ -22,6 +22,7 @@ _DISK_FULL = "no space left on device"
 _HINTS = {
     "connection refused": "this node's engine does not reach {place}: it is rootless, or on another machine",
     "HTTP response to HTTPS": "Podman needs `insecure = true` for {place} in /etc/containers/registries.conf",
+    "status: 503": "no node that has it answers; if `hivemind image held` shows it as lost, build or push it again",
 }
 """What to say where an engine cannot use this node's registry, by the words of its error."""
 

@@ -26,7 +26,7 @@ class ClusterImage(Struct, frozen=True, kw_only=True):
     size: int
     architectures: list[str]
     nodes: list[str]
-    status: str
+    status: str = ""
     made_from: str
     older: int
     pushed_at: datetime
