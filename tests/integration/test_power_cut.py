@@ -13,7 +13,7 @@ import psutil
 import pytest
 
 from consensus.raft.commit_mark import read_commit_mark
-from tests.support.apps import Sleeper, containers, deploy, wait_running
+from tests.support.apps import Sleeper, deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.leaders import NOT_YET, catch_up, wait_all_voting
 from tests.support.waiting import wait_until
@@ -46,10 +46,9 @@ def test_a_lone_node_starts_its_replicas(tmp_path: Path, with_snapshot: bool) ->
         with cluster.client(2) as client:
             while with_snapshot and not (alone.data_dir / "raft/snapshot").exists():
                 client.put("/api/config/scheduler.random_seed", json={"value": 1}).raise_for_status()
-        deploy(cluster, 2, web.body(3))
-        deploy(cluster, 2, single.body(3, keep_lost=True))
         for app in (web, single):
-            assert [each["node_id"] for each in containers(cluster, 2, app.name)].count(alone.name) == 1
+            deploy(cluster, 2, app.body(1, mode="global", keep_lost=app is single), running=False)
+            wait_running(cluster, 2, app.name, 3)
         catch_up(cluster)
         with cluster.client(2) as client:
             index = int(client.get("/api/apps").headers["X-Hivemind-Index"])
