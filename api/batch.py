@@ -29,6 +29,7 @@ from consensus.apply import apply_command
 from consensus.commands import AnyCommand, Batch
 from consensus.draft import Draft
 from consensus.entry import CommandId
+from consensus.model.expansion import MAX_ANSWER_BYTES
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.outcomes import AnyOutcome, Batched, Refusal
@@ -61,12 +62,21 @@ def failure(error: ApiError) -> Result:
 
 
 async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
-    """Runs the operations in order; a failed one does not stop the ones after it."""
+    """Runs the operations in order; a failed one does not stop the ones after it.
+
+    Once the results exceed the limit of an answer, the remaining operations fail without being run.
+    """
     results: list[Result] = []
+    size = 0
     for number, operation in enumerate(operations):
+        # Reads never wait, and a hundred of them would be one step of the event loop.
+        await trio.lowlevel.checkpoint()
         try:
+            if size > MAX_ANSWER_BYTES:
+                raise InvalidRequest(f"not run: the earlier results exceed the limit of {MAX_ANSWER_BYTES >> 20} MiB")
             route, call = _prepare(batch, operation, number)
             results.append(await _finish(route, call))
+            size += len(encode(results[-1]))
         except Exception as error:
             results.append(failure(translate(error)))
     return results

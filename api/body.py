@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import cache
 from typing import Any, TypeVar
 
 import msgspec
@@ -10,6 +11,7 @@ from msgspec import Struct, inspect, structs
 
 from api.body_values import Problems, near_json_problems, value_problems
 from api.errors import InvalidRequest
+from consensus.model.expansion import MAX_DEPTH, TooLarge, check_nesting
 from consensus.model.namespace import NAME_PATTERN, REFERENCE_PATTERN
 
 T = TypeVar("T")
@@ -46,9 +48,31 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
         raise InvalidRequest(_first(near_json_problems(data)) or _not_json(data, error)) from None
     except RecursionError:
         raise InvalidRequest("the body is nested too deeply") from None
+    if data.count(b"[") + data.count(b"{") > MAX_DEPTH and _has_any(kind):
+        try:
+            check_nesting(value)
+        except TooLarge as error:
+            raise InvalidRequest(f"the body is {error}") from None
     if problem := _first(value_problems(data, value, kind)):
         raise InvalidRequest(problem)
     return value
+
+
+@cache
+def _has_any(kind: Any) -> bool:
+    """Whether a `kind` has a field that takes any JSON, and so any depth."""
+    seen: set[int] = set()
+    todo = [inspect.type_info(kind)]
+    while todo:
+        each = todo.pop()
+        if isinstance(each, inspect.AnyType):
+            return True
+        if id(each) not in seen:
+            seen.add(id(each))
+            todo += [field.type for field in getattr(each, "fields", ())]
+            todo += getattr(each, "types", ())
+            todo += [getattr(each, name) for name in ("type", "item_type", "value_type") if hasattr(each, name)]
+    return False
 
 
 def _first(problems: Problems) -> str:

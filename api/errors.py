@@ -36,6 +36,7 @@ from api.upkeep import LeadershipKept
 from consensus import errors as consensus_errors
 from consensus.model.cloud_instance import CloudAway, CloudMissing, CloudRefusal
 from consensus.model.container_access import ContainerGone, EngineRefusal, FileMissing, GatewayError
+from consensus.model.expansion import TooLarge
 from consensus.model.image_scan import ImageNotScanned, ScannerMissing
 from consensus.model.node_images import LoginRefused
 from consensus.model.volume_data import (
@@ -187,6 +188,7 @@ _TRANSLATIONS: tuple[tuple[type[Exception], Callable[[Exception], ApiError]], ..
     (consensus_errors.Unavailable, _unavailable),
     (consensus_errors.OutcomeUnknown, lambda error: Timeout(str(error))),
     (ScannerMissing, lambda error: Unavailable(str(error), retry_after_s=SCANNER_RETRY_S)),
+    (TooLarge, lambda error: InvalidRequest(str(error))),
     (ImageNotScanned, lambda error: InvalidRequest(str(error))),
     (ContainerGone, lambda error: NotFound(str(error) or "the container is no longer on its node")),
     (FileMissing, lambda error: NotFound(str(error))),

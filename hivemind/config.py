@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from api.proxies import Network
 from consensus.model.network import Encryption, OverlayMode, range_problem
+from hivemind import bounded_yaml
 from hivemind.own_address import own_address
 from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START, MIN_SECRET_LENGTH, SETTINGS, RateLimits, Setting
 
@@ -196,10 +197,10 @@ class _Loader(yaml.SafeLoader):
 
 def _from_file(path: Path) -> dict[str, Any]:
     try:
-        content = yaml.load(path.read_text(), _Loader)
+        content = bounded_yaml.load(path.read_text(), _Loader)
     except OSError as error:
         raise ConfigError(f"config file {path}: {error.strerror}") from error
-    except (yaml.YAMLError, UnicodeDecodeError) as error:
+    except (yaml.YAMLError, ValueError) as error:
         raise ConfigError(f"config file {path} is not YAML: {error}") from error
     if content is None:
         return {}

@@ -11,7 +11,9 @@ from typing import Any, ClassVar
 
 import yaml
 
-_Base: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+from consensus.model.expansion import Allowance
+from hivemind import bounded_yaml
+
 _BaseDumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 _TAG = "tag:yaml.org,2002:"
 _TRUE = ("y", "yes", "on", "true")
@@ -30,8 +32,8 @@ _NOT_TEXT = re.compile("|".join((*(pattern for _, pattern, _ in _RESOLVERS), _DA
 _NO_FOLDING = 1 << 30
 
 
-class Loader(_Base):  # type: ignore[misc]
-    """For ``yaml.load``."""
+class Loader(bounded_yaml.FastLoader):  # type: ignore[misc]
+    """For `bounded_yaml`."""
 
     yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {}
 
@@ -70,14 +72,14 @@ Loader.add_constructor(f"{_TAG}float", Loader.construct_number)
 _Dumper.add_representer(str, _Dumper.represent_text)
 
 
-def load(text: str | bytes) -> Any:
-    """The only document in `text`. Raises yaml.YAMLError."""
-    return yaml.load(text, Loader)
+def load(text: str | bytes, allowance: Allowance | None = None) -> Any:
+    """The only document in `text`. Raises yaml.YAMLError and TooLarge."""
+    return bounded_yaml.load(text, Loader, allowance)
 
 
 def load_all(text: str | bytes) -> Iterator[Any]:
-    """All documents in `text`. Raises yaml.YAMLError, also while they are read."""
-    return iter(yaml.load_all(text, Loader))
+    """All documents in `text`. Raises yaml.YAMLError and TooLarge while they are read."""
+    return bounded_yaml.load_all(text, Loader)
 
 
 def dump(value: Any) -> str:

@@ -21,6 +21,7 @@ node/           measures this node, and reports its state to the cluster
 supervision/    keeps an unexpected error from stopping more than its own part, task or app
 peers/          how this package talks to other nodes
 oom_scores      which processes the kernel kills first when memory runs out
+tar_headers     reads the headers of users' archives within limits
 trees           removes directories of any depth
 user_urls       requests to URLs that users name
 request_errors  the errors of HTTP requests

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -32,6 +33,8 @@ from consensus.model.container_access import GatewayError
 
 INLINE_COST = 200
 """Queries with a higher cost run in a worker thread, because they would block the event loop for milliseconds."""
+INLINE_BYTES = 1024 * 1024
+INLINE_VALUES = 2000
 STATS_AT_ONCE = 16
 MAX_STATS = 200
 STATS_TIMEOUT_S = 5.0
@@ -64,6 +67,10 @@ class Rejected(Exception):
     def __init__(self, errors: list[GraphQLError]) -> None:
         super().__init__(errors[0].message)
         self.errors = errors
+
+
+class AnswerTooLarge(GraphQLError):
+    """The only error of a result whose execution was stopped at a limit."""
 
 
 def prepare(request: Request) -> Prepared:
@@ -112,8 +119,13 @@ async def _run(prepared: Prepared, context: QueryContext, *, root: Any = None) -
         operation_name=prepared.request.operationName,
     )
     if prepared.cost <= INLINE_COST:
-        return run()
-    return await trio.to_thread.run_sync(run)
+        # A query only reads, so one that turns out to be large can begin again.
+        with suppress(limits.Stopped):
+            return run(middleware=[limits.Meter(max_bytes=INLINE_BYTES, max_values=INLINE_VALUES)])
+    try:
+        return await trio.to_thread.run_sync(partial(run, middleware=[limits.Meter()]))
+    except limits.Stopped as stopped:
+        return ExecutionResult(None, [AnswerTooLarge(str(stopped))])
 
 
 async def _fetch_stats(context: QueryContext, deps: Deps) -> None:

@@ -1,11 +1,12 @@
 """Limits for the depth and the cost of a query, computed from its text before it runs.
 
 A field costs 1. A list costs 1 plus the cost of its fields times its `limit`, which is `DEFAULT_LIMIT` by default.
+The text does not tell the size of other lists or of values, so `Meter` counts the answer while it is made.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from graphql import (
@@ -14,20 +15,46 @@ from graphql import (
     FragmentDefinitionNode,
     FragmentSpreadNode,
     GraphQLError,
+    GraphQLResolveInfo,
     InlineFragmentNode,
     IntValueNode,
     OperationDefinitionNode,
     SelectionSetNode,
     VariableNode,
+    get_named_type,
+    is_leaf_type,
 )
 
 from api.listing import DEFAULT_LIMIT, MAX_LIMIT
 from api.routes.nouns import NOUNS
+from consensus.model.expansion import MAX_ANSWER_BYTES, MAX_VALUES, Allowance, TooLarge
 
 MAX_DEPTH = 10
 MAX_COST = 50_000
 MAX_TOKENS = 2000
+_VALUES_PER_FIELD = 4
 _LISTS = frozenset((*(noun.plural for noun in NOUNS), "events", "snapshots"))
+
+
+class Stopped(BaseException):
+    """The answer exceeds a limit. The executor would take an Exception for the error of one field, and go on."""
+
+
+class Meter:
+    """A middleware that counts fields and their values. It raises Stopped."""
+
+    def __init__(self, *, max_bytes: int = MAX_ANSWER_BYTES, max_values: int = MAX_VALUES) -> None:
+        self._allowance = Allowance("aliases and fragments", max_bytes=max_bytes, max_values=max_values)
+
+    def resolve(self, resolver: Callable[..., Any], source: Any, info: GraphQLResolveInfo, /, **arguments: Any) -> Any:
+        try:
+            self._allowance.spend(size=len(str(info.path.key)), values=_VALUES_PER_FIELD)
+            value = resolver(source, info, **arguments)
+            if is_leaf_type(get_named_type(info.return_type)):
+                self._allowance.spend_tree(value)
+        except TooLarge as error:
+            raise Stopped(f"the answer has {error}") from None
+        return value
 
 
 class _Weigher:

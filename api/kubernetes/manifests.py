@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections import ChainMap
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import msgspec
 from msgspec import Struct
@@ -39,6 +40,7 @@ from api.stacks.notes import Note
 from api.stacks.wanted import Wanted, converted
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import PemBundle
+from consensus.model.expansion import Allowance
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.volume import Volume
@@ -57,6 +59,8 @@ _IGNORED = {
     "StorageClass": "ignored: claims without a PersistentVolume get volumes of the cluster",
     "IngressClass": "ignored: every node answers the domains of Ingresses itself",
 }
+_GROWTH = "variables, `envFrom`, mounted files and the ports of Services"
+_COMPARISONS_PER_VALUE = 20
 _RIGHTS = ("Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding")
 
 
@@ -71,6 +75,9 @@ def wanted_of(
     Args:
         existing: ConfigMaps and Secrets that `documents` may use besides their own.
         earlier: the apps of earlier manifests, to which Services and other objects in `documents` may belong.
+
+    Raises:
+        TooLarge: the objects exceed the limits of `consensus.model.expansion`.
     """
     return _Manifests(list(listed(documents)), namespace, existing, earlier).wanted()
 
@@ -94,6 +101,27 @@ def metadata_of(document: Document) -> Metadata | None:
         return None
 
 
+class _PortIndex:
+    """The ports of an app. `find` returns the first one that has a number or a name."""
+
+    def __init__(self, ports: list[dict[str, Any]]) -> None:
+        self.ports = ports
+        self._first: dict[tuple[int | str | None, str], dict[str, Any]] = {}
+        for port in ports:
+            self._note(port)
+
+    def _note(self, port: dict[str, Any]) -> None:
+        for target in (port["container_port"], port.get("name")):
+            self._first.setdefault((target, port["protocol"]), port)
+
+    def add(self, port: dict[str, Any]) -> None:
+        self.ports.append(port)
+        self._note(port)
+
+    def find(self, target: int | str, protocol: str) -> dict[str, Any] | None:
+        return self._first.get((target, protocol))
+
+
 class _Manifests:
     def __init__(
         self, documents: Sequence[Document], namespace: str, existing: Contents, earlier: Mapping[str, AppSpec]
@@ -103,6 +131,8 @@ class _Manifests:
         self._existing = existing
         self._earlier = earlier
         self._notes: list[Note] = []
+        self._allowance = Allowance(_GROWTH)
+        self._specs_allowance = Allowance(_GROWTH)
         self._contents: dict[tuple[Kind, str], dict[str, Content]] = {}
         self._labels: dict[str, Labels] = {}
         """The labels of each app's pods by its name."""
@@ -228,8 +258,11 @@ class _Manifests:
     def _pod(self, place: str, template: PodTemplate, claims: frozenset[str] = frozenset()) -> dict[str, Any]:
         self._pods.append(template.spec)
         labels: Labels = (template.metadata.labels if template.metadata is not None else None) or {}
-        mapping = PodMapping(place, template.spec, labels, {**self._existing, **self._contents}, claims)
+        contents = ChainMap(cast("dict[Any, Any]", self._contents), cast("dict[Any, Any]", self._existing))
+        mapping = PodMapping(place, template.spec, labels, contents, claims, self._allowance)
         fields = mapping.fields()
+        # Texts of ConfigMaps are shared until here, and are copied for each container when the spec is encoded.
+        self._specs_allowance.spend_tree(fields)
         self._notes += mapping.notes
         return {**fields, "labels": {name: value or "" for name, value in labels.items()}}
 
@@ -299,6 +332,7 @@ class _Manifests:
 
     def _selected(self, selector: Labels) -> list[str]:
         """The apps whose pods have the labels of `selector`."""
+        self._allowance.spend(values=len(self._labels) // _COMPARISONS_PER_VALUE)
         return [name for name, labels in self._labels.items() if selector.items() <= labels.items()]
 
     def _add_services(self, apps: Mapping[str, dict[str, Any]]) -> None:
@@ -312,19 +346,17 @@ class _Manifests:
             if not selected:
                 self._notes.append(Note(_place(document), "selects none of the apps"))
             for app in selected:
+                known = _PortIndex(apps[app]["ports"])
+                self._allowance.spend(values=len(known.ports) // 10 + 5 * len(service.ports or ()))
                 for port in service.ports or ():
-                    self._add_port(apps[app], name, service, port, _place(document))
+                    self._add_port(known, name, service, port, _place(document))
 
     def _add_port(
-        self, app: dict[str, Any], name: str, service: ServiceSettings, port: ServicePortSettings, place: str
+        self, ports: _PortIndex, name: str, service: ServiceSettings, port: ServicePortSettings, place: str
     ) -> None:
-        """Adds the port to `ports` of the app. A port of the pod that no service has yet gets its settings."""
+        """Adds the port to those of an app. A port of the pod that no service has yet gets its settings."""
         protocol, target = port.protocol.lower(), port.target_port or port.port
-        ports: list[dict[str, Any]] = app["ports"]
-        fits: Callable[[dict[str, Any]], bool] = lambda each: (  # noqa: E731
-            target in (each["container_port"], each.get("name")) and each["protocol"] == protocol
-        )
-        known = next((each for each in ports if fits(each)), None)
+        known = ports.find(target, protocol)
         if known is None and isinstance(target, str):
             self._notes.append(Note(place, f"no container of the app has a port {target!r}"))
             return
@@ -343,7 +375,7 @@ class _Manifests:
         if known is not None and "service" not in known:
             known.update(settings)
         else:
-            ports.append(settings)
+            ports.add(settings)
 
     def _add_routes(self, apps: Mapping[str, dict[str, Any]]) -> None:
         routes: dict[str, list[dict[str, Any]]] = {}

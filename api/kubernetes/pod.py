@@ -32,6 +32,7 @@ from api.kubernetes.objects import (
 from api.kubernetes.quantities import quantity
 from api.kubernetes.storage import share_volume
 from api.stacks.notes import Note
+from consensus.model.expansion import Allowance
 
 _FACTS = {
     "metadata.name": "name",
@@ -50,9 +51,12 @@ _PULL = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
 
 
 class PodMapping:
-    """The fields of the spec for one pod. `notes` has what the app does otherwise."""
+    """The fields of the spec for one pod. `notes` has what the app does otherwise. Methods raise TooLarge."""
 
-    def __init__(self, place: str, pod: Pod, labels: Labels, contents: Contents, claims: frozenset[str]) -> None:
+    def __init__(
+        self, place: str, pod: Pod, labels: Labels, contents: Contents, claims: frozenset[str], allowance: Allowance
+    ) -> None:
+        self._allowance = allowance
         self._place = place
         self._pod = pod
         self._labels = labels
@@ -62,6 +66,7 @@ class PodMapping:
         self.notes: list[Note] = []
 
     def _note(self, field: str, message: str, *, refused: bool = False) -> None:
+        self._allowance.spend(size=len(self._place) + len(field) + len(message), values=1)
         self.notes.append(Note(f"{self._place}.{field}", message, refused))
 
     def _quantity(self, field: str, value: str | float) -> float:
@@ -82,7 +87,7 @@ class PodMapping:
         fields: dict[str, Any] = {
             **self._container(main),
             "ports": self._ports([main, *early, *sides]),
-            "init_containers": [self._side(container) for container in inits if container not in early],
+            "init_containers": [self._side(container) for container in inits if container.restart_policy != "Always"],
             "sidecars": [self._side(container) for container in (*early, *sides)],
             "extra_hosts": {name: alias.ip for alias in pod.host_aliases or () for name in alias.hostnames},
             "tolerations": [
@@ -194,7 +199,7 @@ class PodMapping:
             if reference is None:
                 continue
             for key, value in self._keys(f"{place}.envFrom", kind, reference.name, reference.optional).items():
-                name = source.prefix + key
+                name = self._allowance.spend_text(source.prefix + key)
                 for earlier in (env, secrets):
                     earlier.pop(name, None)
                 if value.is_unset:
@@ -261,7 +266,7 @@ class PodMapping:
                 return f"$({match[2]})"
             if match[2] in secrets:
                 self._note(place, f"expected no secret in a text, got $({match[2]}); use the variable", refused=True)
-            return env.get(match[2], match[0])
+            return self._allowance.spend_text(env.get(match[2], match[0]))
 
         return _REFERENCE.sub(value, text)
 
@@ -283,7 +288,10 @@ class PodMapping:
         """`mount` with the `sub_path` that its expression gives."""
         if not mount.sub_path_expr:
             return mount
-        path = _REFERENCE.sub(lambda match: match[0] if match[1] else env.get(match[2], match[0]), mount.sub_path_expr)
+        spend = self._allowance.spend_text
+        path = _REFERENCE.sub(
+            lambda match: match[0] if match[1] else spend(env.get(match[2], match[0])), mount.sub_path_expr
+        )
         if "$(" in path:
             expected = f"expected only variables with a `value`, got {mount.sub_path_expr!r}"
             self._note(f"{place}.volumeMounts[{mount.name}].subPathExpr", expected, refused=True)
@@ -319,6 +327,7 @@ class PodMapping:
                 if not files and not _is_optional(volume):
                     self._note(where, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True)
                 for field, name, target, mode in files:
+                    self._allowance.spend(size=len(path) + len(target), values=4)
                     if mount.sub_path is None:
                         target = posixpath.join(path, target)
                     elif posixpath.normpath(mount.sub_path) == target:

@@ -41,7 +41,7 @@ class GraphQLAnswer(Struct, frozen=True):
 
 async def graphql(call: Call) -> Raw:
     """Answer a GraphQL query."""
-    from api.graphql.execution import Rejected, Request, execute, prepare
+    from api.graphql.execution import AnswerTooLarge, Rejected, Request, execute, prepare
 
     body = await call.body(GraphQLBody)
     try:
@@ -51,7 +51,8 @@ async def graphql(call: Call) -> Raw:
     except Rejected as rejected:
         return Raw(encode({"errors": [error.formatted for error in rejected.errors]}), JSON, status=400)
     result = await execute(prepared, call.deps, call.identity)
-    return Raw(encode(result.formatted), JSON)
+    is_refused = any(isinstance(error, AnswerTooLarge) for error in result.errors or ())
+    return Raw(encode(result.formatted), JSON, status=400 if is_refused else 200)
 
 
 async def graphql_socket(call: SocketCall) -> None:

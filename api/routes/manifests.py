@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+import trio
 from msgspec import Struct
 
 from api.access import Access
@@ -51,7 +52,8 @@ async def apply_manifests(call: Call) -> Answer:
     body = await call.body(ManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
     contents, earlier = existing_contents(call.state, namespace), earlier_apps(call.state, namespace)
-    wanted = wanted_of(body.objects, namespace, contents, earlier)
+    # In a thread, because large manifests take longer than the event loop may be held.
+    wanted = await trio.to_thread.run_sync(wanted_of, body.objects, namespace, contents, earlier)
     if not (wanted.refusals or wanted.apps or wanted.jobs or wanted.volumes or wanted.secrets or wanted.configs):
         expected = "objects: expected at least one Deployment, Job or other object with a counterpart"
         raise InvalidRequest("; ".join([expected, *map(str, wanted.notes)]))
@@ -86,7 +88,7 @@ async def delete_manifests(call: Call) -> Answer:
     """Delete the apps, jobs, secrets and config files that Kubernetes manifests describe."""
     body = await call.body(UnwantedManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
-    unwanted, objects = wanted_of(body.objects, namespace), list(listed(body.objects))
+    unwanted, objects = await trio.to_thread.run_sync(wanted_of, body.objects, namespace), list(listed(body.objects))
     try:
         changed = {
             name: reduced

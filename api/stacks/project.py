@@ -16,6 +16,7 @@ from api.stacks.service import ServiceMapping
 from api.stacks.shared_network import joined
 from api.stacks.wanted import LABEL, Wanted, converted
 from consensus.model.app_spec import AppSpec
+from consensus.model.expansion import Allowance
 from consensus.model.volume import Volume
 
 _HONOURED = frozenset(ComposeService.__struct_fields__)
@@ -26,12 +27,12 @@ def wanted(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
     """The objects that `project` describes. What cannot be honoured is in `notes`. `proxy` is as in `routed`."""
     notes = list(notes_on_drivers(project))
     apps: dict[str, AppSpec] = {}
-    unsized = set()
+    unsized, allowance = set(), Allowance("ranges of ports")
     services = _services(project, notes)
     other_names, networks = aliases(services, notes), Networks(project, stack)
     for name, service in services.items():
         place = f"services.{name}"
-        mapping = ServiceMapping(name, service, stack)
+        mapping = ServiceMapping(name, service, stack, allowance)
         spec = replace(mapping.app(), **networks.fields(service))
         notes += mapping.notes
         valid = converted(msgspec.to_builtins(spec), AppSpec, place, notes)

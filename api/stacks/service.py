@@ -11,6 +11,7 @@ from api.stacks.notes import REFUSED, Note
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.container_settings import LogRotation, Ulimit
 from consensus.model.dependency import Dependency
+from consensus.model.expansion import Allowance
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.mounts import BindMount, DataMount, ScratchMount, VolumeMount
 from consensus.model.quantity import memory_bytes
@@ -38,15 +39,17 @@ _TMPFS_SIZE = re.compile(r"(?:^|,)size=([^,]+)")
 
 
 class ServiceMapping:
-    """The app of one service. `notes` has what the app does otherwise."""
+    """The app of one service. `notes` has what the app does otherwise. `app` raises TooLarge."""
 
-    def __init__(self, name: str, service: ComposeService, stack: str) -> None:
+    def __init__(self, name: str, service: ComposeService, stack: str, allowance: Allowance) -> None:
+        self._allowance = allowance
         self._name = name
         self._service = service
         self._stack = stack
         self.notes: list[Note] = []
 
     def _note(self, key: str, message: str, *, refused: bool = False) -> None:
+        self._allowance.spend(size=len(self._name) + len(key) + len(message), values=1)
         self.notes.append(Note(f"services.{self._name}.{key}", message, refused))
 
     def _read(self, key: str, value: str | int | None, parse: Callable[[str | int], int]) -> int | None:
@@ -195,7 +198,9 @@ class ServiceMapping:
             lowest, _, highest = numbers.partition("-")
             low = self._read(f"expose[{i}]", lowest, _port_number)
             high = self._read(f"expose[{i}]", highest, _port_number) if highest else low
-            for number in () if low is None or high is None else range(low, high + 1):
+            exposed_ports = range(0) if low is None or high is None else range(low, high + 1)
+            self._allowance.spend(values=5 * len(exposed_ports))
+            for number in exposed_ports:
                 if (number, protocol or "tcp") not in seen:
                     yield Port(container_port=number, protocol=protocol or "tcp")
 

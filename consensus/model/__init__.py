@@ -24,6 +24,7 @@ export.py            the state of exports to other systems on a node
 image.py             names and digests of images; image_pin.py: those in specs; architecture.py: CPU architectures
 cluster_image.py     images that the cluster itself holds; image_build.py: their builds
 container.py         checks of the texts in a container's spec
+expansion.py         limits on what a user's document may grow to while it is read
 quantity.py          sizes and durations as users write them; urls.py: checks of URLs and servers
 service.py           services; published_port.py: ports that nodes open for clients
 port_names.py        names of ports in checks

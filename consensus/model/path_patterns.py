@@ -8,9 +8,12 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
+
+_ANYTHING, _DIRECTORIES, _IN_ONE_NAME = _STARS = ".*", "(.*/)?", "[^/]*"
+_MAX_BACKTRACKING = 1_000_000
 
 
 class PatternError(ValueError):
@@ -18,8 +21,39 @@ class PatternError(ValueError):
 
 
 class _Pattern(Struct, frozen=True):
-    matches: re.Pattern[str]
+    """`parts` are the regular expressions of the pattern's characters and wildcards; `whole` is all of them."""
+
+    parts: tuple[str, ...]
+    whole: re.Pattern[str]
+    stars: int
     excludes: bool
+
+    def matches(self, places: Sequence[str]) -> bool:
+        """Whether one of `places` matches: a path, followed by its directories."""
+        # The regular expression tries every way to share the path among the stars.
+        if len(places) * (len(places[0]) + 1) ** min(self.stars, 20) <= _MAX_BACKTRACKING:
+            return any(map(self.whole.fullmatch, places))
+        return not _find_ends(self.parts, places[0]).isdisjoint(map(len, places))
+
+
+def _find_ends(parts: Iterable[str], path: str) -> set[int]:
+    """The lengths of the beginnings of `path` that match, in time proportional to the path times the pattern."""
+    ends = {0}
+    for part in parts:
+        if not ends:
+            break
+        if part == _ANYTHING:
+            ends = set(range(min(ends), len(path) + 1))
+        elif part == _DIRECTORIES:
+            ends |= {at + 1 for at in range(min(ends), len(path)) if path[at] == "/"}
+        elif part == _IN_ONE_NAME:
+            for at in range(min(ends), len(path)):
+                if at in ends and path[at] != "/":
+                    ends.add(at + 1)
+        else:
+            character = re.compile(part, re.DOTALL)
+            ends = {at + 1 for at in ends if character.match(path, at)}
+    return ends
 
 
 class PathPatterns:
@@ -37,7 +71,7 @@ class PathPatterns:
             places.append(places[-1].rpartition("/")[0])
         matched = False
         for pattern in self._patterns:
-            if matched == pattern.excludes and any(map(pattern.matches.fullmatch, places)):
+            if matched == pattern.excludes and pattern.matches(places):
                 matched = not pattern.excludes
         return matched
 
@@ -57,12 +91,16 @@ def _pattern(line: str) -> _Pattern | None:
     text = posixpath.normpath(text)
     text = text.lstrip("/") or text
     try:
-        return _Pattern(re.compile(_expression(text), re.DOTALL), excludes)
+        parts = _translate(text)
+        # Each part must be an expression by itself, too.
+        for part in set(parts):
+            re.compile(part)
+        return _Pattern(parts, re.compile("".join(parts), re.DOTALL), sum(part in _STARS for part in parts), excludes)
     except re.error as error:
         raise PatternError(f"pattern {line.strip()!r}: {error}") from None
 
 
-def _expression(pattern: str) -> str:
+def _translate(pattern: str) -> tuple[str, ...]:
     """``**`` is any number of directories, ``*`` and ``?`` are within one."""
     parts, position = [], 0
     while position < len(pattern):
@@ -72,9 +110,9 @@ def _expression(pattern: str) -> str:
             position += 1
             if pattern[position : position + 1] == "/":
                 position += 1
-            parts.append(".*" if position == len(pattern) else "(.*/)?")
+            parts.append(_ANYTHING if position == len(pattern) else _DIRECTORIES)
         elif char == "*":
-            parts.append("[^/]*")
+            parts.append(_IN_ONE_NAME)
         elif char == "?":
             parts.append("[^/]")
         elif char == "[" and (end := pattern.find("]", position + 1)) > 0:
@@ -85,4 +123,4 @@ def _expression(pattern: str) -> str:
             position += 1
         else:
             parts.append(re.escape(char))
-    return "".join(parts)
+    return tuple(parts)

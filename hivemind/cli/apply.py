@@ -87,6 +87,7 @@ def _documents(given: str) -> Iterator[Any]:
         raise click.UsageError(f"{file} is for kustomize: `kubectl kustomize {file.parent} | hivemind apply -f -`")
     import yaml
 
+    from consensus.model.expansion import TooLarge
     from hivemind import go_yaml
 
     try:
@@ -94,6 +95,8 @@ def _documents(given: str) -> Iterator[Any]:
         documents = list(go_yaml.load_all(decoded(data)))
     except OSError as error:
         raise click.UsageError(f"{given}: {error.strerror}") from error
+    except TooLarge as error:
+        raise click.UsageError(f"{given}: {error}") from None
     except (yaml.YAMLError, ValueError) as error:
         raise click.UsageError(f"{given} is neither YAML nor JSON: {error}") from None
     for number, document in enumerate(documents, start=1):

@@ -108,6 +108,7 @@ def _values(file: str) -> dict[str, Any]:
     """The values in a file or at a URL, as Helm reads them."""
     import yaml
 
+    from consensus.model.expansion import TooLarge
     from hivemind import go_yaml
 
     try:
@@ -115,6 +116,8 @@ def _values(file: str) -> dict[str, Any]:
         values = go_yaml.load(decoded(data)) or {}
     except OSError as error:
         raise click.UsageError(f"--values: {file}: {error.strerror}") from error
+    except TooLarge as error:
+        raise click.UsageError(f"--values: {file}: {error}") from None
     except (yaml.YAMLError, ValueError) as error:
         raise click.UsageError(f"--values: {file} is not YAML: {error}") from None
     if not isinstance(values, dict):

@@ -66,6 +66,8 @@ def _json(text: str, file: Path) -> Any:
     """Reads JSON, or else YAML that starts with ``{``. YAML alone would refuse the tabs and surrogate pairs of JSON."""
     try:
         return _typed(json.loads(text, object_pairs_hook=_object, parse_float=Decimal), as_text=False)
+    except RecursionError:
+        raise click.UsageError(f"{file}: nested too deeply") from None
     except json.JSONDecodeError as error:
         try:
             return _yaml(text, file)
@@ -100,16 +102,19 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 def _yaml(text: str, file: Path) -> Any:
     import yaml
 
-    loader = yaml.SafeLoader(text)
+    from consensus.model.expansion import TooLarge
+    from hivemind import bounded_yaml
+
     try:
-        document = loader.get_single_node()
-        if document is None:
-            return None
-        return loader.construct_document(_checked(document, file, as_text=False, seen=set()))
+        with bounded_yaml.open_loader(text, yaml.SafeLoader) as loader:
+            document = loader.get_single_node()
+            if document is None:
+                return None
+            return loader.construct_document(_checked(document, file, as_text=False, seen=set()))
+    except TooLarge as error:
+        raise click.UsageError(f"{file}: {error}") from None
     except yaml.YAMLError as error:
         raise click.UsageError(f"{file} is neither YAML nor JSON: {error}") from error
-    finally:
-        loader.dispose()
 
 
 def _checked(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int, bool]]) -> yaml.Node:

@@ -11,13 +11,12 @@ from typing import Any
 
 import yaml
 
+from consensus.model.expansion import Allowance, TooLarge
+from hivemind import bounded_yaml
 from hivemind.compose.errors import ComposeError
 from hivemind.text_files import decoded
 
-_MOST_NODES = 1_000_000
-"""More than any real file has. Aliases of aliases could otherwise fill the memory."""
 _NULL = "tag:yaml.org,2002:null"
-_Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 class Reset:
@@ -31,21 +30,20 @@ class Override:
         self.value = value
 
 
-def parsed(data: bytes) -> list[dict[str, Any]]:
+def parsed(data: bytes, allowance: Allowance | None = None) -> list[dict[str, Any]]:
     """The documents in `data`: mappings of text to mappings, lists, texts and None. Raises ComposeError."""
     text = ""
     try:
         text = decoded(data)
-        nodes = list(yaml.compose_all(text, _Loader))
+        nodes = list(bounded_yaml.compose_all(text, allowance or Allowance()))
+    except TooLarge as error:
+        raise ComposeError(str(error)) from None
     except yaml.MarkedYAMLError as error:
         raise ComposeError(_syntax_error(text, error)) from None
     except (yaml.YAMLError, ValueError) as error:
         raise ComposeError(f"neither YAML nor JSON: {error}") from None
     builder = _Builder()
-    try:
-        documents = [builder.value(node) for node in nodes]
-    except RecursionError:
-        raise ComposeError("nested too deeply; does an alias contain itself?") from None
+    documents = [builder.value(node) for node in nodes]
     for document in documents:
         if not isinstance(document, dict):
             raise ComposeError("expected a mapping with `services`")
@@ -67,13 +65,7 @@ def _syntax_error(text: str, error: yaml.MarkedYAMLError) -> str:
 
 
 class _Builder:
-    def __init__(self) -> None:
-        self._count = 0
-
     def value(self, node: yaml.Node) -> Any:
-        self._count += 1
-        if self._count > _MOST_NODES:
-            raise ComposeError(f"more than {_MOST_NODES:,} values, aliases included")
         if node.tag == "!reset":
             return Reset()
         if node.tag == "!override":
@@ -89,17 +81,16 @@ class _Builder:
 
     def _mapping(self, node: yaml.MappingNode) -> dict[str, Any]:
         own: dict[str, Any] = {}
-        merged: dict[str, Any] = {}
+        others: list[dict[str, Any]] = []
         for key, value in node.value:
             name = str(key.value)
             if key.tag == "tag:yaml.org,2002:merge":
-                for other in self._merged(value):
-                    merged = {**other, **merged}
+                others += self._merged(value)
             elif name in own:
                 raise ComposeError(f"line {key.start_mark.line + 1}: duplicate key {name!r}")
             else:
                 own[name] = self.value(value)
-        return {**merged, **own}
+        return {name: value for mapping in (*reversed(others), own) for name, value in mapping.items()}
 
     def _merged(self, node: yaml.Node) -> Iterator[dict[str, Any]]:
         """The mappings that `<<` adds; earlier ones win."""

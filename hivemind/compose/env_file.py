@@ -10,10 +10,13 @@ All functions raise ComposeError. Its message begins with ``line 3:`` and never 
 from __future__ import annotations
 
 import re
+from collections import ChainMap
 from collections.abc import Iterator, Mapping
+from typing import cast
 
 from msgspec import Struct
 
+from consensus.model.expansion import Allowance, TooLarge
 from hivemind.compose.errors import ComposeError, MalformedVariable
 from hivemind.compose.interpolation import interpolated
 
@@ -45,13 +48,16 @@ class _Assignment(Struct, frozen=True):
     quote: str = ""
 
 
-def env_variables(text: str, variables: Mapping[str, str] = {}, *, raw: bool = False) -> dict[str, str]:
+def env_variables(
+    text: str, variables: Mapping[str, str] = {}, *, raw: bool = False, allowance: Allowance | None = None
+) -> dict[str, str]:
     """The variables in `text`, in order. Values may use `variables`, which take precedence, and earlier ones.
 
     A name without a value has the one in `variables`, or is left out. With `raw`, quotes, dollar signs and comments
     after a value are part of it.
     """
     found: dict[str, str] = {}
+    known, allowance = ChainMap(cast("dict[str, str]", variables), found), allowance or Allowance("variables")
     for one in _assignments(text, raw=raw):
         if one.text is None:
             if one.name in variables:
@@ -65,7 +71,7 @@ def env_variables(text: str, variables: Mapping[str, str] = {}, *, raw: bool = F
             if one.quote:
                 value = _ESCAPE.sub(lambda match: {**_ESCAPES, "$": "$$"}.get(match[1], match[0]), value)
             try:
-                found[one.name] = interpolated(value, {**found, **variables})
+                found[one.name] = interpolated(value, known, allowance=allowance)
             except MalformedVariable:
                 expected = "expected ${NAME} or ${NAME:-default}, and $$ for a dollar sign"
                 raise ComposeError(f"line {one.line}: {one.name}: {expected}") from None
@@ -81,6 +87,7 @@ def imported_variables(text: str, *, expand: bool | None = None) -> dict[str, st
     as in many libraries. None: a value that has it is refused. In single quotes it is always text.
     """
     variables: dict[str, str] = {}
+    allowance = Allowance("variables")
     for one in _assignments(text):
         if one.text is None:
             raise _no_assignment(one.line)
@@ -90,15 +97,15 @@ def imported_variables(text: str, *, expand: bool | None = None) -> dict[str, st
         if one.quote == "'":
             variables[one.name] = one.text.replace("\\'", "'")
         else:
-            variables[one.name] = _plain(one, one.text, variables, expand)
+            variables[one.name] = _plain(one, one.text, variables, expand, allowance)
     return variables
 
 
 def _assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]:
     text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
-    at = 0
+    at, counted, line = 0, 0, 1
     while at < len(text):
-        line = text.count("\n", 0, at) + 1
+        line, counted = line + text.count("\n", counted, at), at
         if (blank := _REST.match(text, at)) is not None:
             at = blank.end()
             continue
@@ -138,7 +145,7 @@ def _no_assignment(line: int) -> ComposeError:
     return ComposeError(f"line {line}: expected NAME=VALUE")
 
 
-def _plain(one: _Assignment, text: str, variables: Mapping[str, str], expand: bool | None) -> str:
+def _plain(one: _Assignment, text: str, variables: Mapping[str, str], expand: bool | None, allowance: Allowance) -> str:
     """`text` with its escapes and references replaced."""
 
     def replaced(match: re.Match[str]) -> str:
@@ -153,6 +160,9 @@ def _plain(one: _Assignment, text: str, variables: Mapping[str, str], expand: bo
         name = match["bare"] or match["braced"]
         if expand and name not in variables:
             raise ComposeError(f"{where} refers to ${name}, which the file does not set before")
-        return variables[name] if expand else match[0]
+        try:
+            return allowance.spend_text(variables[name]) if expand else match[0]
+        except TooLarge as error:
+            raise ComposeError(f"{where}: {error}") from None
 
     return _SPECIAL[one.quote].sub(replaced, text)

@@ -9,18 +9,24 @@ from typing import Any
 
 from msgspec import Struct
 
+from consensus.model.expansion import Allowance, TooLarge
 from hivemind.compose.canonical import canonical
 from hivemind.compose.documents import Override, parsed
 from hivemind.compose.env_file import env_variables
 from hivemind.compose.errors import ComposeError
 from hivemind.compose.interpolation import interpolated
 from hivemind.compose.merging import finished, merged
+from hivemind.compose.ports import count_ports
 from hivemind.compose.volumes import resolved
 from hivemind.text_files import decoded
 
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _DEEPEST = 50
-"""Longer chains of `include` or `extends` are circles."""
+"""The longest chain of `include` or `extends`."""
+GROWTH = "aliases, variables, ranges of ports, `extends` and other files"
+_VALUES_PER_FILE = 500
+"""What reading and merging a file or a document costs besides its contents."""
+_VALUES_PER_PORT = 5
 
 Read = Callable[[Path], bytes]
 """Reads a file. Raises OSError."""
@@ -70,11 +76,28 @@ def load(
         profiles: the services of these profiles run, too; ``*`` means all.
 
     Raises:
-        ComposeError: a file cannot be read or is invalid. The message names the file and the place in it.
+        ComposeError: a file cannot be read or is invalid, or the project exceeds the limits of
+            `consensus.model.expansion`. The message names the file and the place in it.
     """
+    try:
+        project = _load(files, _Loader(read), environment, env_files, name, profiles)
+        # Services may share long texts, such as variables that they only name.
+        Allowance(GROWTH).spend_tree(project.document)
+    except TooLarge as error:
+        raise ComposeError(f"{files[0]}: {error}") from None
+    return project
+
+
+def _load(
+    files: Sequence[Path],
+    loader: _Loader,
+    environment: Mapping[str, str],
+    env_files: Sequence[Path] | None,
+    name: str | None,
+    profiles: Collection[str],
+) -> Project:
     folder = files[0].absolute().parent
-    variables = {**project_variables(folder, env_files, read, environment), **environment}
-    loader = _Loader(read)
+    variables = {**project_variables(folder, env_files, loader.read, environment, loader.allowance), **environment}
     document = loader.files(files, _Scope(folder=folder, variables=variables))
     project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or _name_of(folder)
     if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", project_name):
@@ -102,6 +125,7 @@ def project_variables(
     env_files: Sequence[Path] | None = None,
     read: Read = Path.read_bytes,
     environment: Mapping[str, str] = {},
+    allowance: Allowance | None = None,
 ) -> dict[str, str]:
     """The variables of `env_files`, by default of ``.env`` in `folder`. Raises ComposeError."""
     variables: dict[str, str] = {}
@@ -114,13 +138,16 @@ def project_variables(
             raise ComposeError(f"{file}: no such file") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
-        variables |= _variables_in(data, file, {**variables, **environment})
+        variables |= _variables_in(data, file, {**variables, **environment}, allowance or Allowance(GROWTH))
     return variables
 
 
-def _variables_in(data: bytes, file: Path, variables: Mapping[str, str], *, raw: bool = False) -> dict[str, str]:
+def _variables_in(
+    data: bytes, file: Path, variables: Mapping[str, str], allowance: Allowance, *, raw: bool = False
+) -> dict[str, str]:
     try:
-        return env_variables(decoded(data), variables, raw=raw)
+        allowance.spend(size=len(data), values=data.count(b"\n"))
+        return env_variables(decoded(data), variables, raw=raw, allowance=allowance)
     except (ComposeError, ValueError) as error:
         raise ComposeError(f"{file}: {error}") from None
 
@@ -178,12 +205,34 @@ def _sources(document: Mapping[str, Any]) -> Iterator[str]:
             yield mount.partition(":")[0] if isinstance(mount, str) else mount.get("source") or ""
 
 
+def _count_ports(document: Mapping[str, Any]) -> int:
+    """How many ports the short forms in `document` stand for. The document may be invalid."""
+
+    def plain(value: Any) -> Any:
+        return value.value if isinstance(value, Override) else value
+
+    services = plain(document.get("services"))
+    given = [plain(service) for service in services.values()] if isinstance(services, dict) else []
+    lists = [plain(service.get("ports")) for service in given if isinstance(service, dict)]
+    return sum(
+        count_ports(port) for ports in lists if isinstance(ports, list) for port in ports if isinstance(port, str)
+    )
+
+
 class _Loader:
+    """Methods raise ComposeError and TooLarge."""
+
     def __init__(self, read: Read) -> None:
         self._read = read
+        self._extended_files: dict[Path, tuple[Mapping[str, str], dict[str, Any]]] = {}
+        self.allowance = Allowance(GROWTH)
         self.unset: set[str] = set()
         self.warnings: list[str] = []
         self.beside: set[Path] = set()
+
+    def read(self, file: Path) -> bytes:
+        self.allowance.spend(values=_VALUES_PER_FILE // 25)
+        return self._read(file)
 
     def files(self, files: Sequence[Path], scope: _Scope, *, depth: int = 0) -> dict[str, Any]:
         """The files as one document, with everything that they include and extend."""
@@ -203,13 +252,17 @@ class _Loader:
 
     def _documents(self, file: Path, scope: _Scope) -> Iterator[dict[str, Any]]:
         try:
-            for document in parsed(self._read(file)):
+            data = self.read(file)
+            # Comments make no values, but must be parsed each time that the file is included.
+            self.allowance.spend(values=len(data) // 100)
+            for document in parsed(data, self.allowance):
                 if "version" in document:
                     del document["version"]  # obsolete, and without effect for years
                 given = self._with_variables(document, "", scope.variables)
+                self.allowance.spend(values=_VALUES_PER_FILE + _VALUES_PER_PORT * _count_ports(given))
                 yield canonical(given, scope.folder)
                 self.beside |= {Path(resolved(path, scope.folder)) for path in _sources(given) if path.startswith("..")}
-        except ComposeError as error:
+        except (ComposeError, TooLarge) as error:
             raise ComposeError(f"{file}: {error}") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
@@ -219,7 +272,7 @@ class _Loader:
         match value:
             case str():
                 try:
-                    return interpolated(value, variables, unset=self.unset)
+                    return interpolated(value, variables, unset=self.unset, allowance=self.allowance)
                 except ComposeError as error:
                     raise ComposeError(f"{place}: {error}") from None
             case dict():
@@ -240,7 +293,11 @@ class _Loader:
         env_files = (
             [Path(resolved(path, scope.folder)) for path in included["env_file"]] if "env_file" in included else None
         )
-        variables = {**project_variables(folder, env_files, self._read, scope.variables), **scope.variables}
+        self.allowance.spend(values=len(scope.variables) * (1 + len(env_files or ())) // 10)
+        variables = {
+            **project_variables(folder, env_files, self.read, scope.variables, self.allowance),
+            **scope.variables,
+        }
         return self.files(files, _Scope(folder=folder, variables=variables), depth=depth + 1)
 
     def _extended(
@@ -253,20 +310,31 @@ class _Loader:
             return service
         if (file, name) in chain:
             raise ComposeError(f"{file}: services.{name}.extends: extends itself")
+        if len(chain) >= _DEEPEST:
+            raise ComposeError(f"{file}: services.{name}.extends: more than the limit of {_DEEPEST} levels")
         chain = (*chain, (file, name))
         base_name = extends.get("service", name)
         if "file" in extends:
             other = Path(resolved(extends["file"], scope.folder))
             inner = _Scope(folder=other.parent, variables=scope.variables)
-            others: dict[str, Any] = {}
-            for document in self._documents(other, inner):
-                others = merged(others, document.get("services", {}))
+            others = self._services_to_extend(other, inner)
         else:
-            other, inner, others = file, scope, dict(services)
+            other, inner, others = file, scope, services
         if base_name not in others:
             raise ComposeError(f"{file}: services.{name}.extends: {other} has no service {base_name!r}")
         base = finished(self._extended(base_name, others, other, inner, chain))
+        self.allowance.spend_tree(base)
         return merged(base, {key: value for key, value in service.items() if key != "extends"})
+
+    def _services_to_extend(self, file: Path, scope: _Scope) -> Mapping[str, Any]:
+        """The services of `file`, which is read once for all services that extend one of them."""
+        variables, services = self._extended_files.get(file, (None, {}))
+        if variables is not scope.variables:
+            services = {}
+            for document in self._documents(file, scope):
+                services = merged(services, document.get("services", {}))
+            self._extended_files[file] = scope.variables, services
+        return services
 
     def with_environment(self, service: dict[str, Any], place: str, variables: Mapping[str, str]) -> dict[str, Any]:
         """`service` with the variables of its `env_file`, and without those that have no value.
@@ -277,14 +345,14 @@ class _Loader:
         for file in service.get("env_file", ()):
             path = Path(file["path"])
             try:
-                data = self._read(path)
+                data = self.read(path)
             except FileNotFoundError:
                 if file["required"]:
                     raise ComposeError(f"{place}.env_file: {path}: no such file") from None
                 continue
             except OSError as error:
                 raise ComposeError(f"{place}.env_file: {path}: {error.strerror}") from None
-            environment |= _variables_in(data, path, variables, raw=file.get("format") == "raw")
+            environment |= _variables_in(data, path, variables, self.allowance, raw=file.get("format") == "raw")
         for name, value in service.get("environment", {}).items():
             environment[name] = variables.get(name) if value is None else value
         result = {key: value for key, value in service.items() if key not in ("env_file", "environment", "profiles")}
@@ -302,7 +370,7 @@ class _Loader:
         labels: dict[str, str] = {}
         for path in map(Path, files):
             try:
-                labels |= _variables_in(self._read(path), path, labels)
+                labels |= _variables_in(self.read(path), path, labels, self.allowance)
             except OSError as error:
                 raise ComposeError(f"{place}: {path}: {error.strerror}") from None
         result = {key: value for key, value in service.items() if key != "label_file"}

@@ -15,12 +15,15 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.namespace import name_from
 from consensus.model.versions import MAX_BYTES, written
 from hivemind.compose.errors import ComposeError
-from hivemind.compose.loading import Project
+from hivemind.compose.loading import GROWTH, Project
 
 _MOST_FILES = 200
+_VALUES_PER_FILE = 20
+"""What it costs to look at a file."""
 
 
 def with_local_files(project: Project, folder: Path) -> Project:
@@ -29,13 +32,19 @@ def with_local_files(project: Project, folder: Path) -> Project:
     Raises:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
     """
-    return _Embedding(project, folder).project()
+    try:
+        embedded = _Embedding(project, folder).project()
+        Allowance(GROWTH).spend_tree(embedded.document)
+    except TooLarge as error:
+        raise ComposeError(f"the project has {error}") from None
+    return embedded
 
 
 class _Embedding:
     def __init__(self, project: Project, folder: Path) -> None:
         self._project = project
         self._folder = folder
+        self._allowance = Allowance(GROWTH)
         self._configs: dict[str, Any] = {}
         self._volumes: dict[str, Any] = {}
         self._paths: dict[str, Path] = {}
@@ -71,7 +80,7 @@ class _Embedding:
         if "file" in item:
             if place.startswith("configs."):
                 self._embedded.add(Path(item["file"]))
-            return {**rest, **_text(_read(place, Path(item["file"])))}
+            return {**rest, **self._embed(place, Path(item["file"]))}
         if "environment" in item:
             value = self._project.variables.get(item["environment"])
             if value is None:
@@ -104,6 +113,7 @@ class _Embedding:
         if folder in self._written or not folder.is_dir():
             return None
         files = list(islice((file for file in folder.rglob("*") if file.is_file()), _MOST_FILES + 1))
+        self._allowance.spend(values=len(files) * _VALUES_PER_FILE)
         if 0 < len(files) <= _MOST_FILES and sum(file.stat().st_size for file in files) <= MAX_BYTES:
             return sorted(files)
         if files:
@@ -113,8 +123,15 @@ class _Embedding:
     def _config(self, place: str, file: Path, target: str) -> dict[str, Any]:
         name = self._name("configs", file)
         self._embedded.add(file)
-        self._configs[name] = _text(_read(place, file))
+        self._allowance.spend(size=len(target), values=_VALUES_PER_FILE)
+        if name not in self._configs:
+            self._configs[name] = self._embed(place, file)
         return {"source": name, "target": target, "mode": "0555" if os.access(file, os.X_OK) else "0444"}
+
+    def _embed(self, place: str, file: Path) -> dict[str, str]:
+        data = _read(place, file)
+        self._allowance.spend(size=len(data), values=_VALUES_PER_FILE)
+        return _text(data)
 
     def _volume(self, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
         name = self._name("volumes", source)

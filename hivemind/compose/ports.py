@@ -8,7 +8,7 @@ from typing import Any
 from hivemind.compose.errors import ComposeError
 
 _FORM = re.compile(
-    r"(?:(?:(?P<ip>\[[0-9a-fA-F:.]+\]|[^:\[\]]*):)?(?P<published>\d+(?:-\d+)?|):)?(?P<target>\d+(?:-\d+)?)"
+    r"(?:(?:(?P<ip>\[[0-9a-fA-F:.]+\]|[^:\[\]]*):)?(?P<published>\d{1,20}(?:-\d{1,20})?|):)?(?P<target>\d{1,20}(?:-\d{1,20})?)"
     r"(?:/(?P<protocol>\w+))?"
 )
 
@@ -19,7 +19,7 @@ def long_ports(short: str, place: str) -> list[dict[str, Any]]:
     if match is None:
         raise ComposeError(f"{place}: expected [[IP:]PUBLISHED:]TARGET[/PROTOCOL], got {short!r}")
     targets = _range(match["target"], place)
-    published = _range(match["published"], place) if match["published"] else []
+    published = _range(match["published"], place) if match["published"] else range(0)
     common: dict[str, Any] = {"mode": "ingress", "protocol": (match["protocol"] or "tcp").lower()}
     if match["ip"]:
         common["host_ip"] = match["ip"].strip("[]")
@@ -34,9 +34,18 @@ def long_ports(short: str, place: str) -> list[dict[str, Any]]:
     return [{**common, "target": target, "published": str(port)} for target, port in pairs]
 
 
-def _range(text: str, place: str) -> list[int]:
+def count_ports(short: str) -> int:
+    """How many ports `long_ports` makes at most; 0 if it refuses the form."""
+    match = _FORM.fullmatch(short.strip())
+    try:
+        return 0 if match is None else len(_range(match["target"], ""))
+    except ComposeError:
+        return 0
+
+
+def _range(text: str, place: str) -> range:
     first, _, last = text.partition("-")
     low, high = int(first), int(last or first)
     if not 0 <= low <= high <= 65535:
         raise ComposeError(f"{place}: expected ports up to 65535, and the first one of a range first, got {text!r}")
-    return list(range(low, high + 1))
+    return range(low, high + 1)

@@ -5,8 +5,10 @@ https://helm.sh/docs/topics/charts/
 
 from __future__ import annotations
 
+import gzip
 import io
 import tarfile
+import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -14,11 +16,16 @@ import yaml
 from msgspec import Struct
 
 from api.helm.charts import ChartError
+from consensus.model.expansion import Allowance, TooLarge
 from hivemind import go_yaml
 from hivemind.helm.versions import is_version
+from runtime.tar_headers import BoundedMember
 
 MAX_BYTES = 64 * 1024 * 1024
 """Unpacked. The largest public charts have a few MiB."""
+MAX_SUBCHART_LEVELS = 20
+_VALUES_PER_FILE = 20
+_PIECE_BYTES = 1024 * 1024
 Values = dict[str, Any]
 
 
@@ -70,55 +77,84 @@ class Chart(Struct, frozen=True, kw_only=True):
         return self.metadata.get("type") == "library"
 
 
+class _Unpacking:
+    """The limits that a chart shares with all its subcharts."""
+
+    def __init__(self) -> None:
+        self.archives = Allowance("packed subcharts", max_bytes=MAX_BYTES)
+        self.documents = Allowance("aliases and subcharts")
+
+
 def from_archive(data: bytes) -> Chart:
     """The chart in a ``.tgz``. Raises ChartError."""
-    files = archived_files(data)
+    return _from_archive(data, _Unpacking(), 0)
+
+
+def _from_archive(data: bytes, limits: _Unpacking, level: int) -> Chart:
+    files = archived_files(data, limits.archives)
     roots = {name.partition("/")[0] for name in files}
     if len(roots) != 1:
         raise ChartError("expected a .tgz with one folder, the chart's")
     prefix = f"{roots.pop()}/"
-    return chart_of({name.removeprefix(prefix): content for name, content in files.items()})
+    return _chart_of({name.removeprefix(prefix): content for name, content in files.items()}, limits, level)
 
 
-def archived_files(data: bytes) -> dict[str, bytes]:
+def archived_files(data: bytes, allowance: Allowance | None = None) -> dict[str, bytes]:
     """The files of a ``.tgz`` by their paths, which are below its folder. Raises ChartError."""
     files: dict[str, bytes] = {}
-    size = 0
+    allowance = allowance or _Unpacking().archives
     try:
-        with tarfile.open(fileobj=io.BytesIO(data), mode="r:gz") as tar:
+        with tarfile.open(fileobj=_decompress(data, allowance), mode="r:", tarinfo=BoundedMember) as tar:
             for entry in tar:
+                # The holes of a sparse file are not in the archive.
+                allowance.spend(size=entry.size if entry.issparse() else 0, values=_VALUES_PER_FILE)
                 if not entry.isfile():
                     continue
-                size += entry.size
-                if size > MAX_BYTES:
-                    raise ChartError(f"the chart has more than {MAX_BYTES >> 20} MiB")
                 if entry.name.startswith("/") or ".." in entry.name.split("/"):
                     raise ChartError(f"the chart has a file outside of its folder: {entry.name!r}")
                 content = tar.extractfile(entry)
                 if content is not None:
                     files[entry.name.removeprefix("./")] = content.read()
-    except (tarfile.TarError, EOFError, OSError) as error:
+    except TooLarge as error:
+        raise ChartError(f"the chart has {error}") from None
+    except (tarfile.TarError, EOFError, OSError, zlib.error) as error:
         raise ChartError(f"expected a chart as .tgz: {error}") from None
     return files
 
 
-def parsed(text: str | bytes, name: str) -> Any:
+def _decompress(data: bytes, allowance: Allowance) -> io.BytesIO:
+    plain = io.BytesIO()
+    with gzip.GzipFile(fileobj=io.BytesIO(data)) as packed:
+        while piece := packed.read(_PIECE_BYTES):
+            allowance.spend(size=len(piece))
+            plain.write(piece)
+    plain.seek(0)
+    return plain
+
+
+def parsed(text: str | bytes, name: str, allowance: Allowance | None = None) -> Any:
     """The YAML document in `text`. Raises ChartError."""
     try:
-        return go_yaml.load(text)
-    except yaml.YAMLError as error:
+        return go_yaml.load(text, allowance)
+    except (yaml.YAMLError, ValueError) as error:
         raise ChartError(f"{name}: {error}") from None
 
 
 def chart_of(files: Mapping[str, bytes]) -> Chart:
     """The chart of `files`, which are by their paths within it. Raises ChartError."""
+    return _chart_of(files, _Unpacking(), 0)
+
+
+def _chart_of(files: Mapping[str, bytes], limits: _Unpacking, level: int) -> Chart:
+    if level > MAX_SUBCHART_LEVELS:
+        raise ChartError(f"subcharts are nested more than the limit of {MAX_SUBCHART_LEVELS} levels deep")
     if "Chart.yaml" not in files:
         raise ChartError("expected a chart with Chart.yaml")
-    metadata = parsed(files["Chart.yaml"], "Chart.yaml")
+    metadata = parsed(files["Chart.yaml"], "Chart.yaml", limits.documents)
     if not isinstance(metadata, dict) or not metadata.get("name"):
         raise ChartError("Chart.yaml: expected a name")
     if "dependencies" not in metadata and "requirements.yaml" in files:  # Charts for Helm 2.
-        listed = parsed(files["requirements.yaml"], "requirements.yaml")
+        listed = parsed(files["requirements.yaml"], "requirements.yaml", limits.documents)
         metadata = {**metadata, **(listed if isinstance(listed, dict) else {})}
     packed: dict[str, dict[str, bytes]] = {}
     subcharts: list[Chart] = []
@@ -131,15 +167,17 @@ def chart_of(files: Mapping[str, bytes]) -> Chart:
             packed.setdefault(name, {})[inner] = content
         elif first == "charts":
             if rest.endswith(".tgz"):
-                subcharts.append(from_archive(content))
+                subcharts.append(_from_archive(content, limits, level + 1))
         elif first == "templates":
             templates[path] = content.decode(errors="replace")
         else:
             others[path] = content
-    subcharts += [chart_of(inner) for name, inner in sorted(packed.items()) if "Chart.yaml" in inner]
+    subcharts += [
+        _chart_of(inner, limits, level + 1) for name, inner in sorted(packed.items()) if "Chart.yaml" in inner
+    ]
     return Chart(
         metadata=metadata,
-        values=parsed(files.get("values.yaml", b""), "values.yaml") or {},
+        values=parsed(files.get("values.yaml", b""), "values.yaml", limits.documents) or {},
         templates=templates,
         files=others,
         subcharts=tuple(subcharts),

@@ -16,10 +16,12 @@ import trio
 from msgspec import Struct
 
 from api.helm.charts import ChartError, ChartRequest, RenderedChart
+from consensus.model.expansion import Allowance, TooLarge
 
 CPU_S = 60
 MEMORY_BYTES = 2 * 1024**3
 _TIMEOUT_S = 120.0
+_LONGEST_ERROR = 64 * 1024
 
 
 class _Answer(Struct, frozen=True):
@@ -63,8 +65,12 @@ def main() -> None:
     request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=ChartRequest)
     try:
         answer = _Answer(chart=_rendered(request))
+        # The daemon has no such limit on its memory.
+        Allowance("aliases and templates").spend_tree(answer)
+    except TooLarge as error:
+        answer = _Answer(error=f"the rendered chart has {error}")
     except ChartError as error:
-        answer = _Answer(error=str(error))
+        answer = _Answer(error=str(error)[:_LONGEST_ERROR])
     sys.stdout.buffer.write(msgspec.msgpack.encode(answer))
 
 

@@ -7,40 +7,48 @@ from __future__ import annotations
 
 import io
 import tarfile
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from itertools import islice
 from typing import Any
 
 import trio
 
 from api.helm.charts import ChartError, ChartRepository, RepositoryAt
-from hivemind.helm.chart import Chart, from_archive, parsed
+from hivemind.helm.chart import MAX_BYTES, Chart, from_archive, parsed
 from hivemind.helm.values import fits
 from hivemind.helm.versions import newest
 
 Fetch = Callable[[ChartRepository, str, str], Awaitable[bytes]]
+MAX_FETCHED = 200
 
 
 async def complete(archive: bytes, repository_at: RepositoryAt, fetch: Fetch) -> bytes:
     """See `Charts.complete`."""
     chart = await trio.to_thread.run_sync(from_archive, archive)
     fetched: dict[str, bytes] = {}
-    for dependency in missing(chart):
+    wanted = await trio.to_thread.run_sync(lambda: list(islice(missing(chart), MAX_FETCHED + 1)))
+    if len(wanted) > MAX_FETCHED:
+        raise ChartError(f"Chart.yaml: more than the limit of {MAX_FETCHED} dependencies are missing in charts/")
+    for dependency in wanted:
         name, version = dependency["name"], locked(chart, dependency)
         place = str(dependency.get("repository") or "")
         repository = None if place.startswith("file:") else repository_at(place)
         if repository is None:
             raise ChartError(_advice(name, place))
         fetched[f"{name}-{version.strip('^~>=< ') or 'newest'}"] = await fetch(repository, name, version)
+        if sum(map(len, fetched.values())) > MAX_BYTES:
+            raise ChartError(f"the chart's dependencies have more than the limit of {MAX_BYTES >> 20} MiB")
     return await trio.to_thread.run_sync(_with_subcharts, archive, fetched) if fetched else archive
 
 
 def missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
     """The listed dependencies that are not in ``charts/``, each version once."""
     listed = {(each["name"], str(each.get("version") or "")): each for each in chart.dependencies}
-    names = [name for name, _ in listed]
+    names = Counter(name for name, _ in listed)
     for (name, _), dependency in listed.items():
         # As in Helm, a subchart may have another version than the listed one, unless several are listed.
-        several = names.count(name) > 1
+        several = names[name] > 1
         if not any(fits(dependency, each) if several else each.name == name for each in chart.subcharts):
             yield dependency
 

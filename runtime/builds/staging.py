@@ -15,6 +15,7 @@ from consensus.model.container_access import GatewayError
 from runtime.registry.blobs import BlobError, Blobs
 from runtime.registry.incoming import write_all
 from runtime.registry.reading import LocalFile
+from runtime.tar_headers import BoundedMember
 
 _LARGEST_TEXT = 1 << 20
 
@@ -35,7 +36,7 @@ class Staged(AsyncIterator[bytes]):
 
     def _text(self, name: str) -> str:
         try:
-            with tarfile.open(fileobj=self._file) as tar:
+            with tarfile.open(fileobj=self._file, tarinfo=BoundedMember) as tar:
                 wanted = posixpath.normpath(name)
                 entry = next((each for each in tar if posixpath.normpath(each.name) == wanted), None)
                 file = None if entry is None or entry.size > _LARGEST_TEXT else tar.extractfile(entry)

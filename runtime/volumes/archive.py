@@ -22,6 +22,7 @@ from typing import IO, BinaryIO, Self, cast
 import zstandard
 
 from consensus.model.volume_data import Compression, VolumeContents
+from runtime.tar_headers import BoundedMember
 from runtime.volumes.attributes import attributes, set_attributes
 
 PIECE_BYTES = 256 * 1024
@@ -258,7 +259,7 @@ def _decompressor(read: IO[bytes]) -> IO[bytes]:
     raise ArchiveError("expected a tar compressed by gzip or zstd")
 
 
-class _StrictMember(tarfile.TarInfo):
+class _StrictMember(BoundedMember):
     """Ends an archive only at its block of zeros. tarfile also takes a missing or damaged header for the end."""
 
     @classmethod

@@ -1,0 +1,125 @@
+"""The one place that loads YAML. A document is measured before anything is built of it.
+
+The parser's events tell what each alias and merge key stands for, in time proportional to the text. They also tell the
+depth: libyaml's composer recurses in C, and a deep document would end the process.
+
+All functions raise yaml.YAMLError and `consensus.model.expansion.TooLarge`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import yaml
+
+from consensus.model.expansion import MAX_DEPTH, Allowance, TooLarge, check_depth
+
+FastLoader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+MAX_KEY_CHARACTERS = 4096
+"""Readers repeat a key in the path of each value below it."""
+
+
+class _Size:
+    """What a node has with all aliases replaced. `height` is its number of levels."""
+
+    def __init__(self, characters: int = 0, *, anchor: str | None = None, is_mapping: bool = False) -> None:
+        self.characters = characters
+        self.values = 1
+        self.height = 0
+        self.anchor = anchor
+        self.is_mapping = is_mapping
+        self.expects_key = is_mapping
+
+    def add(self, child: _Size) -> None:
+        if self.expects_key and child.characters > MAX_KEY_CHARACTERS:
+            raise TooLarge(f"a key has more than the limit of {MAX_KEY_CHARACTERS} characters")
+        self.characters += child.characters
+        self.values += child.values - self.expects_key
+        self.height = max(self.height, child.height + 1)
+        self.expects_key = self.is_mapping and not self.expects_key
+
+
+def _parse(text: str | bytes, loader_class: Any) -> Iterator[Any]:
+    try:
+        yield from yaml.parse(text, loader_class)
+    except yaml.MarkedYAMLError as error:
+        # Newer versions of libyaml have a higher limit of their own, which they may meet while they look ahead.
+        if error.problem == "exceeded maximum nesting depth":
+            check_depth(MAX_DEPTH + 1)
+        raise
+
+
+def _measure(text: str | bytes, loader_class: Any, allowance: Allowance) -> None:
+    anchors: dict[str, _Size | None] = {}
+    parents: list[_Size] = []
+    event: Any
+    for event in _parse(text, loader_class):
+        try:
+            _count(event, parents, anchors, allowance)
+        except TooLarge as error:
+            raise TooLarge(f"line {event.start_mark.line + 1}: {error}") from None
+
+
+def _count(event: Any, parents: list[_Size], anchors: dict[str, _Size | None], allowance: Allowance) -> None:
+    """`parents` are the open collections. `anchors` has None for those among them."""
+    is_key = bool(parents) and parents[-1].expects_key
+    size: _Size | None
+    if isinstance(event, yaml.ScalarEvent):
+        size = _Size(len(event.value), anchor=event.anchor)
+        allowance.spend(size=size.characters, values=not is_key)
+    elif isinstance(event, yaml.AliasEvent):
+        # The composer reports an unknown alias.
+        size = anchors.get(event.anchor or "", _Size())
+        if size is None:
+            raise TooLarge(f"nested too deeply: the alias {event.anchor!r} contains itself")
+        allowance.spend(size=size.characters, values=size.values - is_key)
+        check_depth(len(parents) + size.height)
+    elif isinstance(event, yaml.CollectionStartEvent):
+        parents.append(_Size(anchor=event.anchor, is_mapping=isinstance(event, yaml.MappingStartEvent)))
+        if event.anchor is not None:
+            anchors[event.anchor] = None
+        allowance.spend(values=1)
+        check_depth(len(parents))
+        return
+    elif isinstance(event, yaml.CollectionEndEvent):
+        size = parents.pop()
+    else:
+        anchors.clear()
+        return
+    if size.anchor is not None:
+        anchors[size.anchor] = size
+    if parents:
+        parents[-1].add(size)
+
+
+@contextmanager
+def open_loader(text: str | bytes, loader_class: Any, allowance: Allowance | None = None) -> Iterator[Any]:
+    """A loader of `loader_class` for `text`, which is within the limits."""
+    _measure(text, loader_class, allowance or Allowance())
+    loader = loader_class(text)
+    try:
+        yield loader
+    finally:
+        loader.dispose()
+
+
+def load(text: str | bytes, loader_class: Any, allowance: Allowance | None = None) -> Any:
+    """The only document in `text`."""
+    with open_loader(text, loader_class, allowance) as loader:
+        return loader.get_single_data()
+
+
+def load_all(text: str | bytes, loader_class: Any) -> Iterator[Any]:
+    """All documents in `text`, which share the limits."""
+    with open_loader(text, loader_class) as loader:
+        while loader.check_data():
+            yield loader.get_data()
+
+
+def compose_all(text: str, allowance: Allowance) -> Iterator[yaml.Node]:
+    """The nodes of all documents in `text`."""
+    with open_loader(text, FastLoader, allowance) as loader:
+        while loader.check_node():
+            yield loader.get_node()

@@ -1,0 +1,71 @@
+"""Requests that ask for much in few bytes are refused with the name of the limit."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from msgspec import inspect
+
+from api import batch
+from api.body import decode
+from api.errors import InvalidRequest
+from api.routes import all_routes
+from tests.api.conftest import Client, World
+
+DEEP = json.loads("[" * 300 + "]" * 300)
+
+
+def nest(kind: inspect.Type) -> object:
+    """A value of `kind` that has DEEP in its first field of any type, and nothing else; None if it has none."""
+    match kind:
+        case inspect.AnyType():
+            return DEEP
+        case inspect.Metadata():
+            return nest(kind.type)
+        case inspect.UnionType():
+            return next(filter(None, map(nest, kind.types)), None)
+        case inspect.CollectionType() if inner := nest(kind.item_type):
+            return [inner]
+        case inspect.DictType() if inner := nest(kind.value_type):
+            return {"a": inner}
+        case inspect.StructType():
+            required = {field.encode_name: "a" for field in kind.fields if field.required}
+            nested = ({**required, field.encode_name: inner} for field in kind.fields if (inner := nest(field.type)))
+            return next(nested, None)
+    return None
+
+
+def test_every_body_that_takes_any_json_limits_its_depth() -> None:
+    kinds = {route.body for route in all_routes() if route.body is not None}
+    bodies = {kind: body for kind in kinds if (body := nest(inspect.type_info(kind)))}
+    assert len(bodies) >= 5
+    for kind, body in bodies.items():
+        with pytest.raises(InvalidRequest, match="the limit of 100 levels"):
+            decode(json.dumps(body).encode(), kind)
+
+
+async def test_exposed_ranges_of_a_stack_are_counted(world: World) -> None:
+    compose = {"services": {"web": {"image": "i", "expose": ["1-65535"] * 500}}}
+    status, error = await Client(world, await world.login()).send("PUT", "/stacks/s", {"compose": compose})
+    assert (status, error["message"]) == (400, "more than 1,000,000 values (the limit), ranges of ports included")
+
+
+async def test_aliases_of_a_long_graphql_field_are_counted(world: World, admin: Client) -> None:
+    await world.deploy("web", replicas=1, env={"A": "x" * 500_000})
+    query = '{app(id: "web") {' + " ".join(f"a{i}: env" for i in range(150)) + "}}"
+    status, answer, _ = await admin.request("POST", "/graphql", {"query": query})
+    assert (status, answer["data"]) == (400, None)
+    assert "32 MiB (the limit)" in answer["errors"][0]["message"]
+    status, answer, _ = await admin.request("POST", "/graphql", {"query": '{app(id: "web") {a: env b: env c: env}}'})
+    assert (status, len(answer["data"]["app"])) == (200, 3)
+
+
+async def test_a_batch_stops_when_its_answer_is_full(world: World, admin: Client, monkeypatch) -> None:
+    monkeypatch.setattr(batch, "MAX_ANSWER_BYTES", 1 << 20)
+    await world.deploy("web", replicas=1, labels={"a": "x" * 600_000})
+    operations = [{"method": "GET", "path": "/apps/web"}] * 2 + [{"method": "DELETE", "path": "/apps/web"}]
+    _, answer = await admin.send("POST", "/batch", {"operations": operations})
+    assert answer["results"][0]["success"]
+    assert answer["results"][2]["error"]["message"] == "not run: the earlier results exceed the limit of 1 MiB"
+    assert "web" in world.machine.state.apps

@@ -1,0 +1,277 @@
+"""Small documents that stand for large ones are refused before they have grown, by every reader."""
+
+from __future__ import annotations
+
+import ast
+import gzip
+import io
+import re
+import tarfile
+import tracemalloc
+from collections.abc import Callable
+from pathlib import Path
+
+import click
+import msgspec
+import pytest
+import yaml
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from api.errors import InvalidRequest
+from api.helm.charts import ChartError, ChartRequest
+from api.kubernetes.manifests import wanted_of
+from api.stacks.files import ComposeFiles
+from consensus.model import path_patterns
+from consensus.model.expansion import Allowance, TooLarge
+from consensus.model.path_patterns import PathPatterns
+from hivemind import bounded_yaml, go_yaml
+from hivemind.api_server.compose_files import read_compose_file
+from hivemind.cli import apply, helm_chart, spec_file
+from hivemind.helm.chart import from_archive
+from hivemind.helm.child import render_apart
+from runtime.tar_headers import BoundedMember
+
+ROOT = Path(__file__).parents[2]
+LONG = "x" * 20_000
+MAX_PEAK_BYTES = 120 << 20
+
+
+def doubling(first: str, line: str, count: int = 40) -> str:
+    """`line` has {new} and {old} for the numbers of a level and of the one before."""
+    return "\n".join([first, *(line.format(new=i + 1, old=i) for i in range(count))]) + "\n"
+
+
+YAML = {
+    "aliases of a long text": f"x-a: &a {LONG}\nx-b: &b [{'*a,' * 300}]\nx-c: [{'*b,' * 300}]\n",
+    "aliases of aliases": doubling("x-0: &a0 []", "x-{new}: &a{new} [*a{old}, *a{old}]"),
+    "merge keys": doubling("x-0: &a0 {k: v}", "x-{new}: &a{new} {{<<: [*a{old}, *a{old}]}}"),
+    "deep lists": "x-a: " + "[" * 200 + "]" * 200,
+    "deep blocks": "x-a:\n" + "- " * 200_000 + "a",
+    "depth by aliases": doubling("x-0: &a0 []", "x-{new}: &a{new} [*a{old}]", 900),
+    "a long key": f"? x-{LONG}\n: [a]\n",
+}
+
+
+def compose(file: str, variables: str = "", **files: str):
+    beside = {name.replace("_", "."): {"content": text} for name, text in files.items()}
+    return read_compose_file(
+        "s", msgspec.convert({"file": file, "variables": variables, "files": beside}, ComposeFiles)
+    )
+
+
+def archive(files: dict[str, str | bytes]) -> bytes:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as tar:
+        for name, content in {"Chart.yaml": "name: c\nversion: 1.0.0", **files}.items():
+            data = content.encode() if isinstance(content, str) else content
+            entry = tarfile.TarInfo(f"c/{name}")
+            entry.size = len(data)
+            tar.addfile(entry, io.BytesIO(data))
+    return packed.getvalue()
+
+
+READERS: dict[str, Callable[[Path], object]] = {
+    "compose file": lambda path: compose(path.read_text()),
+    "app or pipeline file": spec_file.read_body,
+    "manifest": lambda path: list(apply._documents(str(path))),
+    "values": lambda path: helm_chart._values(str(path)),
+    "chart": lambda path: from_archive(archive({"values.yaml": path.read_text()})),
+}
+
+
+def assert_refused(read: Callable[[], object]) -> None:
+    """With a message that names the limit, and without having taken much memory."""
+    tracemalloc.start()
+    try:
+        with pytest.raises((InvalidRequest, ChartError, TooLarge, click.UsageError), match=r"the limit of \d|\d+ \w+ \(the limit\)"):
+            read()
+        assert tracemalloc.get_traced_memory()[1] < MAX_PEAK_BYTES
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize("reader", READERS)
+@pytest.mark.parametrize("kind", YAML)
+def test_yaml_that_grows_is_refused(tmp_path: Path, reader: str, kind: str) -> None:
+    path = tmp_path / "file.yaml"
+    path.write_text(YAML[kind])
+    assert_refused(lambda: READERS[reader](path))
+
+
+def test_libyaml_never_gets_deep_enough_to_overflow_its_stack() -> None:
+    assert_refused(lambda: go_yaml.load("[" * 200_000 + "]" * 200_000))
+
+
+def test_an_alias_that_contains_itself_is_refused() -> None:
+    with pytest.raises(TooLarge, match="line 1: nested too deeply: the alias 'a' contains itself"):
+        go_yaml.load("a: &a [*a]")
+
+
+_TREES = st.recursive(
+    st.text("ab", max_size=3),
+    lambda inner: st.lists(inner, max_size=3).map(lambda items: items * 2) | st.dictionaries(st.text("ab"), inner),
+    max_leaves=8,
+)
+
+
+@given(_TREES)
+@settings(deadline=None, max_examples=50)
+def test_a_text_is_measured_as_the_values_that_it_stands_for(tree: object) -> None:
+    """PyYAML writes the items that a list has twice as aliases."""
+    of_text, of_tree = Allowance(), Allowance()
+    assert bounded_yaml.load(yaml.safe_dump([tree]), yaml.SafeLoader, of_text) == [tree]
+    of_tree.spend_tree([[tree]])
+    assert vars(of_text) == vars(of_tree)
+
+
+def test_all_yaml_is_loaded_in_one_place() -> None:
+    loading = re.compile(r"yaml\.(\w*load\w*|compose\w*|parse|scan|decode)|(\w+\.)?(?!_Loader$)\w*Loader")
+    found = set()
+    for package in ("api", "consensus", "hivemind", "membership", "runtime"):
+        for path in (ROOT / package).rglob("*.py"):
+            text = path.read_text()
+            for node in ast.walk(ast.parse(text)) if "yaml" in text else ():
+                called = ast.unparse(node.func).removeprefix("msgspec.") if isinstance(node, ast.Call) else ""
+                hides_name = (isinstance(node, ast.ImportFrom) and "yaml" in (node.module or "").split(".")) or (
+                    isinstance(node, ast.alias) and node.name in ("yaml", "msgspec.yaml") and node.asname
+                )
+                if loading.fullmatch(called) or hides_name:
+                    found.add(str(path.relative_to(ROOT)))
+    assert found == {"hivemind/bounded_yaml.py"}
+
+
+def services(body: str, count: int, first: str = "") -> str:
+    return f"services:\n  base: {{image: i, {first}}}\n" + "".join(f"  s{i}: {{{body}}}\n" for i in range(count))
+
+
+COMPOSE: dict[str, Callable[[], object]] = {
+    "variables": lambda: compose(services("", 0, f"command: ['{'$A' * 20_000}']"), f"A={LONG}"),
+    "variables of variables": lambda: compose(services("", 0), doubling("A0=x", "A{new}=$A{old}$A{old}")),
+    "nested defaults": lambda: compose(services("", 0, f"command: ['{'${A:-' * 5000}{'}' * 5000}']")),
+    "variables that are passed on": lambda: compose(services("image: i, environment: [A]", 200), f"A={LONG * 10}"),
+    "env_file": lambda: compose(services("image: i, env_file: a.env", 200), a_env=f"A='{LONG}'\n#{LONG * 10}"),
+    "ranges of ports": lambda: compose(services("", 0, f"ports: [{'1-65535,' * 500}]")),
+    "extends": lambda: compose(services("extends: base", 200, f"command: [{LONG * 10}]")),
+    "a chain of extends": lambda: compose(doubling("services:\n  s0: {}", "  s{new}: {{extends: s{old}}}", 60)),
+    "include": lambda: compose(
+        "include: [f0.yml]", **{f"f{i}_yml": f"include: [f{i + 1}.yml, f{i + 1}.yml]" for i in range(30)}, f30_yml="{}"
+    ),
+    "documents": lambda: compose("--- {}\n" * 6000),
+    "files of configs": lambda: compose(
+        services("", 0) + "configs:\n" + "".join(f"  c{i}: {{file: a.txt}}\n" for i in range(500)), a_txt=LONG * 20
+    ),
+}
+
+
+@pytest.mark.parametrize("kind", COMPOSE)
+def test_a_compose_project_that_grows_is_refused(kind: str) -> None:
+    assert_refused(COMPOSE[kind])
+
+
+def test_a_large_real_project_is_read() -> None:
+    """300 services with 100 inherited variables and an env_file of 200, and a TURN server for both protocols."""
+    base = "services:\n  base:\n    image: i\n    environment:\n" + "".join(f"      V{i}: $A\n" for i in range(100))
+    ports = "ports: ['49152-65535:49152-65535/udp', '49152-65535:49152-65535']"
+    file = services("extends: {file: base.yml, service: base}, env_file: a.env", 300, ports)
+    read = compose(file, "A=a", base_yml=base, a_env="".join(f"E{i}=value\n" for i in range(200))).compose["services"]
+    assert (len(read["s299"]["environment"]), len(read["base"]["ports"])) == (300, 2 * 16_384)
+
+
+def deployment(name: str = "web", volumes: tuple = (), **container: object) -> dict:
+    pod = {"containers": [{"name": "c", "image": "i", **container}], "volumes": list(volumes)}
+    template = {"metadata": {"labels": {"a": "b"}}, "spec": pod}
+    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": {"template": template}}
+
+
+def config_map(data: dict[str, str]) -> dict:
+    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "m"}, "data": data}
+
+
+_FROM_MAP = {"configMapRef": {"name": "m"}}
+_LONG_VARIABLE = [{"name": "A", "value": LONG}]
+MANIFESTS = {
+    "$(VAR) of variables": [
+        deployment(env=[{"name": f"A{i + 1}", "value": f"$(A{i})$(A{i})"} for i in range(40)]),
+    ],
+    "$(VAR) in args": [deployment(env=_LONG_VARIABLE, args=["$(A)" * 20_000])],
+    "$(VAR) in subPathExpr": [
+        deployment(env=_LONG_VARIABLE, volumeMounts=[{"name": "v", "mountPath": "/v", "subPathExpr": "$(A)" * 20_000}])
+    ],
+    "envFrom of long values": [
+        config_map({"A": LONG * 20}),
+        deployment(envFrom=[{**_FROM_MAP, "prefix": f"P{i}"} for i in range(2000)]),
+    ],
+    "envFrom with a long prefix": [
+        config_map({f"K{i}": "" for i in range(2000)}),
+        deployment(envFrom=[{**_FROM_MAP, "prefix": LONG * 10}]),
+    ],
+    "mounted files": [
+        config_map({f"K{i}": "" for i in range(2000)}),
+        deployment(
+            volumes=({"name": "v", "configMap": {"name": "m"}},),
+            volumeMounts=[{"name": "v", "mountPath": f"/{'m' * 200}{i}"} for i in range(2000)],
+        ),
+    ],
+}
+
+
+@pytest.mark.parametrize("kind", MANIFESTS)
+def test_manifests_that_grow_are_refused(kind: str) -> None:
+    assert_refused(lambda: wanted_of(MANIFESTS[kind], "default"))
+
+
+def long_header(size: int) -> bytes:
+    header = tarfile.TarInfo("x")
+    header.type, header.size = tarfile.XHDTYPE, size
+    return header.tobuf() + bytes(size)
+
+
+def nested_charts(levels: int) -> bytes:
+    return archive({"charts/c.tgz": nested_charts(levels - 1)} if levels else {})
+
+
+ARCHIVES: dict[str, Callable[[], bytes]] = {
+    "zeros": lambda: gzip.compress(bytes(1 << 20)) * 2000,
+    "packed subcharts": lambda: archive(
+        dict.fromkeys((f"charts/{i}.tgz" for i in range(9)), archive({"a": bytes(9 << 20)}))
+    ),
+    "deep subcharts": lambda: nested_charts(30),
+    "a long header": lambda: gzip.compress(long_header(2 << 20)),
+}
+
+
+@pytest.mark.parametrize("kind", ARCHIVES)
+def test_a_chart_that_unpacks_to_too_much_is_refused(kind: str) -> None:
+    data = ARCHIVES[kind]()
+    assert_refused(lambda: from_archive(data))
+
+
+def test_a_long_header_is_refused_before_it_is_read() -> None:
+    stream = io.BytesIO(long_header(2 << 20))
+    with pytest.raises(tarfile.ReadError, match="limit of 1 MiB"):
+        tarfile.open(fileobj=stream, mode="r|", tarinfo=BoundedMember)  # noqa: SIM115
+    assert stream.tell() < 1 << 20
+
+
+async def test_what_templates_make_is_limited_before_the_daemon_gets_it() -> None:
+    chart = archive({"templates/NOTES.txt": '{{ repeat 20000000 "x" }}'})
+    with pytest.raises(ChartError, match="the rendered chart has more than 16 MiB"):
+        await render_apart(ChartRequest(archive=chart, values={}, name="r", namespace="default", revision=1))
+
+
+@given(
+    st.lists(st.sampled_from(["a", "b", "/", "*", "**", "?", "[a/]"]), min_size=1, max_size=6),
+    st.text("ab/", max_size=8),
+)
+def test_patterns_match_alike_without_backtracking(parts: list[str], path: str) -> None:
+    patterns = PathPatterns(["".join(parts)])
+    expected = patterns.match(path)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(path_patterns, "_MAX_BACKTRACKING", 0)
+        assert patterns.match(path) is expected
+
+
+def test_a_pattern_with_many_stars_ends() -> None:
+    patterns = PathPatterns(["*a" * 40 + "*b"])
+    assert (patterns.match("a" * 200), patterns.match("a" * 200 + "b")) == (False, True)
