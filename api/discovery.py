@@ -16,6 +16,7 @@ from msgspec import Struct
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
+from consensus.model.quantity import is_count
 from consensus.model.task import TaskState
 from consensus.state import State
 
@@ -60,7 +61,7 @@ def place_of_metrics(spec: AppSpec) -> tuple[int, str]:
     """The port and path of the metrics in a replica. Raises ValueError if its labels do not say them."""
     ports = [port.container_port for port in spec.ports]
     text = spec.labels.get(PORT) or (str(ports[0]) if ports else "")
-    if not text.isdecimal() or not 0 < int(text) < 65536:
+    if not is_count(text) or not 0 < int(text) < 65536:
         raise ValueError(f"label {PORT}: expected a port of the container, got {text or 'none'}")
     path = spec.labels.get(PATH) or "/metrics"
     if not re.fullmatch(r"/[!-~]*", path):

@@ -11,6 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from api.kubernetes.manifests import Document, metadata_of
+from consensus.model.quantity import is_count
 
 _HOOK, _WEIGHT, _POLICY = "helm.sh/hook", "helm.sh/hook-weight", "helm.sh/hook-delete-policy"
 EVENTS = (
@@ -82,7 +83,7 @@ def _hook(document: Document) -> Hook:
         kind=document["kind"],
         events=tuple(name for name in named if name in EVENTS),
         # As in Helm, where other texts count as 0.
-        weight=int(weight) if weight.lstrip("+-").isdecimal() else 0,
+        weight=int(weight) if is_count(weight[1:] if weight.startswith(("+", "-")) else weight) else 0,
         policies=frozenset(_words(annotations.get(_POLICY) or "before-hook-creation")),
         document=_as_job(document) if document["kind"] == "Pod" else document,
     )

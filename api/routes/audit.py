@@ -11,6 +11,7 @@ from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
 from consensus.model.audit import AuditRecord
+from consensus.model.quantity import is_count
 from consensus.timestamp import iso_utc
 
 
@@ -51,7 +52,7 @@ AUDIT_RECORD = Noun(
     name="AuditRecord",
     plural="audit",
     permission="audit:read",
-    has=lambda state, key: key.isdecimal() and int(key) in state.audit,
+    has=lambda state, key: is_count(key) and int(key) in state.audit,
     order=lambda state: map(str, sorted(state.audit, reverse=True)),
     item=lambda context, key: audit_item(context.state.audit[int(key)]),
     listing=Listing("records", AuditItem, {"user": "user_id"}),

@@ -21,6 +21,7 @@ from api.stacks.notes import Note
 from api.stacks.redirect_regex import redirect_of
 from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect
 from consensus.model.namespace import name_from
+from consensus.model.quantity import is_count
 
 IMAGE = re.compile(r"(?:(?:docker\.io/)?(?:library/)?)traefik(?:[:@].*)?")
 _PREFIX = "traefik.http."
@@ -281,7 +282,7 @@ def _add_middleware(settings: dict[str, Any], name: str, options: Options, where
             case "stripprefix.prefixes":
                 settings["strip"] += [each.strip().rstrip("/") for each in value.split(",")]
             case "buffering.maxrequestbodybytes":
-                settings["max_body"] = int(value) if value.isdecimal() and int(value) else None
+                settings["max_body"] = int(value) if is_count(value) and int(value) else None
             case _ if kind in ("redirectregex", "redirectscheme", "stripprefix", "buffering"):
                 pass
             case _ if kind in _HARMLESS:
@@ -308,7 +309,7 @@ def _service(services: Mapping[str, Options], options: Options) -> Options:
 def _port(services: Mapping[str, Options], options: Options, ports: Iterable[int]) -> int | None:
     """As in Traefik, the lowest port of the container where no label names one."""
     given = _service(services, options).get("loadbalancer.server.port", "")
-    return int(given) if given.isdecimal() else min(ports, default=None)
+    return int(given) if is_count(given) else min(ports, default=None)
 
 
 def _balancing(services: Mapping[str, Options], options: Options) -> dict[str, Any]:

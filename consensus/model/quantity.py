@@ -21,6 +21,7 @@ MOST_BYTES = 1 << 60
 LONGEST_S = 100 * 366 * 86400.0
 """A hundred years. Longer durations are mistakes, and would overflow dates."""
 
+_MOST_DIGITS = 18
 _MEMORY = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGT]?)i?B?", re.IGNORECASE)
 _MEMORY_FACTOR = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _DURATION_PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)")
@@ -40,6 +41,11 @@ def memory_bytes(value: Memory) -> int:
     if size > MOST_BYTES:
         raise ValueError(f"expected at most {MOST_BYTES >> 40}T, got {_shortened(value)}")
     return value if isinstance(value, int) else int(size)
+
+
+def is_count(text: str) -> bool:
+    """Whether `text` is a whole number without a sign that fits into 64 bits. `int` refuses very long ones."""
+    return text.isdecimal() and len(text) <= _MOST_DIGITS
 
 
 def size_text(size_bytes: int) -> str:
