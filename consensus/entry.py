@@ -70,7 +70,28 @@ _part_decoder = msgspec.msgpack.Decoder(Part)
 
 def encode(entry: Entry) -> list[bytes]:
     """The log entries for `entry`, which must be proposed in this order."""
-    data = _encoder.encode(entry)
+    return _split(entry, _encoder.encode(entry))
+
+
+def encode_checked(entry: Entry) -> list[bytes]:
+    """As `encode`, for an entry that every node must be able to read: one that cannot be decoded would stop them all.
+
+    Structs check their types and bounds only when they are decoded, so a command can be made with any value.
+
+    Raises:
+        ValueError: the entry has a value that its type does not allow. The message names the field.
+    """
+    try:
+        data = _encoder.encode(entry)
+        _entry_decoder.decode(data)
+    except (OverflowError, UnicodeError, msgspec.ValidationError) as error:
+        what, _, path = str(error).partition(" - at `")
+        field = path.rstrip("`").removeprefix("$.command.") or "a value"
+        raise ValueError(f"{field}: {what[:1].lower()}{what[1:]}") from None
+    return _split(entry, data)
+
+
+def _split(entry: Entry, data: bytes) -> list[bytes]:
     if len(data) < MAX_ENTRY_BYTES:
         return [_ENTRY + data]
     pieces = [data[i : i + _PART_DATA_BYTES] for i in range(0, len(data), _PART_DATA_BYTES)]

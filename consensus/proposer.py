@@ -10,16 +10,19 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
+import structlog
 import trio
 from msgspec import Struct
 
 from consensus.commands import AnyCommand
-from consensus.entry import CommandId, Entry, encode
+from consensus.entry import CommandId, Entry, encode_checked
 from consensus.errors import OutcomeUnknown, StorageFull, Unavailable
 from consensus.features import level_of
 from consensus.machine import Machine
 from consensus.model.origin import Origin
-from consensus.outcomes import AnyOutcome, beyond
+from consensus.outcomes import AnyOutcome, Refusal, beyond, invalid
+
+log = structlog.get_logger()
 
 MAX_OUTSTANDING = 1024
 RETRY_PAUSE_S = 0.05
@@ -28,7 +31,8 @@ RETRY_PAUSE_S = 0.05
 class Committed(Struct, frozen=True):
     """The answer to a command, and the log index at which it was applied.
 
-    A Refusal is in the log too, except for a command that needs a higher feature level: that is not proposed at all.
+    A Refusal is in the log too, except for a command that needs a higher feature level or could not be decoded: that
+    is not proposed at all.
     """
 
     index: int
@@ -68,6 +72,16 @@ class NotAccepted(Exception):
 Submit = Callable[[list[bytes], float], Awaitable[None]]
 """Sends the encoded log entries to the leader, with a timeout in seconds, and returns once they are committed. Raises
 NotAccepted."""
+
+
+def _encode(entry: Entry) -> list[bytes] | Refusal:
+    """The log entries, or the refusal of a command that no node could decode."""
+    try:
+        return encode_checked(entry)
+    except ValueError as error:
+        if entry.origin is None:
+            log.error("command_not_proposed", command=type(entry.command).__name__, reason=str(error))
+        return invalid(str(error))
 
 
 class _Waiter:
@@ -121,7 +135,10 @@ class ClusterProposer:
                 level=level,
             )
             try:
-                return await self._try_until_answered(waiter, encode(entry), timeout_s)
+                pieces = _encode(entry)
+                if isinstance(pieces, Refusal):
+                    return Committed(self._machine.index, pieces)
+                return await self._try_until_answered(waiter, pieces, timeout_s)
             finally:
                 del self._waiters[number]
 
@@ -167,7 +184,10 @@ class LocalProposer:
         await trio.lowlevel.checkpoint()
         self._number += 1
         entry = Entry(id=CommandId(self._session, self._number), time_s=self._now_s(), command=command, origin=origin)
+        pieces = _encode(entry)
+        if isinstance(pieces, Refusal):
+            return Committed(self._machine.index, pieces)
         outcome: Any = None
-        for piece in encode(entry):
+        for piece in pieces:
             outcome = self._machine.apply(self._machine.index + 1, piece)
         return Committed(self._machine.index, outcome)

@@ -71,6 +71,11 @@ async def test_batches_stacks_and_manifests_are_refused_alike(admin: Any, world:
         assert "args[0]: expected text without control characters" in await refusal(admin, world, *request)
 
 
+async def test_a_variable_of_the_path_that_is_no_name_does_not_enter_the_log(admin: Any, world: Any) -> None:
+    assert (await admin.send("POST", "/tenants", {"id": "shop", "name": "Shop"}))[0] == 201
+    assert (await refusal(admin, world, "DELETE", "/tenants/shop/namespaces/Shop", None)).startswith("namespace: ")
+
+
 async def test_scripts_colours_and_binary_contents_are_accepted(admin: Any) -> None:
     app = APP | {"command": ["sh", "-c", "a\n\tb\x1b\n"], "env": {"PS1": "\x1b[31m"}, "labels": {"note": "ä\nb\n"}}
     assert (await admin.send("POST", "/deploy", app))[0] == 201

@@ -55,6 +55,28 @@ async def test_a_refusal_is_returned_as_the_outcome(autojump_clock: trio.testing
     assert isinstance((await proposer(machine, submit).propose(c.ScaleApp("none", 1))).outcome, Refusal)
 
 
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        (c.DeployApp(spec("web{", 1)), "spec.name: expected `str` matching"),
+        (c.ScaleApp("web", 2**64), "a value: "),
+        (c.DeleteApp("\ud800"), "a value: "),
+    ],
+)
+async def test_a_command_that_no_node_could_decode_never_enters_the_log(command: c.AnyCommand, message: str) -> None:
+    machine = Machine()
+
+    async def submit(pieces: list[bytes], timeout_s: float) -> None:
+        apply_entries(machine, pieces)
+
+    proposing = proposer(machine, submit)
+    refusal = (await proposing.propose(command)).outcome
+    assert isinstance(refusal, Refusal)
+    assert refusal.message.startswith(message)
+    assert machine.index == 0
+    assert isinstance((await proposing.propose(c.DeployApp(spec("web", 1)))).outcome, Deployed)
+
+
 async def test_a_proposal_without_a_leader_is_unavailable_and_not_applied(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
