@@ -22,6 +22,7 @@ image_checks.py     asks the security policies about the images of a request; sc
 app_updates.py      updates an app to a new spec
 image_pins.py       asks registries for the digests of a deploy's images; host_access.py: who may give access to nodes
 data_access.py      who may use secrets and config files in containers; secret_values.py: compares values of secrets
+anonymous_data.py  warnings about data in anonymous volumes
 engine_warnings.py  what engines make of a spec otherwise than expected
 stacks/             compose projects as apps; kubernetes/: Kubernetes manifests as apps and jobs
 acme_challenges.py  what ACME servers ask before they issue a certificate

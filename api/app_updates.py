@@ -6,6 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api import image_pins
+from api.anonymous_data import loss_warnings, strategy_warnings
 from api.call import Call
 from api.data_access import authorise_data_access
 from api.engine_warnings import engine_warnings
@@ -14,6 +15,7 @@ from api.image_pins import Pins
 from consensus.commands import CreateDeployment
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
+from consensus.model.strategy import Strategy
 from consensus.outcomes import Recorded
 from consensus.writers import broken_limit
 
@@ -33,7 +35,9 @@ async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None) -
     strategy = pins.strategy(None, spec.update_strategy)
     command = CreateDeployment(app=name, change=Change(spec=pins.spec(spec)), strategy=strategy, execute=True)
     recorded = await record(call, command)
-    return Update(recorded.deployment_id, [*warnings_of(call, recorded, pins), *engine_warnings(call, spec)])
+    warnings = warnings_of(call, recorded, pins, spec.update_strategy)
+    warnings += [*engine_warnings(call, spec), *await loss_warnings(call, [pins.spec(spec)])]
+    return Update(recorded.deployment_id, warnings)
 
 
 async def record(call: Call, command: CreateDeployment) -> Recorded:
@@ -43,8 +47,9 @@ async def record(call: Call, command: CreateDeployment) -> Recorded:
     return outcome
 
 
-def warnings_of(call: Call, recorded: Recorded, pins: Pins) -> list[str]:
-    """Warnings about unresolved images, and about limits of the strategy that the deployment cannot keep."""
+def warnings_of(call: Call, recorded: Recorded, pins: Pins, requested: Strategy | None = None) -> list[str]:
+    """Warnings about unresolved images, and about what the deployment cannot keep of the `requested` strategy."""
     deployment, app = call.state.deployments.get(recorded.deployment_id), call.state.apps.get(recorded.app)
     broken = "" if deployment is None or app is None else broken_limit(call.state, app, deployment.strategy)
-    return [*pins.warnings, *call.image_warnings, *([broken] if broken else [])]
+    replaced = [] if deployment is None else strategy_warnings(call.state, requested or deployment.strategy, deployment)
+    return [*pins.warnings, *call.image_warnings, *([broken] if broken else []), *replaced]

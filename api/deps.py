@@ -103,6 +103,8 @@ second argument is the namespace whose logins to registries are used.
 
 Raises ImageUnresolved, after a few seconds at most.
 """
+ImageVolumes = Callable[[str, str], Awaitable[Sequence[str] | None]]
+"""The `VOLUME` paths of an image of a namespace; None if this node does not have the image. Pulls nothing."""
 
 
 # -- containers and nodes
@@ -422,6 +424,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     settings: Settings
     plan_deploy: Callable[[AppSpec, frozenset[str] | None, bool], Awaitable[DeployPlan | Refusal]] | None = None
     resolve_image: ResolveImage | None = None
+    image_volumes: ImageVolumes | None = None
     read_compose_file: ReadComposeFile | None = None
     charts: Charts | None = None
     registry: AnswerRegistry | None = None

@@ -199,6 +199,8 @@ class Draft:
         )
         if task.id in self.state.moves:
             self._delete("moves", task.id)
+        if task.id in self.state.task_volumes:
+            self._delete("task_volumes", task.id)
         self._forget_unused_spec(task.app, task.revision)
 
     def put_app(self, app: App) -> None:

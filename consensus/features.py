@@ -27,6 +27,7 @@ from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
 from consensus.commands.alert_receiver import RecordSentAlerts
+from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
 from consensus.commands.app import ScaleApp
 from consensus.commands.backup import (
     BeginBackup,
@@ -100,6 +101,7 @@ from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
 from consensus.model.origin import Origin
 from consensus.model.service import ServiceCheck, ServicePort
+from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
 from consensus.model.user import User
 from consensus.model.volume import Volume
@@ -120,6 +122,8 @@ REPEATED_ROLLBACKS = 3
 """From this level on, a rollback of a deployment that already rolls back is accepted."""
 RETURNS_TO_STANDBY = 3
 """From this level on, a blue-green deployment of the revision that stands by gets its replicas, not new ones."""
+ANONYMOUS_VOLUMES = 4
+"""From this level on, replicas pass on the data in their images' `VOLUME` paths and in their anonymous volumes."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -180,6 +184,9 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     DeleteCloudMachine: 3,
     ForgetCloudMachine: 3,
     ReportNodePool: 3,
+    ClaimAnonymousVolumes: 4,
+    AdoptAnonymousVolumes: 4,
+    EndVolumeAdoption: 4,
 }
 """Commands that were added after level 1. Those that only write a row have the level of its table instead."""
 ROWS_SINCE: Mapping[type[Struct], int] = {table.row: table.level for table in TABLES.values() if table.level > 1}
@@ -251,6 +258,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (NetworkPolicy, "labels"): 3,
     (Selector, "namespace"): 3,
     (Selector, "expressions"): 3,
+    **{(kind, "anonymous_volumes"): 4 for kind in (AppSpec, JobSpec, SideContainer)},
+    (AppSpec, "image_volumes"): 4,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
 TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {
@@ -261,7 +270,7 @@ TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {
     (ServicePort, "target_port"): (str, 3),
 }
 """Fields, by struct and name, that may have values of another type since a later level than that of the field."""
-ALERT_KINDS_SINCE: Mapping[str, int] = {AlertKind.PART_FAILED: 4}
+ALERT_KINDS_SINCE: Mapping[str, int] = {AlertKind.DATA_LEFT_BEHIND: 4, AlertKind.PART_FAILED: 4}
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Dependency, "condition"): {"completed": 3},

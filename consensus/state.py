@@ -7,16 +7,18 @@ while further entries are applied.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Annotated
 
 from immutables import Map
 from msgspec import Struct
 from msgspec.structs import astuple
 
+from consensus.anonymous_volumes import mounts_of
 from consensus.model.access import Group, OwnRole
 from consensus.model.alert import Alert
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence
+from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, with_mounts
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import AuditRecord
@@ -150,6 +152,9 @@ class State(Struct, frozen=True, kw_only=True):
         Map()
     )
     acme_accounts: Annotated[Map[str, AcmeAccount], Table(key="directory", level=3)] = Map()
+    app_volumes: Annotated[Map[str, AppVolumes], Table(key="app", level=4)] = Map()
+    task_volumes: Annotated[Map[str, TaskVolumes], Table(key="task_id", level=4)] = Map()
+    volume_adoptions: Annotated[Map[str, VolumeAdoption], Table(key="volume", level=4)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()
@@ -208,8 +213,10 @@ class State(Struct, frozen=True, kw_only=True):
         return [task for task in earlier if task.run not in self.runs or self.runs[task.run].number < run.number]
 
     def spec_of(self, task: Task) -> AppSpec:
-        """The task's spec, with the names of the volumes that belong to its slot, and with its tenant's defaults."""
+        """The task's spec, with the volumes that belong to its slot, also anonymous ones, and its tenant's defaults."""
         spec = self.with_defaults(self.specs[task.app, task.revision])
+        if (task.app in self.app_volumes or task.id in self.task_volumes) and (mounts := mounts_of(self, task)):
+            spec = with_mounts(spec, mounts)
         return spec.of_slot(task.slot) if spec.volumes or spec.sidecars or spec.init_containers else spec
 
     def held_image(self, image: str, namespace: str) -> ImageVersion | None:
@@ -418,7 +425,7 @@ class State(Struct, frozen=True, kw_only=True):
             yield from self.tasks_of_app(app)
 
     def volume_users(self, volume: str) -> list[Task]:
-        """The tasks whose spec mounts `volume`."""
+        """The tasks that mount `volume`."""
         specs = {key: spec for key, spec in self.specs.items() if any(m.may_mean(volume) for m in spec.all_volumes)}
         return [
             task
@@ -426,7 +433,12 @@ class State(Struct, frozen=True, kw_only=True):
             for task in self.tasks_of_app(app)
             if (spec := specs.get((task.app, task.revision))) is not None
             and any(mount.name == volume for mount in spec.of_slot(task.slot).all_volumes)
-        ]
+        ] + self.anonymous_users({volume})
+
+    def anonymous_users(self, volumes: Collection[str]) -> list[Task]:
+        """The tasks that have claimed one of `volumes` as an anonymous volume, sorted by id."""
+        rows = (row for row in self.task_volumes.values() if any(mount.volume in volumes for mount in row.mounts))
+        return [self.tasks[task_id] for task_id in sorted(row.task_id for row in rows)]
 
 
 _ROWS_PER_PIECE = 100

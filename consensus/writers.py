@@ -31,7 +31,7 @@ def contested(state: State, task: Task, other: Task) -> str:
     if not one or not two or other.ended:
         return ""
     app = state.apps.get(task.app)
-    of_one_app = app is not None and other.app == task.app and (other.wanted or _is_of(app, other))
+    of_one_app = app is not None and other.app == task.app and (other.wanted or is_of_app(app, other))
     if other.wanted and not of_one_app:
         return ""
     for name in sorted(one.keys() & two.keys()):
@@ -50,10 +50,10 @@ def in_the_way(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
 
     If there are several such tasks, one that is about to end is chosen.
     """
-    writing = {task.id: task for task in tasks if state.spec_of(task).written_volumes}
+    writing = [(task, written) for task in tasks if (written := state.spec_of(task).written_volumes)]
     if not writing:
         return {}
-    names = {name for task in writing.values() for name in state.spec_of(task).written_volumes}
+    names = {name for _, written in writing for name in written}
     keys = {key for key, spec in state.specs.items() if _mounts_any(spec, names)}
     placed = [
         task
@@ -61,10 +61,15 @@ def in_the_way(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
         for task in state.tasks_of_app(app)
         if task.node_id is not None and (task.app, task.revision) in keys
     ]
-    placed.sort(key=lambda task: task.wanted)
+    placed += state.anonymous_users(names)
+    writers: dict[str, list[Task]] = {}
+    for task in placed:
+        for name in state.spec_of(task).written_volumes:
+            writers.setdefault(name, []).append(task)
     blocking = {}
-    for task in writing.values():
-        other = next((other for other in placed if other.id != task.id and contested(state, task, other)), None)
+    for task, written in writing:
+        others = sorted((other for name in written for other in writers.get(name, ())), key=lambda other: other.wanted)
+        other = next((other for other in others if other.id != task.id and contested(state, task, other)), None)
         if other is not None:
             blocking[task.id] = other
     return blocking
@@ -162,7 +167,7 @@ def _writes_from_afar(state: State, app: App | None, task: Task) -> bool:
     return any(volume.is_remote for volume in written_alone(state, app, state.spec_of(task)))
 
 
-def _is_of(app: App, task: Task) -> bool:
+def is_of_app(app: App, task: Task) -> bool:
     """Whether `task` belongs to `app`, and not to an earlier app of the same name."""
     return task.revision >= min((entry.revision for entry in app.history), default=0)
 

@@ -42,6 +42,7 @@ from runtime.tasks.image_pulls import ImagePulls
 from runtime.tasks.inputs import Desired, Permitted, Seen, Unassigned
 from runtime.tasks.operations import Operations
 from runtime.tasks.status_reporter import StatusReporter
+from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.scratch_keeper import ScratchKeeper
@@ -112,7 +113,12 @@ class Agent:
             find=lambda name: machine.state.volumes.get(name),
             mounts=self._mounts,
         )
-        self.scratch = ScratchKeeper(engine, cluster_id=cluster_id, node_id=node_id, is_here=self._is_here)
+        self._anonymous = AnonymousVolumes(
+            engine, self.volumes, machine, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers
+        )
+        self.scratch = ScratchKeeper(
+            engine, cluster_id=cluster_id, node_id=node_id, is_here=self._is_here, is_adopted=self._anonymous.is_adopted
+        )
         self._operations = Operations(
             engine,
             self._config,
@@ -120,6 +126,8 @@ class Agent:
             node_id=node_id,
             volumes=self.volumes,
             scratch=self.scratch,
+            anonymous=self._anonymous,
+            container=self.container,
             now_s=now_s,
             attach=attach,
             doubt=self._engine_watch.doubt,
@@ -142,6 +150,9 @@ class Agent:
         state = self._machine.state
         task = state.tasks.get(labels.replica_of(task_id))
         return [] if task is None else [mount.name for mount in state.spec_of(task).all_volumes]
+
+    def _containers(self) -> list[ContainerState]:
+        return [machine.container for machine in self._tasks or () if machine.container is not None]
 
     def _is_here(self, task_id: str) -> bool:
         """Whether the task is assigned to this node, or has a container here."""
@@ -223,6 +234,7 @@ class Agent:
                     follow = partial(self._data.follow, self._node_id, self._caught_up, self.container)
                     nursery.start_soon(keep_running, "secrets and configs", follow)
                 nursery.start_soon(keep_running, "removal of scratch directories", self._clean_scratch)
+                nursery.start_soon(keep_running, "adoption of volumes", self._adopt_volumes)
                 task_status.started()
         finally:
             self._machine.off_write(self._note_written)
@@ -349,6 +361,10 @@ class Agent:
             with trio.move_on_after(pause_s):
                 while self._machine.state.volumes is volumes:
                     index = await self._machine.watch.changed(index)
+
+    async def _adopt_volumes(self) -> None:
+        await self._caught_up()
+        await self._anonymous.run(pause_s=self._config.resync_s)
 
     async def _clean_scratch(self) -> None:
         await self._caught_up()

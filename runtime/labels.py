@@ -49,6 +49,11 @@ def replica_of(task_id: str) -> str:
     return task_id.partition(_BESIDE)[0]
 
 
+def name_beside(task_id: str) -> str:
+    """The name of a further container; "" for the main one."""
+    return task_id.partition(_BESIDE)[2]
+
+
 def is_beside(task_id: str) -> bool:
     """Whether the id is of a container beside the main one."""
     return _BESIDE in task_id

@@ -278,6 +278,7 @@ class _Manifests:
             **fields,
             "name": name,
             "namespace": self._namespace,
+            "image_volumes": "discard",
             "mode": "global" if is_global else "replicated",
             "replicas": 1 if is_global or workload.replicas is None else workload.replicas,
             **({"keep_lost": True, "stable_names": True} if stateful else {}),

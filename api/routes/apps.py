@@ -8,6 +8,7 @@ from msgspec import Meta, Struct
 
 from api import image_checks, image_pins
 from api.access import SEE_ENV, Access, Need
+from api.anonymous_data import loss_warnings
 from api.answer import Answer, Message
 from api.app_updates import update
 from api.call import Call, refuse_problems
@@ -113,6 +114,7 @@ async def deploy(call: Call) -> Answer:
     authorise_data_access(call, spec)
     pins = await image_pins.resolve(call, image_pins.images_of(spec), spec.namespace)
     spec, warnings = pins.spec(spec), [*pins.warnings, *engine_warnings(call, spec)]
+    warnings += await loss_warnings(call, [spec])
     if call.query.boolean(_DRY_RUN.name):
         return await _dry_run(call, spec, warnings, updates=updates)
     outcome = await call.propose(DeployApp(spec=spec))

@@ -260,8 +260,8 @@ async def revert(call: Call) -> Answer:
     pins = await image_pins.resolve(call, images, spec.namespace)
     command = CreateDeployment(app=app.name, change=Change(spec=spec), strategy=pins.strategy(strategy), execute=True)
     recorded = await record(call, command)
-    message = f"Rollback to revision {number} started"
-    return Answer(UpdateAnswer(short(app.name), recorded.deployment_id, message, warnings_of(call, recorded, pins)))
+    message, warnings = f"Rollback to revision {number} started", warnings_of(call, recorded, pins, strategy)
+    return Answer(UpdateAnswer(short(app.name), recorded.deployment_id, message, warnings))
 
 
 def _way_back(app: App, entry: Revision) -> Strategy:

@@ -16,6 +16,7 @@ from api.stacks.wanted import HOOK, Owner, Wanted
 from consensus import data_uses
 from consensus.apply.naming import as_written
 from consensus.apply.rollout import target_spec
+from consensus.model.anonymous_volume import upgraded
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.config_file import ConfigFile
@@ -329,7 +330,7 @@ def _in_order(apps: Mapping[str, AppSpec]) -> Iterator[str]:
 def _is_present(state: State, present: AppSpec, wanted: AppSpec, *, is_unsized: bool) -> bool:
     """`is_unsized`: whether any number of replicas will do."""
     wanted = replace(wanted, replicas=present.replicas) if is_unsized else wanted
-    return _is_same(as_written(state, present), wanted)
+    return _is_same(upgraded(as_written(state, present)), upgraded(wanted))
 
 
 def _is_same(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:

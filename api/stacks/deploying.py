@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from api import data_body, image_pins
 from api.access import SEE_ENV, Access, Need
+from api.anonymous_data import loss_warnings
 from api.answer import encode
 from api.batch import Operation, run_atomically
 from api.body import decode
@@ -20,7 +21,8 @@ from api.secret_values import has_value
 from api.stacks.changes import Misplaced, Planned, changes, deletions, notes_on_volumes
 from api.stacks.notes import Note
 from api.stacks.wanted import Owner, Wanted
-from consensus.features import NAMES_PER_NAMESPACE
+from consensus.features import ANONYMOUS_VOLUMES, NAMES_PER_NAMESPACE
+from consensus.model.anonymous_volume import downgraded
 from consensus.names import key_for
 from consensus.namespaces import homes
 from consensus.outcomes import beyond
@@ -86,6 +88,8 @@ async def deploy(
         apps={name: held.spec(spec) for name, spec in wanted.apps.items()},
         jobs={name: held.spec(spec) for name, spec in wanted.jobs.items()},
     )
+    if call.state.feature_level < ANONYMOUS_VOLUMES:
+        wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
     same_secrets = await _same_secrets(call, namespace, wanted)
 
     def plan() -> list[Planned]:
@@ -110,6 +114,7 @@ async def deploy(
     ignored = [
         *without_effect(call, (replace(spec, networks=[]) for spec in specs)),
         *closed_to_domains(call, specs),
+        *await loss_warnings(call, map(pins.spec, wanted.apps.values())),
     ]
     return Deployed(objects, [*map(str, wanted.notes), *pins.warnings, *call.image_warnings, *ignored])
 

@@ -326,12 +326,13 @@ class ServiceMapping:
         scratch = [_tmpfs(text) for text in service.tmpfs]
         volumes: list[VolumeMount] = []
         binds: list[BindMount] = []
+        anonymous: list[str] = []
         for i, mount in enumerate(service.volumes):
             match mount.type:
                 case "tmpfs":
                     scratch.append(ScratchMount(mount_path=mount.target, memory=True, size=mount.tmpfs.size))
                 case "volume" if mount.source is None:
-                    scratch.append(ScratchMount(mount_path=mount.target))
+                    anonymous.append(mount.target)
                 case "volume":
                     volumes.append(
                         VolumeMount(
@@ -353,6 +354,7 @@ class ServiceMapping:
             "volumes": volumes,
             "binds": binds,
             "scratch": scratch,
+            "anonymous_volumes": anonymous,
             "secrets": [self._data_mount(f"secrets[{i}]", mount) for i, mount in enumerate(service.secrets)],
             "configs": [self._data_mount(f"configs[{i}]", mount) for i, mount in enumerate(service.configs)],
         }

@@ -24,6 +24,7 @@ from api.views.container import (
 from api.views.deployment import deployment_message
 from api.views.fields import same_fields
 from api.views.image_scan import ImageScanView, scans_of_app
+from consensus.anonymous_volumes import loss_warning
 from consensus.apply.naming import as_written
 from consensus.followed_apps import awaits_restart
 from consensus.model.app import App
@@ -180,6 +181,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
         deployment_id: the deployment in progress.
         deployment_message: the progress of that deployment, and what delays it.
         outdated_replicas: how many replicas have yet to be replaced, as after a restart of the app.
+        warnings: which data the loss of a node would lose.
 
     The fields from `entrypoint` on are left out if the app does not set them.
     """
@@ -261,7 +263,10 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     stable_names: bool = False
     aliases: list[str] = field(default_factory=list)
     routes: list[HttpRoute] = field(default_factory=list)
+    anonymous_volumes: list[AbsolutePath] = field(default_factory=list)
+    image_volumes: Literal["keep", "discard"] = "keep"
     image_scans: list[ImageScanView] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 def _running(state: State, task: Task) -> bool:
@@ -328,4 +333,7 @@ def app_detail(state: State, app: App, now_s: float) -> AppDetail:
         revision=app.revision,
         generation=app.generation,
         image_scans=scans_of_app(state, app, now_s),
+        warnings=[warning]
+        if app.name in state.app_volumes and (warning := loss_warning(state, app.name, spec))
+        else [],
     )

@@ -37,7 +37,7 @@ setting.py         settings of the whole cluster
 task.py            tasks; slots.py: their places in an app
 tenant.py          tenants and their quotas
 user.py            users, API keys and revoked tokens
-volume.py          volumes
+volume.py          volumes; anonymous_volume.py: those that no spec names
 wording.py         the words of refusals while nodes of the latest release may be in the cluster
 """
 
@@ -52,6 +52,7 @@ from consensus.apply import (
     access,
     alert,
     alert_receiver,
+    anonymous_volume,
     app,
     backup,
     batch,
@@ -144,6 +145,9 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.CreateVolume: volume.create,
     commands.BindVolume: volume.bind,
     commands.DeleteVolume: volume.delete,
+    commands.ClaimAnonymousVolumes: anonymous_volume.claim,
+    commands.AdoptAnonymousVolumes: anonymous_volume.adopt,
+    commands.EndVolumeAdoption: anonymous_volume.end_adoption,
     commands.CreateBackupSchedule: backup.create,
     commands.UpdateBackupSchedule: backup.update,
     commands.DeleteBackupSchedule: backup.delete,

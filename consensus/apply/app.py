@@ -6,6 +6,7 @@ from heapq import nsmallest
 
 from msgspec.structs import replace
 
+from consensus.anonymous_volumes import slots_with_data
 from consensus.apply.data_pins import newest_versions, pinned, unknown_data
 from consensus.apply.http_route import domain_port_conflict, route_conflict
 from consensus.apply.namespace import foreign
@@ -19,6 +20,7 @@ from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp
 from consensus.draft import Draft
 from consensus.features import APP_EVENTS, TENANTS
 from consensus.followed_apps import following
+from consensus.model.anonymous_volume import AppVolumes
 from consensus.model.app import App, Revision
 from consensus.model.app_spec import AppSpec
 from consensus.model.autoscale import Autoscaled
@@ -228,7 +230,12 @@ def scale(draft: Draft, command: ScaleApp) -> AnyOutcome:
     slots = wanted_by_slot(tasks)
     # If the app must not run twice, a slot is free only after its last replica has been deleted.
     taken = {task.slot for task in tasks} if app.spec.keep_lost else slots
-    created = [mint_task(draft, app, slot).id for slot in free_slots(taken, max(0, command.replicas - len(slots)))]
+    with_data, lacking = slots_with_data(draft.state, app.name), max(0, command.replicas - len(slots))
+    free = free_slots(taken, lacking, with_data)
+    if with_data:
+        # Another slot would have other data, so a slot that is still taken is left to the leader.
+        free = [slot for slot in free_slots(slots, lacking, with_data) if slot not in taken]
+    created = [mint_task(draft, app, slot).id for slot in free]
     removed = surplus(draft.state, slots, command.replicas)
     for task in removed:
         retire(draft, task)
@@ -275,6 +282,9 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
         return not_found("app", command.name)
     end_with_app(draft, app)
     draft.delete_app(app)
+    if app.name in draft.state.app_volumes:
+        # The volumes stay. As with Docker, a new app of this name starts with new ones.
+        draft.delete(AppVolumes, app.name)
     _emit(draft, EventType.APP_DELETED, app)
     for task_id in nsmallest(TASKS_AT_ONCE, draft.state.task_ids_by_app.get(app.name, ())):
         retire(draft, draft.state.tasks[task_id])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from consensus.anonymous_volumes import mounts_of
 from consensus.apply.task import mint_task, retire
 from consensus.commands import CancelMove, MoveTask
 from consensus.draft import Draft
@@ -20,6 +21,8 @@ def begin(draft: Draft, command: MoveTask) -> AnyOutcome:
         return Done()
     app = state.apps.get(task.app)
     if app is None or app.spec.is_global or app.name in state.changing_apps or state.outdated(task):
+        return Done()
+    if mounts_of(state, task):
         return Done()
     if any(other.slot == task.slot and other.id != task.id and other.wanted for other in state.tasks_of_app(app.name)):
         return Done()

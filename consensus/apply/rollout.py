@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from consensus.anonymous_volumes import mounts_passed_on
 from consensus.apply.data_pins import pinned, without_live_pins
 from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import end_unused, serve_app
@@ -23,7 +24,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, steps_of
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
-from consensus.model.strategy import ABTesting, BlueGreen
+from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Strategy
+from consensus.state import State
 
 HISTORY = 20
 """The most revisions in the history of an app. Their specs are kept, too."""
@@ -38,6 +40,7 @@ _NOT_OF_REPLICAS = (
     "rebalance",
     "autoscale",
     "routes",
+    "image_volumes",
 )
 """The fields of a spec that can change without replacing replicas."""
 _WITH_LIVE_PINS = ("secrets", "configs", "init_containers", "sidecars")
@@ -87,6 +90,9 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     deployment = replace(_with_image(app, deployment), replicas=_replicas(app, deployment))
     specs = new_specs(app, deployment)
     same = len(specs) == 1 and alike(app.spec, specs[0])
+    requested = deployment.strategy
+    if not same and must_roll(draft.state, app, specs[0], requested):
+        deployment = replace(deployment, strategy=_in_place(requested))
     if app.standby is not None and not same and _returns_to_standby(draft, app, deployment, specs[0]):
         revisions: tuple[int, ...] = (app.standby.revision,)
         deployment = replace(deployment, forgiven=_without_broken(draft, app, app.standby.revision))
@@ -114,10 +120,31 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         message="",
     )
     emit(draft, EventType.DEPLOYMENT_STARTED, deployment)
+    if requested.manual and not deployment.strategy.manual:
+        message = "the new replicas need the anonymous volumes of the old ones; promote the deployment to replace these"
+        return put_deployment(draft, deployment, status=DeploymentStatus.PAUSED, message=message)
     hooks = deployment.strategy.hooks
     if hooks is not None and hooks.pre is not None:
         return put_deployment(draft, begin_hook(draft, app, deployment, "pre"), message="the pre hook runs")
     return start(draft, app, deployment)
+
+
+def must_roll(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:
+    """Whether a rolling update replaces `strategy`, which would run replicas of `spec` beside the old ones although
+    they need the anonymous volumes of these."""
+    is_single = app.spec.replicas == 1 and not app.spec.is_global
+    runs_beside = isinstance(strategy, BlueGreen) or (isinstance(strategy, Canary) and is_single)
+    return runs_beside and bool(mounts_passed_on(state, app.name, spec))
+
+
+def _in_place(strategy: Strategy) -> RollingUpdate:
+    """A rolling update with the checks and hooks of `strategy`, for replicas that pass on their data.
+
+    The time in which a canary would be watched becomes the time for which the new replica is monitored.
+    """
+    common = {name: getattr(strategy, name) for name in BaseStrategy.__struct_fields__}
+    common["progress_deadline"] = f"{strategy.progress_deadline_s:f}s"
+    return RollingUpdate(**common, monitor=f"{strategy.hold_s:f}s" if strategy.hold_s else None)
 
 
 def _returns_to_standby(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> bool:

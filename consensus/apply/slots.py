@@ -6,6 +6,7 @@ import heapq
 from collections import Counter
 from collections.abc import Iterable
 
+from consensus.anonymous_volumes import slots_with_data
 from consensus.model.task import Task, TaskState
 from consensus.state import State
 
@@ -19,10 +20,11 @@ def wanted_by_slot(tasks: Iterable[Task]) -> dict[int, list[Task]]:
     return slots
 
 
-def free_slots(taken: Iterable[int], count: int) -> list[int]:
-    """The `count` lowest slot numbers, from 1, that are not `taken`."""
+def free_slots(taken: Iterable[int], count: int, preferred: Iterable[int] = ()) -> list[int]:
+    """`count` slot numbers that are not `taken`: first the `preferred` ones, then the lowest, from 1."""
     used = set(taken)
-    slots: list[int] = []
+    slots = [slot for slot in preferred if slot not in used][:count]
+    used.update(slots)
     slot = 0
     while len(slots) < count:
         slot += 1
@@ -45,12 +47,18 @@ def surplus(state: State, slots: dict[int, list[Task]], replicas: int) -> list[T
     """The tasks to remove so that `replicas` slots are left.
 
     Slots that are least useful go first, then those on the node that has the most of them, the highest number first.
+    If replicas have data of their own, their health does not count: a short failure must not decide whose data stays
+    in use.
     """
 
     spec = next((state.specs.get((tasks[0].app, tasks[0].revision)) for tasks in slots.values()), None)
     if spec is not None and spec.has_own_volumes:
         # The first replicas keep their data in use, as in a StatefulSet of Kubernetes.
         return [task for slot in sorted(slots)[replicas:] for task in slots[slot]]
+    with_data = [] if spec is None else [slot for slot in slots_with_data(state, spec.name) if slot in slots]
+    if with_data:
+        by_age = [*with_data, *sorted(slots.keys() - set(with_data))]
+        return [task for slot in by_age[replicas:] for task in slots[slot]]
 
     def worth(task: Task) -> tuple[bool, ...]:
         return usefulness(state, task)

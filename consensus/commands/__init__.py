@@ -31,7 +31,7 @@ setting.py         settings of the whole cluster
 task.py            tasks: the leader's decisions, and the reports of agents
 tenant.py          tenants
 user.py            users and their credentials
-volume.py          volumes
+volume.py          volumes; anonymous_volume.py: those that no spec names
 """
 
 from __future__ import annotations
@@ -55,6 +55,7 @@ from consensus.commands.alert_receiver import (
     UpdateAlertReceiver,
     UpdateSilence,
 )
+from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
 from consensus.commands.app import DeleteApp, DeployApp, PlaceGlobalApp, RestartApp, ScaleApp
 from consensus.commands.backup import (
     BeginBackup,
@@ -236,6 +237,9 @@ AnyCommand = (
     | CreateVolume
     | BindVolume
     | DeleteVolume
+    | ClaimAnonymousVolumes
+    | AdoptAnonymousVolumes
+    | EndVolumeAdoption
     | CreateBackupSchedule
     | UpdateBackupSchedule
     | DeleteBackupSchedule
@@ -333,6 +337,7 @@ AnyCommand = (
 __all__ = [
     "AcknowledgeAlert",
     "AddNode",
+    "AdoptAnonymousVolumes",
     "AdvanceDeployment",
     "AdvancePipelineRun",
     "AnyCommand",
@@ -346,6 +351,7 @@ __all__ = [
     "CancelPipelineRun",
     "ChangeNodeLabels",
     "ChangeSettings",
+    "ClaimAnonymousVolumes",
     "Command",
     "CreateAlertReceiver",
     "CreateApiKey",
@@ -402,6 +408,7 @@ __all__ = [
     "EndPipelineRun",
     "EndRun",
     "EndStandby",
+    "EndVolumeAdoption",
     "EvacuateNode",
     "ExecuteDeployment",
     "ExtendOverlay",

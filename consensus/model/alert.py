@@ -38,6 +38,7 @@ class AlertKind(enum.StrEnum):
     DOMAINS_CLOSED = "domains-closed"
     CERTIFICATE_PROBLEM = "certificate-problem"
     PART_FAILED = "part-failed"
+    DATA_LEFT_BEHIND = "data-left-behind"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

@@ -88,6 +88,8 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             them as ``web-0.web``, also before they get requests, as clustered software needs to.
         aliases: more names under which containers find the replicas: each is a service with the ports of the app's own.
         routes: the domains under which every node leads HTTP clients to the replicas.
+        image_volumes: `keep` makes each `VOLUME` of the images an anonymous volume, unless something else is mounted
+            there. With `discard`, the data is deleted with its container, as in Kubernetes.
     """
 
     mode: Literal["replicated", "global"] = "replicated"
@@ -106,6 +108,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     stable_names: bool = False
     aliases: list[Reference] = field(default_factory=list)
     routes: list[HttpRoute] = field(default_factory=list)
+    image_volumes: Literal["keep", "discard"] = "keep"
 
     def stable_name(self, slot: int) -> str | None:
         """The host name of the replica in `slot`, the first of which is 0; None if the engine chooses it."""

@@ -85,6 +85,8 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
             and `slot` its number in the app, from 1.
         binds: files and directories of the node.
         scratch: empty directories.
+        anonymous_volumes: paths at which each replica has a volume of its own, with a generated name. It starts with
+            the image's files, and the replica's successors find it again. For a job, it is deleted with the attempt.
         secrets, configs: secrets and config files, as files or variables.
         startup_check: until it has passed, the other checks do not run. Too many failures restart the container.
         readiness_check: while it fails, the container gets no requests; it is not restarted. `health_check` then only
@@ -123,6 +125,7 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
     readiness_check: HealthCheck | None = None
     post_start: LifecycleAction | None = None
     pre_stop: LifecycleAction | None = None
+    anonymous_volumes: list[AbsolutePath] = field(default_factory=list)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Checks beyond the types: pairs of field path and what was expected there."""

@@ -150,21 +150,26 @@ class Mounting(Protocol):
     @property
     def scratch(self) -> Sequence[ScratchMount]: ...
 
+    @property
+    def anonymous_volumes(self) -> Sequence[str]: ...
+
 
 def mount_paths(container: Mounting) -> Iterator[tuple[str, str]]:
     """All mounts of a container, as pairs of field path and path in the container."""
     yield from ((f"volumes[{i}]", mount.mount_path) for i, mount in enumerate(container.volumes))
     yield from ((f"binds[{i}]", mount.mount_path) for i, mount in enumerate(container.binds))
     yield from ((f"scratch[{i}]", mount.mount_path) for i, mount in enumerate(container.scratch))
+    yield from ((f"anonymous_volumes[{i}]", path) for i, path in enumerate(container.anonymous_volumes))
 
 
 def mount_problems(container: Mounting) -> Iterator[tuple[str, str]]:
     """Errors in the mounts of one container: pairs of field path and message."""
     taken: set[str] = set()
     for where, path in mount_paths(container):
-        yield from _path_problems(f"{where}.mount_path", path)
+        field = where if where.startswith("anonymous_volumes") else f"{where}.mount_path"
+        yield from _path_problems(field, path)
         if normal(path) in taken:
-            yield f"{where}.mount_path", f"{path} is mounted twice"
+            yield field, f"{path} is mounted twice"
         taken.add(normal(path))
     for i, volume in enumerate(container.volumes):
         yield from _volume_problems(f"volumes[{i}]", volume)

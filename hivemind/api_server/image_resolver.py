@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 import structlog
 import trio
@@ -13,13 +14,23 @@ from consensus.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, RegistryRefused
 from runtime.engine.registry_login import RegistryLogins, host_of, refusal
+from runtime.tasks.image_pulls import ImagePulls
 
 log = structlog.get_logger()
 
 ANSWER_TIMEOUT_S = 5.0
 """How long a deploy waits for the registry. A distant one answers in 1 to 2 s, including its token server."""
+INSPECT_TIMEOUT_S = 1.0
+"""How long a deploy waits for this node's engine to describe an image. That takes a few milliseconds."""
 SILENCE_S = 30.0
 """After a registry did not answer in time, deploys do not wait for it again for this long."""
+
+
+async def image_volumes(engine: Engine, pulls: ImagePulls, image: str, namespace: str) -> Sequence[str] | None:
+    """Implements `api.deps.ImageVolumes`. The result only serves a warning, so a slow engine is not waited for."""
+    with trio.move_on_after(INSPECT_TIMEOUT_S), suppress(EngineError):
+        return (await engine.ensure_image(pulls.name_on_engine(image, namespace), policy="never")).volumes
+    return None
 
 
 class ImageResolver:

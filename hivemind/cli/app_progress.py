@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from hivemind.cli.diagnosis import explain, is_failing
 from hivemind.cli.exits import Exit, goes_on
+from hivemind.cli.output import warn
 from hivemind.cli.progress import Bar, bar
 from hivemind.cli.rollout_progress import wait_for_rollout
 from hivemind.cli.session import Session
@@ -39,6 +40,7 @@ class _Result(Struct, frozen=True):
         is_final: whether waiting does not help.
         look_again_s: when the result may be another one without any event.
         running: the containers that run, each with the number of its restarts.
+        warnings: about the app, once it runs. Only then may the cluster know the volumes of its images.
     """
 
     problem: str | None
@@ -46,6 +48,7 @@ class _Result(Struct, frozen=True):
     is_final: bool = False
     look_again_s: float = 0.0
     running: Running = frozenset()
+    warnings: tuple[str, ...] = ()
 
 
 def wait_for_replicas(session: Session, name: str, timeout_s: float) -> None:
@@ -62,6 +65,8 @@ def wait_for_replicas(session: Session, name: str, timeout_s: float) -> None:
             click.echo(f"hivemind: {name} {outcome}: {result.problem}", err=True)
             explain(session, name)
             sys.exit(Exit.GENERAL)
+    for text in result.warnings if session.output == "table" else ():
+        warn(text)
     if result.rollout:
         wait_for_rollout(session, result.rollout, timeout_s)
         wait_for_replicas(session, name, timeout_s)
@@ -102,7 +107,7 @@ async def _look(client: Client, name: str, progress: Bar, proven: Running = froz
     is_complete = len(ready) == wanted == len(containers) and not (unplaced or outdated)
     if is_complete and not unproven:
         progress.update(done, wanted, f"{name}: {'running' if wanted else 'stopped'}")
-        return _Result(None)
+        return _Result(None, warnings=tuple(app.get("warnings", ())) if wanted else ())
     progress.update(done, wanted, f"{name}: {waits_for}")
     lost = any(_is_lost(c, app["restart"]) for c in containers)
     up = max(done - len(unproven), 0)

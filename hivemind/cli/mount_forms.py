@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-_VOLUME_FORM = "NAME|/HOST/PATH:PATH[:ro|:shared]"
+_VOLUME_FORM = "[NAME:|/HOST/PATH:]PATH[:ro|:shared]"
 _TMPFS_FORM = "PATH[:size=SIZE]"
 _DATA_FORM = "NAME[:PATH]|VARIABLE=NAME"
 _MODES: dict[str, dict[str, bool]] = {"": {}, "rw": {}, "ro": {"read_only": True}, "shared": {"shared": True}}
@@ -30,6 +30,8 @@ class _Mount(click.types.StringParamType):
         read_only = {"": True, "true": True, "1": True, "false": False, "0": False}.get(
             parts.pop("readonly", parts.pop("ro", "false"))
         )
+        if kind == "volume" and not (source or parts) and read_only is False:
+            return target
         if kind not in ("volume", "bind") or parts or not source or read_only is None:
             self.fail(f"expected type=volume|bind,source=SOURCE,target=PATH[,readonly], got {value!r}", param, ctx)
         return f"{source}:{target}:ro" if read_only else f"{source}:{target}"
@@ -58,7 +60,7 @@ MOUNT_OPTIONS = (
         multiple=True,
         type=_Mount(),
         metavar=_VOLUME_FORM,
-        help="Mount a volume, or a file or directory of the node, at PATH (repeatable).",
+        help="Mount a volume, an anonymous volume, or a file or directory of the node, at PATH (repeatable).",
     ),
     click.option(
         "--tmpfs", multiple=True, metavar=_TMPFS_FORM, help="Mount an empty directory in memory at PATH (repeatable)."
@@ -68,7 +70,7 @@ MOUNT_OPTIONS = (
 
 
 def mounts(volumes: Sequence[tuple[str, Any]], tmpfs: Sequence[tuple[str, Any]] = ()) -> dict[str, list[Any]]:
-    """The fields `volumes`, `binds` and `scratch` of a spec, those with mounts.
+    """The fields `volumes`, `anonymous_volumes`, `binds` and `scratch` of a spec, those with mounts.
 
     `volumes` and `tmpfs` are pairs of a field or flag, for messages, and a short form. Long forms are returned as they
     are. Raises click.UsageError.
@@ -91,7 +93,12 @@ def add_mounts(
     configs: Sequence[str],
 ) -> None:
     """Replace the mounts of the spec `body` that the flags set."""
-    body.update(mounts([("--volume", text) for text in volumes], [("--tmpfs", text) for text in tmpfs]))
+    given = mounts([("--volume", text) for text in volumes], [("--tmpfs", text) for text in tmpfs])
+    if isinstance(body.get("anonymous_volumes"), list):
+        # A mount at the path of an anonymous volume takes its place.
+        taken = [mount["mount_path"] for name in ("volumes", "binds", "scratch") for mount in given.get(name, ())]
+        body["anonymous_volumes"] = [path for path in body["anonymous_volumes"] if path not in taken]
+    body.update(given)
     if secrets:
         body["secrets"] = [_data("--secret", text) for text in secrets]
     if configs:
@@ -103,8 +110,9 @@ def expand_mounts(body: dict[str, Any]) -> None:
     short: Mapping[str, Any] = {name: body[name] for name in ("volumes", "scratch") if isinstance(body.get(name), list)}
     items = {name: [(f"{name}[{i}]", item) for i, item in enumerate(short[name])] for name in short}
     long = mounts(items.get("volumes", []), items.get("scratch", []))
-    if "binds" in long and isinstance(body.get("binds"), list):
-        long["binds"] = [*body["binds"], *long["binds"]]
+    for name in ("binds", "anonymous_volumes"):
+        if name in long and isinstance(body.get(name), list):
+            long[name] = [*body[name], *long[name]]
     body.update({name: [] for name in short} | long)
     for name in ("secrets", "configs"):
         if isinstance(data := body.get(name), list):
@@ -121,7 +129,9 @@ def _data(where: str, text: str) -> dict[str, Any]:
     return {"name": name, **({"target": path} if path else {})}
 
 
-def _volume(where: str, text: str) -> tuple[str, dict[str, Any]]:
+def _volume(where: str, text: str) -> tuple[str, dict[str, Any] | str]:
+    if text.startswith("/") and ":" not in text:
+        return "anonymous_volumes", text
     source, _, rest = text.partition(":")
     path, _, mode = rest.partition(":")
     is_bind = source.startswith("/")

@@ -77,8 +77,17 @@ def warned(output: str, answer: dict[str, Any]) -> dict[str, Any]:
     """Returns `answer`. For tables, moves its warnings to standard error; JSON and YAML keep them."""
     if output == "table":
         for text in answer.pop("warnings", ()):
-            remark(f"warning: {text}")
+            warn(text)
     return answer
+
+
+def warn(text: str) -> None:
+    """Prints a warning on standard error, once in a command."""
+    context = click.get_current_context(silent=True)
+    printed = set() if context is None else context.meta.setdefault("hivemind.warnings", set())
+    if text not in printed:
+        printed.add(text)
+        remark(f"warning: {text}")
 
 
 def as_yaml(data: Any) -> str:

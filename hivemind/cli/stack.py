@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from hivemind.cli.compose_files import default_files, stack_of
 from hivemind.cli.listing import all_rows
 from hivemind.cli.logs import LogSource, log_options, print_all_logs, print_logs
-from hivemind.cli.output import show
+from hivemind.cli.output import show, warn
 from hivemind.cli.seconds import Seconds
 from hivemind.cli.session import Session, details_options, session_options
 from hivemind.cli.spec_file import read
@@ -322,7 +322,7 @@ def _put(
     body = {"compose": project.document, "source": source, "prune": prune, "dry_run": dry_run}
     answer = session.ask(lambda client: client.put(f"/stacks/{path_part(project.name)}", body))
     for warning in () if quiet else answer["warnings"]:
-        click.echo(f"warning: {warning}", err=True)
+        warn(warning)
     return dict(answer)
 
 

@@ -31,7 +31,7 @@ from consensus.proposer import ClusterProposer
 from consensus.raft import RaftConfig, RaftNode
 from hivemind.api_server import upkeep
 from hivemind.api_server.compose_files import read_compose_file
-from hivemind.api_server.image_resolver import ImageResolver
+from hivemind.api_server.image_resolver import ImageResolver, image_volumes
 from hivemind.api_server.installer import Installer
 from hivemind.api_server.nodes import ApiNodes
 from hivemind.api_server.planning import Planner
@@ -663,6 +663,7 @@ def _api_deps(
         render_metrics=figures.render,
         plan_deploy=Planner(core.machine, membership),
         resolve_image=ImageResolver(core.engine, logins, lambda: core.machine.state, now_s=trio.current_time),
+        image_volumes=partial(image_volumes, core.engine, images.pulls),
         read_compose_file=read_compose_file,
         charts=charts,
         registry=images.distribution.answer,

@@ -21,7 +21,7 @@ from consensus.state import State
 from hivemind.orchestrator.alerts import raise_alert
 from runtime.supervision.containment import collect
 
-_OF_APPS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED)
+_OF_APPS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED, AlertKind.DATA_LEFT_BEHIND)
 _OF_CONDITIONS = {
     ConditionKind.ENGINE_UNAVAILABLE: AlertKind.ENGINE_UNAVAILABLE,
     ConditionKind.DISK_FULL: AlertKind.DISK_FULL,
@@ -62,6 +62,7 @@ def plan(state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = Tr
         failed_rollout = None if app is None else _rollout_problem(state, app)
         yield from update(state, AlertKind.APP_FAILING, name, failing, wall_s, refresh=refresh)
         yield from update(state, AlertKind.ROLLOUT_FAILED, name, failed_rollout, wall_s, refresh=refresh)
+        yield from update(state, AlertKind.DATA_LEFT_BEHIND, name, _data_problem(state, name), wall_s, refresh=refresh)
 
     commands = collect("app", sorted({*apps, *apps_with_alerts(state)}), plan_app)
     problems = dict(_node_problems(state))
@@ -77,7 +78,7 @@ def plan(state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = Tr
 
 
 def apps_with_alerts(state: State) -> Iterator[str]:
-    """The names of apps with an alert; twice if an app has both kinds."""
+    """The names of apps with an alert; once for each of their alerts."""
     for alert in state.alerts.values():
         kind, name = alert.topic
         if kind in _OF_APPS:
@@ -173,6 +174,24 @@ def _is_steady(state: State, app: App, wall_s: float) -> bool:
         if task.serving_since_s is None or wall_s - task.serving_since_s < STEADY_S:
             return False
     return True
+
+
+def _data_problem(state: State, app: str) -> Problem | None:
+    """The anonymous volumes that replicas had to leave, until a user deletes them or mounts them by name."""
+    row = state.app_volumes.get(app)
+    if row is None or not row.left_behind:
+        return None
+    named = {mount.name for mount in state.apps[app].spec.all_volumes}
+    left = [state.volumes[name] for name in row.left_behind if name in state.volumes and name not in named]
+    if not left:
+        return None
+    places = ", ".join(f"{volume.name} on {volume.node_id}" for volume in left[-_REASONS:])
+    more = f" and {len(left) - _REASONS} more" if len(left) > _REASONS else ""
+    message = (
+        f"replicas of {app} run without their earlier data, which stays in volume {places}{more}:"
+        " mount it by its name to return to it, or delete it with `hivemind volume rm`"
+    )
+    return Problem(Severity.WARNING, f"app/{app}", message)
 
 
 def _rollout_problem(state: State, app: App) -> Problem | None:

@@ -36,7 +36,8 @@ Request = tuple[Task, PendingTask]
 
 def basis(state: State) -> tuple[Any, ...]:
     """The parts of the state that placement depends on. While they are the same objects, its decisions are the same."""
-    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.volumes, state.settings)
+    anonymous = state.app_volumes, state.task_volumes
+    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.volumes, state.settings, *anonymous)
 
 
 def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = None) -> list[PlaceTasks | RemoveTasks]:
@@ -115,13 +116,14 @@ def _one_writer_each(
 ) -> list[tuple[Request, Placement]]:
     """Of the new tasks that must not write to a volume together, the first gets its node, and the others wait."""
     allowed: list[tuple[Request, Placement]] = []
-    writers: dict[str, list[Task]] = {}
+    writers: dict[tuple[str, str], list[Task]] = {}
     for (task, wish), decision in zip(pending, decisions, strict=True):
-        if decision.node_id is not None and state.spec_of(task).written_volumes:
-            placed = writers.setdefault(task.app, [])
+        if decision.node_id is not None and (written := state.spec_of(task).written_volumes):
+            placed = (other for name in written for other in writers.get((task.app, name), ()))
             other = next((other for other in placed if contested(state, task, other)), None)
             if other is None:
-                placed.append(task)
+                for name in written:
+                    writers.setdefault((task.app, name), []).append(task)
             else:
                 decision = _waiting(task, AwaitsWriter(other.id, contested(state, task, other)))
         allowed.append(((task, wish), decision))

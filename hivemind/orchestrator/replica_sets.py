@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from consensus.anonymous_volumes import slots_with_data
 from consensus.apply.slots import free_slots, surplus, wanted_by_slot
 from consensus.model.app import App
 from consensus.model.deployment import Share, shares
@@ -69,7 +70,8 @@ def _make(state: State, app: App, wanted: list[Share], slots: dict[int, list[Tas
         missing = [slot for slot in places if slot not in slots]
     else:
         excess = surplus(state, slots, replicas) if len(slots) > replicas else []
-        missing = free_slots(slots, replicas - len(slots)) if len(slots) < replicas else []
+        lacking = replicas - len(slots)
+        missing = free_slots(slots, lacking, slots_with_data(state, app.name)) if lacking > 0 else []
     dropped = {task.slot for task in excess}
     kept = {slot: tasks for slot, tasks in slots.items() if slot not in dropped}
     if len(wanted) == 1:

@@ -158,6 +158,7 @@ class ContainerState(Struct, frozen=True, kw_only=True):
         port_map: container port → port at `address`. The numbers are equal if the container has its own address.
         writes: the sources of the mounts that are not read-only: the engine's names of volumes, and host paths.
         network_of: the id of the container whose network this one shares. The addresses and ports are that one's.
+        image_volumes: the names of the volumes that the engine itself made for the image's `VOLUME` paths, by path.
     """
 
     engine_id: str
@@ -178,6 +179,7 @@ class ContainerState(Struct, frozen=True, kw_only=True):
     pid: int | None = None
     writes: frozenset[str] = frozenset()
     network_of: str | None = None
+    image_volumes: Mapping[str, str] = {}
 
 
 class CpuTime(Struct, frozen=True, array_like=True):
@@ -257,6 +259,7 @@ class ImageRef(Struct, frozen=True, kw_only=True):
     Attributes:
         digest: the registry's (`sha256:…`); None if the image is not from a registry.
         pulled: whether this request has brought the image to the engine.
+        volumes: the paths of its `VOLUME` instructions.
     """
 
     image_id: str
@@ -264,6 +267,7 @@ class ImageRef(Struct, frozen=True, kw_only=True):
     architecture: str
     health_check: ImageCheck | None = None
     pulled: bool = False
+    volumes: tuple[str, ...] = ()
 
 
 class StoredImage(Struct, frozen=True, kw_only=True):

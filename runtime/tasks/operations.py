@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
+from typing import Any
 
 import trio
 from msgspec.structs import replace
 
+from consensus.model.anonymous_volume import mounted
+from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.node import NodeFacts
 from consensus.model.volume_data import VolumeBusy
@@ -32,6 +35,7 @@ from runtime.tasks.effects import Create, EnsureImage, Inspect, Operation, Remov
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 from runtime.tasks.inputs import Failed, Progressed, Succeeded
 from runtime.tasks.side_specs import SideSpec
+from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.container_files import ContainerFiles
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.scratch_keeper import ScratchKeeper
@@ -44,6 +48,7 @@ class Operations:
 
     Args:
         now_s: the wall clock.
+        container: returns the last known state of a task's container.
         attach: returns the network for a new container.
         doubt: called when the engine did not answer.
         facts: decide which image architectures this machine can run; without them, all images are tried.
@@ -61,7 +66,9 @@ class Operations:
         node_id: str,
         volumes: VolumeProvider,
         scratch: ScratchKeeper,
+        anonymous: AnonymousVolumes,
         now_s: Callable[[], float],
+        container: Callable[[str], ContainerState | None],
         attach: Attach,
         doubt: Callable[[], None],
         facts: NodeFacts | None = None,
@@ -69,6 +76,7 @@ class Operations:
         data: DataDelivery | None = None,
         images: ImagePulls | None = None,
     ) -> None:
+        self._container = container
         self._doubt = doubt
         self._facts = facts
         self._kept_logs = kept_logs
@@ -76,6 +84,7 @@ class Operations:
         self._engine = engine
         self._volumes = volumes
         self._scratch = scratch
+        self._anonymous = anonymous
         self._files = ContainerFiles(engine, volumes, scratch)
         self._attach = attach
         self._cluster_id = cluster_id
@@ -90,12 +99,17 @@ class Operations:
         try:
             if isinstance(operation, EnsureImage):
                 return await self._ensure_image(operation, progressed)
+            if isinstance(operation, Create):
+                operation = await self._claim_volumes(operation, progressed)
+            elif isinstance(operation, Start):
+                operation = replace(operation, spec=self._as_created(operation))
             with self._volumes.uses.starting(_mounted(operation)):
                 async with self._limit(operation):
                     container = await self._container_after(operation)
             if isinstance(operation, Start):
                 # Outside the limit, so that the next start does not wait for this answer.
                 container = await self._engine.inspect(operation.engine_id)
+                self._anonymous.note_start(container)
             return Succeeded(number, container=container)
         except VolumeBusy as error:
             return Failed(number, str(error), not_now=True)
@@ -143,6 +157,46 @@ class Operations:
             raise ForeignImage(operation.image, image.architecture, self._facts.architecture)
         return Succeeded(operation.number, image_id=image.image_id)
 
+    async def _claim_volumes(self, operation: Create, progressed: Callable[[Progressed], None]) -> Create:
+        """The operation with the container's anonymous volumes, once they have their data."""
+        spec, task_id = operation.spec, operation.task.id
+        # A container that is created again after a restart of the daemon has had no EnsureImage.
+        image = self._images.resolved(spec.pinned_image) or await self._images.ensure(
+            ImageRequest(spec.pinned_image, spec.namespace, "never" if spec.pull_policy == "never" else "missing"),
+            lambda _: None,
+        )
+        await self._anonymous.claim(task_id, image.volumes)
+        spec = self._with_claimed(task_id, spec)
+        await self._anonymous.wait_for_data(
+            labels.replica_of(task_id),
+            [mount.name for mount in spec.volumes],
+            lambda message, wait: progressed(Progressed(operation.number, message, wait)),
+        )
+        return replace(operation, spec=spec)
+
+    def _with_claimed(self, task_id: str, spec: AppSpec) -> AppSpec:
+        """The spec of a container with the anonymous volumes that it has got."""
+        mounts, name = self._anonymous.claimed(task_id), labels.name_beside(task_id)
+        return _changed(spec, lambda container: mounted(container, name, mounts)) if mounts else spec
+
+    def _as_created(self, operation: Start) -> AppSpec:
+        """The spec with the volumes that the container mounts. Adopted volumes are mounted only by its successors."""
+        spec = self._with_claimed(operation.task_id, operation.spec)
+        own = [mount for mount in spec.volumes if not self._anonymous.awaits_data(mount.name)]
+        return spec if own == spec.volumes else _changed(spec, lambda container: replace(container, volumes=own))
+
+    async def _remove(self, operation: Remove) -> None:
+        """Remove a container, but not the data that its successors need."""
+        former, engine_id = operation.former, operation.engine_id
+        known = None if former is None else self._container(former.task.id)
+        # The state that the agent notes when it creates a container lacks the engine's own volumes.
+        if known is None or known.engine_id != engine_id or known.started_at_s is None:
+            known = await self._engine.inspect(engine_id)
+        with_volumes = await self._anonymous.before_removal(known)
+        if self._kept_logs is not None and (operation.failed or former is not None):
+            await self._kept_logs.keep(self._engine, engine_id, former, failed=operation.failed)
+        await self._engine.remove(engine_id, force=True, volumes=with_volumes)
+
     async def _container_after(self, operation: Operation) -> ContainerState | None:
         match operation:
             case Create():
@@ -162,10 +216,9 @@ class Operations:
                 return container
             case Stop(_, engine_id, grace_s):
                 await self._engine.stop(engine_id, grace_s=grace_s)
-            case Remove(_, engine_id, failed, former):
-                if self._kept_logs is not None and (failed or former is not None):
-                    await self._kept_logs.keep(self._engine, engine_id, former, failed=failed)
-                await self._engine.remove(engine_id, force=True, volumes=True)
+            case Remove():
+                await self._remove(operation)
+                self._anonymous.note_removal()
         return None
 
     async def _deliver(self, task_id: str, settings: ContainerSettings) -> Delivered:
@@ -209,6 +262,12 @@ class Operations:
                 raise
             return existing
         return _created(engine_id, wanted, self._now_s())
+
+
+def _changed(spec: AppSpec, change: Callable[[Any], Any]) -> AppSpec:
+    """The result of `change` for the spec of a container. That of a sidecar has its settings twice."""
+    changed: AppSpec = change(spec)
+    return replace(changed, container=change(changed.container)) if isinstance(changed, SideSpec) else changed
 
 
 def _mounted(operation: Operation) -> list[str]:

@@ -2,6 +2,8 @@
 
 mounts       pure: maps a container's mounts to those of the engine, and the cluster's volumes to the engine's options
 scratch      pure: the engine's volumes for scratch directories; `scratch_keeper` creates and removes them
+anonymous    gets the volumes for images' `VOLUME` paths and anonymous volumes, and adopts those of older containers
+engine_copy  copies one volume of the engine into another
 container_files  prepares what a container finds in its file system
 host_paths   reports which of the paths that containers mount exist on this node
 provider     creates the engine's volumes before a container mounts them

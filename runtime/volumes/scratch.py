@@ -3,6 +3,9 @@
 A directory on disk is an engine's volume, so that it outlives its container. So is a directory in memory with a name,
 which several containers may share; the engine keeps its files while a container that mounts it runs. A directory in
 memory without a name is a tmpfs of its container.
+
+The anonymous volumes of jobs and hooks end with their attempt, so they are handled here, too. Those of replicas have
+become named volumes by then (see `anonymous`).
 """
 
 from __future__ import annotations
@@ -18,10 +21,13 @@ from runtime.engine.base import Mount
 
 
 class ScratchVolume(Struct, frozen=True):
-    """An engine's volume for a scratch directory, with the options of the engine's `local` driver."""
+    """An engine's volume for a scratch directory, with the options of the engine's `local` driver.
+
+    `mode` is None if the directory gets the permissions that it has in the image.
+    """
 
     name: str
-    mode: int
+    mode: int | None
     options: Mapping[str, str]
 
 
@@ -31,6 +37,8 @@ def scratch_volumes(container: Mounting, task_id: str, name: str = "") -> Iterat
         if not _is_tmpfs(mount):
             engine_name, mode = _engine_name(mount, task_id, name, i), _mode(mount)
             yield ScratchVolume(engine_name, mode, _memory_options(mount, mode) if mount.memory else {})
+    for i in range(len(container.anonymous_volumes)):
+        yield ScratchVolume(_anonymous_name(task_id, name, i), None, {})
 
 
 def scratch_mounts(container: Mounting, task_id: str, name: str = "") -> Iterator[Mount]:
@@ -41,6 +49,12 @@ def scratch_mounts(container: Mounting, task_id: str, name: str = "") -> Iterato
         else:
             source = _engine_name(mount, task_id, name, i)
             yield Mount(kind="volume", source=source, target=mount.mount_path, is_scratch=True)
+    for i, path in enumerate(container.anonymous_volumes):
+        yield Mount(kind="volume", source=_anonymous_name(task_id, name, i), target=path)
+
+
+def _anonymous_name(task_id: str, container: str, index: int) -> str:
+    return labels.scratch_name(task_id, f"{container}A{index}")
 
 
 def _is_tmpfs(mount: ScratchMount) -> bool:

@@ -18,9 +18,21 @@ log = structlog.get_logger()
 
 
 class ScratchKeeper:
-    """`is_here(task_id)`: whether the task is on this node, or has containers here."""
+    """`is_here(task_id)`: whether the task is on this node, or has containers here.
 
-    def __init__(self, engine: Engine, *, cluster_id: str, node_id: str, is_here: Callable[[str], bool]) -> None:
+    `is_adopted(name)`: whether the engine's volume has turned out to be an anonymous volume, whose data must stay.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        *,
+        cluster_id: str,
+        node_id: str,
+        is_here: Callable[[str], bool],
+        is_adopted: Callable[[str], bool],
+    ) -> None:
+        self._is_adopted = is_adopted
         self._engine = engine
         self._own = {**labels.own_labels(cluster_id, node_id), labels.SCRATCH: "yes"}
         self._is_here = is_here
@@ -32,7 +44,7 @@ class ScratchKeeper:
         self, container: Mounting, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
     ) -> None:
         """Create the volumes that do not exist yet. The arguments are those of `ContainerFiles.provide`."""
-        if not container.scratch:
+        if not (container.scratch or container.anonymous_volumes):
             return
         has_memory = self._engine.name != "process"
         for i, mount in enumerate(container.scratch):
@@ -43,7 +55,7 @@ class ScratchKeeper:
             own = {**self._own, labels.TASK: task_id}
             options = wanted.options if has_memory else {}
             volume = await self._engine.create_volume(wanted.name, labels=own, options=options)
-            if not options:
+            if not options and wanted.mode is not None:
                 await self._engine.set_access(volume, Access(mode=wanted.mode, gid=fs_group), image=image)
 
     def ended(self, task_id: str) -> None:
@@ -75,6 +87,8 @@ class ScratchKeeper:
                 task_id = volume.labels.get(labels.TASK, "")
                 if self._is_here(task_id):
                     self._tasks.add(task_id)
+                    continue
+                if self._is_adopted(volume.name):
                     continue
                 try:
                     await self._engine.remove_volume(volume.name)

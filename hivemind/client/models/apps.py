@@ -294,7 +294,10 @@ class AppDetail(App, frozen=True, kw_only=True):
     stable_names: bool = False
     aliases: list[str] = field(default_factory=list)
     routes: list[dict[str, Any]] = field(default_factory=list)
+    anonymous_volumes: list[str] = field(default_factory=list)
+    image_volumes: str = ""
     image_scans: list[ImageScan] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 class Scaled(Struct, frozen=True, kw_only=True):

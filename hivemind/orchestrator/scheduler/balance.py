@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from immutables import Map
 from msgspec import Struct
 
+from consensus.anonymous_volumes import mounts_of
 from consensus.model.affinity import affinity_labels, parse_affinity
 from consensus.model.app import App
 from consensus.model.node import Node
@@ -238,6 +239,8 @@ class Balancer:
         if any(mount.name in self._local for mount in spec.all_volumes) or written_alone(state, app, spec):
             return False
         tasks = self._wanted(app)
+        if app.name in state.app_volumes and any(mounts_of(state, task) for task in tasks):
+            return False
         return len(tasks) == spec.replicas and all(
             task.serving and not state.outdated(task) and not self._failed_lately(task) for task in tasks
         )

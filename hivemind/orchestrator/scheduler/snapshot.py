@@ -88,7 +88,7 @@ def pending_tasks(state: State) -> list[tuple[Task, PendingTask]]:
     pending = []
     for task in tasks:
         spec = state.specs[task.app, task.revision]
-        slot = task.slot if spec.has_own_volumes else 0
+        slot = task.slot if spec.has_own_volumes or task.app in state.app_volumes else 0
         key = (task.app, task.revision, slot)
         demand = demands.get(key)
         if demand is None:

@@ -5,6 +5,7 @@ Source: Engine API, ImageInspect, ImageCreate, DistributionInspect.
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -37,7 +38,13 @@ def image_ref(document: Mapping[str, Any]) -> ImageRef:
         digest=digests[0].partition("@")[2] if digests else None,
         architecture=image.architecture,
         health_check=_image_check(image.config or ImageConfig()),
+        volumes=_volume_paths(image.config or ImageConfig()),
     )
+
+
+def _volume_paths(config: ImageConfig) -> tuple[str, ...]:
+    """The `VOLUME` paths as the engine mounts them: a relative one begins at the root."""
+    return tuple(sorted({posixpath.normpath("/" + path.lstrip("/")) for path in config.volumes or ()}))
 
 
 def _image_check(config: ImageConfig) -> ImageCheck | None:

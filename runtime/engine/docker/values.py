@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from consensus.model.container_access import ContainerStats
 from consensus.model.container_values import HOST_GATEWAY
+from consensus.model.mounts import normal
 from runtime.engine.base import (
     OF_CONTAINER,
     ContainerSpec,
@@ -58,6 +59,7 @@ _DEFAULT_LOG_DRIVER = "json-file"
 _ALL_PATHS = "systempaths=unconfined"
 _ALL_WRITE = 0o1777
 _PART_OF_VOLUME = re.compile(r"/volumes/([^/]+)/_data/")
+_RANDOM_NAME = re.compile(r"[0-9a-f]{64}")
 _SHARES_PER_CORE = 1024
 _MIN_SHARES = 2
 _DEFAULT_STOP_TIMEOUT_S = 10
@@ -304,7 +306,17 @@ def container_state(
         pid=state.pid or None,
         writes=frozenset(map(_source, filter(_writes, container.mounts or ()))),
         network_of=_network_of(container.host_config),
+        image_volumes=_image_volumes(container),
     )
+
+
+def _image_volumes(container: Container) -> dict[str, str]:
+    """The volumes with a random name that were not asked for. Those of `_tmpfs` have such names, too."""
+    requested = {normal(mount.target) for mount in container.host_config.mounts or ()}
+    unnamed = (
+        mount for mount in container.mounts or () if mount.type == "volume" and _RANDOM_NAME.fullmatch(mount.name)
+    )
+    return {path: mount.name for mount in unnamed if (path := normal(mount.destination)) not in requested}
 
 
 def _network_of(host: HostConfig) -> str | None:

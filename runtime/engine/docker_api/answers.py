@@ -86,9 +86,14 @@ class ContainerConfig(Struct, rename="pascal"):
     stop_timeout: int | None = None
 
 
+class RequestedMount(Struct, rename="pascal"):
+    target: str = ""
+
+
 class HostConfig(Struct, rename="pascal"):
     network_mode: str = ""
     cgroup_parent: str | None = None
+    mounts: list[RequestedMount] | None = None
 
 
 class Endpoint(Struct, rename="pascal"):
@@ -111,6 +116,7 @@ class MountPoint(Struct, rename="pascal"):
     type: str
     name: str = ""
     source: str = ""
+    destination: str = ""
     rw: bool = field(name="RW", default=True)
 
 
@@ -221,6 +227,7 @@ class Healthcheck(Struct, rename="pascal"):
 class ImageConfig(Struct, rename="pascal"):
     healthcheck: Healthcheck | None = None
     shell: list[str] | None = None
+    volumes: dict[str, Any] | None = None
 
 
 class RootFs(Struct, rename="pascal"):

@@ -35,6 +35,7 @@ type Deployment struct {
 	ReadinessCheck     *HealthCheck      `json:"readiness_check,omitempty"`
 	PostStart          *LifecycleAction  `json:"post_start,omitempty"`
 	PreStop            *LifecycleAction  `json:"pre_stop,omitempty"`
+	AnonymousVolumes   []string          `json:"anonymous_volumes,omitempty"`
 	Name               string            `json:"name"`
 	Namespace          string            `json:"namespace,omitempty"`
 	Image              string            `json:"image"`
@@ -105,6 +106,9 @@ type Deployment struct {
 	Aliases []string `json:"aliases,omitempty"`
 	// Routes: the domains under which every node leads HTTP clients to the replicas.
 	Routes []HttpRoute `json:"routes,omitempty"`
+	// ImageVolumes: keep makes each VOLUME of the images an anonymous volume, unless something else is mounted there.
+	// With discard, the data is deleted with its container, as in Kubernetes.
+	ImageVolumes string `json:"image_volumes,omitempty"`
 
 	rest string // of a newer server
 }
@@ -309,35 +313,36 @@ type Toleration struct {
 // SideContainer is a container beside the main one. All containers of a replica share an address, localhost and a host
 // name. The fields have the same meanings as those of an app. Checks need a port.
 type SideContainer struct {
-	Entrypoint     []string          `json:"entrypoint,omitempty"`
-	WorkingDir     string            `json:"working_dir,omitempty"`
-	User           string            `json:"user,omitempty"`
-	GroupAdd       []Quantity        `json:"group_add,omitempty"`
-	ReadOnly       bool              `json:"read_only,omitempty"`
-	CapAdd         []string          `json:"cap_add,omitempty"`
-	CapDrop        []string          `json:"cap_drop,omitempty"`
-	Privileged     bool              `json:"privileged,omitempty"`
-	SecurityOpt    []string          `json:"security_opt,omitempty"`
-	Devices        []string          `json:"devices,omitempty"`
-	Ulimits        map[string]any    `json:"ulimits,omitempty"`
-	PidsLimit      *int              `json:"pids_limit,omitempty"`
-	ShmSize        Quantity          `json:"shm_size,omitempty"`
-	MemswapLimit   Quantity          `json:"memswap_limit,omitempty"`
-	Cpuset         string            `json:"cpuset,omitempty"`
-	OomScoreAdj    *int              `json:"oom_score_adj,omitempty"`
-	StdinOpen      bool              `json:"stdin_open,omitempty"`
-	Init           bool              `json:"init,omitempty"`
-	Logging        *LogRotation      `json:"logging,omitempty"`
-	PullPolicy     string            `json:"pull_policy,omitempty"`
-	EnvFields      map[string]string `json:"env_fields,omitempty"`
-	Binds          []BindMount       `json:"binds,omitempty"`
-	Scratch        []ScratchMount    `json:"scratch,omitempty"`
-	Secrets        []DataMount       `json:"secrets,omitempty"`
-	Configs        []DataMount       `json:"configs,omitempty"`
-	StartupCheck   *HealthCheck      `json:"startup_check,omitempty"`
-	ReadinessCheck *HealthCheck      `json:"readiness_check,omitempty"`
-	PostStart      *LifecycleAction  `json:"post_start,omitempty"`
-	PreStop        *LifecycleAction  `json:"pre_stop,omitempty"`
+	Entrypoint       []string          `json:"entrypoint,omitempty"`
+	WorkingDir       string            `json:"working_dir,omitempty"`
+	User             string            `json:"user,omitempty"`
+	GroupAdd         []Quantity        `json:"group_add,omitempty"`
+	ReadOnly         bool              `json:"read_only,omitempty"`
+	CapAdd           []string          `json:"cap_add,omitempty"`
+	CapDrop          []string          `json:"cap_drop,omitempty"`
+	Privileged       bool              `json:"privileged,omitempty"`
+	SecurityOpt      []string          `json:"security_opt,omitempty"`
+	Devices          []string          `json:"devices,omitempty"`
+	Ulimits          map[string]any    `json:"ulimits,omitempty"`
+	PidsLimit        *int              `json:"pids_limit,omitempty"`
+	ShmSize          Quantity          `json:"shm_size,omitempty"`
+	MemswapLimit     Quantity          `json:"memswap_limit,omitempty"`
+	Cpuset           string            `json:"cpuset,omitempty"`
+	OomScoreAdj      *int              `json:"oom_score_adj,omitempty"`
+	StdinOpen        bool              `json:"stdin_open,omitempty"`
+	Init             bool              `json:"init,omitempty"`
+	Logging          *LogRotation      `json:"logging,omitempty"`
+	PullPolicy       string            `json:"pull_policy,omitempty"`
+	EnvFields        map[string]string `json:"env_fields,omitempty"`
+	Binds            []BindMount       `json:"binds,omitempty"`
+	Scratch          []ScratchMount    `json:"scratch,omitempty"`
+	Secrets          []DataMount       `json:"secrets,omitempty"`
+	Configs          []DataMount       `json:"configs,omitempty"`
+	StartupCheck     *HealthCheck      `json:"startup_check,omitempty"`
+	ReadinessCheck   *HealthCheck      `json:"readiness_check,omitempty"`
+	PostStart        *LifecycleAction  `json:"post_start,omitempty"`
+	PreStop          *LifecycleAction  `json:"pre_stop,omitempty"`
+	AnonymousVolumes []string          `json:"anonymous_volumes,omitempty"`
 	// Name: for logs -c NAME, and exec.
 	Name string `json:"name"`
 	// Image: of this container.
@@ -745,7 +750,10 @@ type AppDetail struct {
 	StableNames        bool              `json:"stable_names"`
 	Aliases            []string          `json:"aliases"`
 	Routes             []HttpRoute       `json:"routes"`
+	AnonymousVolumes   []string          `json:"anonymous_volumes"`
+	ImageVolumes       string            `json:"image_volumes"`
 	ImageScans         []ImageScan       `json:"image_scans"`
+	Warnings           []string          `json:"warnings"`
 }
 
 // AppContainer is a container of an app.

@@ -59,6 +59,7 @@ type JobSpec struct {
 	ReadinessCheck     *HealthCheck      `json:"readiness_check,omitempty"`
 	PostStart          *LifecycleAction  `json:"post_start,omitempty"`
 	PreStop            *LifecycleAction  `json:"pre_stop,omitempty"`
+	AnonymousVolumes   []string          `json:"anonymous_volumes,omitempty"`
 	Name               string            `json:"name"`
 	Namespace          string            `json:"namespace,omitempty"`
 	Image              string            `json:"image"`

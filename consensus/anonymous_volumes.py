@@ -1,0 +1,106 @@
+"""Which anonymous volumes a replica will find again (see model/anonymous_volume.py). Pure.
+
+Only a node knows the `VOLUME` paths of an image, after it has pulled it. So a task that has no node yet is expected to
+need what its predecessor mounts, and its node claims what it really needs (apply/anonymous_volume.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from consensus.model.anonymous_volume import AnonymousMount, SlotVolumes, anonymous_paths, containers_of, slot_key
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+
+if TYPE_CHECKING:
+    from consensus.state import State
+
+
+def mounts_of(state: State, task: Task) -> list[AnonymousMount]:
+    """The anonymous volumes that the task has claimed, or while it has no node, those that it is expected to claim."""
+    if task.node_id is not None:
+        claimed = state.task_volumes.get(task.id)
+        return [] if claimed is None else [mount for mount in claimed.mounts if mount.volume in state.volumes]
+    slot = slot_volumes(state, task)
+    if slot is None:
+        return []
+    passed_on = _passed_on(state, state.specs[task.app, task.revision], slot)
+    return [mount for mount in passed_on if not is_left_behind(state, task, state.volumes[mount.volume])]
+
+
+def slot_volumes(state: State, task: Task) -> SlotVolumes | None:
+    """The anonymous volumes of the task's slot; None if it has none. Attempts of jobs and hooks never have any."""
+    row = None if task.run else state.app_volumes.get(task.app)
+    return None if row is None else row.slots.get(slot_key(task))
+
+
+def mounts_passed_on(state: State, app: str, spec: AppSpec) -> list[AnonymousMount]:
+    """The anonymous volumes of all slots of the app that replicas with `spec` would take over."""
+    row = state.app_volumes.get(app)
+    return [] if row is None else [mount for slot in row.slots.values() for mount in _passed_on(state, spec, slot)]
+
+
+def _passed_on(state: State, spec: AppSpec, slot: SlotVolumes) -> list[AnonymousMount]:
+    return [
+        mount
+        for mount in slot.used
+        if mount.volume in state.volumes and mount.path in anonymous_paths(spec, mount.container, [mount.path])
+    ]
+
+
+def is_left_behind(state: State, task: Task, volume: Volume) -> bool:
+    """Whether `task` starts with a new volume, because the node with its slot's `volume` is lost or removed.
+
+    A lost node is awaited as long as a replica of the slot waits for it, and always by apps with `keep_lost`.
+    """
+    if volume.node_id is None:
+        return False
+    node = state.nodes.get(volume.node_id)
+    if node is None or node.status is NodeStatus.LEFT or task.bound_to not in ("", node.id):
+        return True
+    if node.status is not NodeStatus.LOST or state.specs[task.app, task.revision].keep_lost:
+        return False
+    there = map(state.tasks.__getitem__, state.task_ids_by_node.get(node.id, ()))
+    return not any(other.app == task.app and other.slot == task.slot for other in there)
+
+
+def slots_with_data(state: State, app: str) -> list[int]:
+    """The slots of a replicated app that have anonymous volumes, the oldest first."""
+    row = state.app_volumes.get(app)
+    if row is None:
+        return []
+    ages = [
+        (slot.since_s, int(key))
+        for key, slot in row.slots.items()
+        if key.isdecimal() and any(mount.volume in state.volumes for mount in slot.used)
+    ]
+    return [number for _, number in sorted(ages)]
+
+
+def loss_warning(
+    state: State, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]] = {}, *, is_kept: bool = True
+) -> str:
+    """The warning that the loss of a node loses the data in the app's anonymous volumes; "" if it has none.
+
+    Args:
+        image_paths: the `VOLUME` paths of the images, by the names of their containers. For other containers, the
+            volumes of the app's replicas tell.
+        is_kept: false while the cluster's feature level is too low to keep the data through updates.
+    """
+    passed_on, paths = mounts_passed_on(state, app, spec), dict[str, None]()
+    for name in containers_of(spec):
+        known = image_paths.get(name, [mount.path for mount in passed_on if mount.container == name])
+        paths |= dict.fromkeys(anonymous_paths(spec, name, known))
+    if not paths or (spec.keep_lost and is_kept):
+        return ""
+    fate = "Updates and restarts keep it, but a replica whose node is lost starts empty on another node"
+    if not is_kept:
+        fate = "Until all nodes are upgraded, each update, restart and loss of a node loses it"
+    return (
+        f"app {short(spec.name)!r} has its data at {', '.join(paths)} in an anonymous volume. {fate}."
+        f" To make it wait for its data, name the volume: NAME:{next(iter(paths))} (see `hivemind help volumes`)"
+    )

@@ -1,0 +1,163 @@
+"""Anonymous volumes: nodes claim them for new containers, and adopt those of existing ones. None is deleted here."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from consensus.anonymous_volumes import is_left_behind, mounts_of, slot_volumes
+from consensus.apply.task import retire
+from consensus.apply.volume import create as create_volume
+from consensus.commands import AdoptAnonymousVolumes, ClaimAnonymousVolumes, CreateVolume, EndVolumeAdoption
+from consensus.draft import Draft
+from consensus.model.anonymous_volume import (
+    APP_LABEL,
+    PATH_LABEL,
+    STACK_LABEL,
+    AnonymousMount,
+    AppVolumes,
+    SlotVolumes,
+    TaskVolumes,
+    VolumeAdoption,
+    slot_key,
+)
+from consensus.model.namespace import short
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.names import new_key
+from consensus.namespaces import homes
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
+from consensus.writers import is_of_app
+
+_LONGEST_PREFIX = 44
+"""With the slot and the random part, the name of a volume stays within 63 characters."""
+
+
+def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
+    task = _task_on(draft, command.node_id, command.task_id)
+    if isinstance(task, Refusal):
+        return task
+    if not task.wanted or task.app not in draft.state.apps:
+        return conflict(f"container {task.id} is no longer wanted")
+    slot = slot_volumes(draft.state, task) or SlotVolumes(since_s=task.created_at_s)
+    # The task's own volumes come last: they stay its own, whatever has happened to the slot since.
+    known = {mount.place: mount for mount in (*slot.unused, *slot.used, *mounts_of(draft.state, task))}
+    found: list[AnonymousMount] = []
+    left_behind: list[str] = []
+    for path in command.paths:
+        mount = known.get((command.container, path))
+        volume = None if mount is None else draft.state.volumes.get(mount.volume)
+        if mount is None or volume is None:
+            continue
+        if volume.node_id != task.node_id and is_left_behind(draft.state, task, volume):
+            left_behind.append(volume.name)
+        else:
+            found.append(mount)
+    volumes = [draft.state.volumes[mount.volume] for mount in found]
+    if any(volume.is_bound and volume.node_id not in (None, task.node_id) for volume in volumes):
+        _put_slot(draft, task, _with_used(slot, found))
+        retire(draft, task)
+        return Done()
+    for volume in volumes:
+        if volume.type == "local" and volume.node_id is None:
+            # A user has created it again, under the name of one that was deleted.
+            draft.put(replace(volume, node_id=task.node_id))
+    missing = [path for path in command.paths if path not in {mount.path for mount in found}]
+    mounts = [*found, *(_create(draft, task, command.container, path) for path in missing)]
+    dropped = [mount for mount in slot.used if mount.container == command.container]
+    slot = replace(slot, used=tuple(m for m in slot.used if m not in dropped), unused=(*slot.unused, *dropped))
+    _put_slot(draft, task, _with_used(slot, mounts), left_behind)
+    _put_task_mounts(draft, task, mounts)
+    return Done()
+
+
+def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
+    """Each source gets a new volume, so that no copy ever overwrites data.
+
+    The new volume becomes that of the slot, unless the slot has one and the task is on its way out. A successor that
+    has started with an empty volume in the moment before is replaced.
+    """
+    task = _task_on(draft, command.node_id, command.task_id)
+    if isinstance(task, Refusal):
+        return task
+    claimed = draft.state.task_volumes.get(task.id)
+    known = {mount.place for mount in (() if claimed is None else claimed.mounts)}
+    mounts = []
+    for path, source in sorted(command.sources.items()):
+        if (command.container, path) not in known:
+            mounts.append(_create(draft, task, command.container, path))
+            draft.put(VolumeAdoption(mounts[-1].volume, command.node_id, source))
+    _put_task_mounts(draft, task, mounts)
+    app = draft.state.apps.get(task.app)
+    if not mounts or app is None or not is_of_app(app, task):
+        return Done()
+    slot = slot_volumes(draft.state, task) or SlotVolumes(since_s=task.created_at_s)
+    present = {mount.place: mount for mount in (*slot.unused, *slot.used) if mount.volume in draft.state.volumes}
+    takes_over = task.wanted and not draft.state.on_standby(task)
+    used = [mount for mount in mounts if takes_over or mount.place not in present]
+    displaced = [present[mount.place] for mount in used if mount.place in present]
+    left_behind = [mount.volume for mount in (*displaced, *mounts) if mount not in used]
+    _put_slot(draft, task, _with_used(slot, used), left_behind)
+    for other in draft.state.tasks_of_app(task.app) if displaced else ():
+        started_empty = other.node_id is not None and not set(displaced).isdisjoint(mounts_of(draft.state, other))
+        if started_empty and not draft.state.on_standby(other):
+            retire(draft, other)
+    return Done()
+
+
+def end_adoption(draft: Draft, command: EndVolumeAdoption) -> AnyOutcome:
+    adoption = draft.state.volume_adoptions.get(command.volume)
+    if adoption is not None and adoption.node_id == command.node_id:
+        draft.delete(VolumeAdoption, command.volume)
+    return Done()
+
+
+def _task_on(draft: Draft, node_id: str, task_id: str) -> Task | Refusal:
+    task = draft.state.tasks.get(task_id)
+    if task is None or task.node_id != node_id or task.run:
+        return conflict(f"node {node_id!r} has no replica {task_id}")
+    return task
+
+
+def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMount:
+    """Create a volume on the task's node, with a name such as ``cache-1-5f3a9c01be``."""
+    spec = draft.state.specs[task.app, task.revision]
+    namespace, app = spec.namespace, short(task.app)
+    prefix = re.sub(r"[^a-z0-9]+", "-", app.lower())[:_LONGEST_PREFIX].strip("-")
+    name = new_key(homes(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.mint()}")
+    labels = {APP_LABEL: app, PATH_LABEL: path}
+    if STACK_LABEL in spec.labels:
+        # So that `stack rm --volumes` deletes it.
+        labels[STACK_LABEL] = spec.labels[STACK_LABEL]
+    volume = Volume(name=name, namespace=namespace, labels=labels, created_at_s=draft.time_s, node_id=task.node_id)
+    created = create_volume(draft, CreateVolume(volume))
+    assert isinstance(created, Done), created
+    return AnonymousMount(container, path, name)
+
+
+def _with_used(slot: SlotVolumes, mounts: Sequence[AnonymousMount]) -> SlotVolumes:
+    """`slot` with `mounts` in use, instead of whatever it had at their places."""
+    places = {mount.place for mount in mounts}
+    used = [*(mount for mount in slot.used if mount.place not in places), *mounts]
+    unused = tuple(mount for mount in slot.unused if mount.place not in places)
+    return replace(slot, used=tuple(sorted(used, key=lambda mount: mount.place)), unused=unused)
+
+
+def _put_slot(draft: Draft, task: Task, slot: SlotVolumes, left_behind: Sequence[str] = ()) -> None:
+    row = draft.state.app_volumes.get(task.app) or AppVolumes(app=task.app)
+    if row.slots.get(slot_key(task)) == slot and not left_behind:
+        return
+    earlier = (name for name in row.left_behind if name in draft.state.volumes)
+    draft.put(replace(row, slots={**row.slots, slot_key(task): slot}, left_behind=(*earlier, *left_behind)))
+    draft.touched_apps.add(task.app)
+
+
+def _put_task_mounts(draft: Draft, task: Task, mounts: Sequence[AnonymousMount]) -> None:
+    if not mounts:
+        return
+    claimed, places = draft.state.task_volumes.get(task.id), {mount.place for mount in mounts}
+    others = [mount for mount in (() if claimed is None else claimed.mounts) if mount.place not in places]
+    draft.put(TaskVolumes(task.id, (*others, *mounts)))
+    draft.touched_apps.add(task.app)

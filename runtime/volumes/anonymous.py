@@ -1,0 +1,278 @@
+"""Gets the anonymous volumes of this node's containers from the cluster (see consensus/model/anonymous_volume.py).
+
+A container is created only after the cluster has recorded its anonymous volumes, so the leader always knows where data
+is. Containers of earlier versions have their data in volumes that only the engine knows. These are adopted: the cluster
+gets a volume for each at once, and the data is copied into it when the container is gone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+
+import structlog
+import trio
+
+from consensus.anonymous_volumes import mounts_of, slot_volumes
+from consensus.commands import AdoptAnonymousVolumes, AnyCommand, ClaimAnonymousVolumes, EndVolumeAdoption
+from consensus.errors import ConsensusError
+from consensus.features import ANONYMOUS_VOLUMES
+from consensus.machine import Machine
+from consensus.model.anonymous_volume import (
+    AnonymousMount,
+    VolumeAdoption,
+    anonymous_paths,
+    containers_of,
+    keeps_image_volumes,
+)
+from consensus.model.mounts import normal
+from consensus.model.namespace import short
+from consensus.model.task import Task
+from consensus.model.volume_data import VolumeBusy, VolumeError
+from consensus.model.wait import AwaitsWriter, sentence
+from consensus.outcomes import Refusal
+from consensus.proposer import Proposer
+from runtime import labels
+from runtime.engine.base import ContainerState, Engine, VolumeState
+from runtime.engine.errors import EngineError, VolumeNotFound
+from runtime.volumes.engine_copy import copy_volume
+from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.scratch import scratch_mounts
+
+log = structlog.get_logger()
+
+_RETRY_S = 10.0
+"""The pause after a failed adoption or copy."""
+_LOOK_AGAIN_S = 1.0
+"""How often a waiting container looks for changes on this node, of which the cluster's state says nothing."""
+
+Waiting = Callable[[str, AwaitsWriter | None], None]
+"""Receives the reason why a container is not created yet, and the task that must end first, if there is one."""
+
+
+class AnonymousVolumes:
+    """`containers` returns the last known states of this node's containers.
+
+    Methods that ask the cluster raise VolumeBusy if it does not answer or refuses; the caller tries again later.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        volumes: VolumeProvider,
+        machine: Machine,
+        proposer: Proposer,
+        *,
+        cluster_id: str,
+        node_id: str,
+        containers: Callable[[], Iterable[ContainerState]],
+    ) -> None:
+        self._engine = engine
+        self._volumes = volumes
+        self._machine = machine
+        self._proposer = proposer
+        self._node_id = node_id
+        self._own = labels.own_labels(cluster_id, node_id)
+        self._containers = containers
+        self._has_adopted = False
+        self._due = trio.Event()
+        # Why the data of an adopted volume could not be copied, by volume.
+        self._problems: dict[str, str] = {}
+
+    # -- new containers
+
+    def claimed(self, task_id: str) -> list[AnonymousMount]:
+        """The anonymous volumes that the containers of the replica have got so far."""
+        task = self._replica(task_id)
+        return [] if task is None else mounts_of(self._machine.state, task)
+
+    async def claim(self, container_id: str, image_paths: Sequence[str]) -> None:
+        """Get the volumes of a container whose image has `image_paths` as `VOLUME`. `claimed` then has them.
+
+        A container without any, in a slot without any, costs no request.
+        """
+        state, task, name = self._machine.state, self._replica(container_id), labels.name_beside(container_id)
+        if task is None or state.feature_level < ANONYMOUS_VOLUMES:
+            return
+        paths = anonymous_paths(state.specs[task.app, task.revision], name, image_paths)
+        slot = slot_volumes(state, task)
+        if paths:
+            if self._paths(container_id).issuperset(paths):
+                return
+            if not self._has_adopted:
+                # The predecessor may be here, with data that the cluster does not know yet.
+                await self._adopt_all()
+        elif slot is None or all(mount.container != name for mount in slot.used):
+            return
+        await self._propose(ClaimAnonymousVolumes(self._node_id, task.id, name, paths))
+        if not self._paths(container_id).issuperset(paths):
+            raise VolumeBusy("its anonymous volumes are on another node, where its successor starts")
+
+    async def wait_for_data(self, task_id: str, volumes: Collection[str], waiting: Waiting) -> None:
+        """Wait until those of `volumes` that were adopted have their data.
+
+        Raises VolumeBusy if the task is no longer wanted, or if the data cannot be copied.
+        """
+        while True:
+            index, state = self._machine.watch.index, self._machine.state
+            adoption = next(filter(None, map(state.volume_adoptions.get, volumes)), None)
+            if adoption is None or adoption.node_id != self._node_id:
+                return
+            task = state.tasks.get(task_id)
+            if task is None or not task.wanted:
+                raise VolumeBusy(f"container {task_id} is no longer wanted")
+            if adoption.volume in self._problems:
+                raise VolumeBusy(self._problems[adoption.volume])
+            holder = self._holder(adoption)
+            if holder is None:
+                waiting(f"copying the data of its predecessor into volume {short(adoption.volume)}", None)
+            else:
+                wait = AwaitsWriter(labels.replica_of(holder.labels.get(labels.TASK, "")))
+                waiting(sentence(wait), wait)
+            with trio.move_on_after(_LOOK_AGAIN_S):
+                await self._machine.watch.changed(index)
+
+    # -- containers with volumes that only the engine knows
+
+    async def before_removal(self, container: ContainerState) -> bool:
+        """Adopt the data of a container that is about to be removed.
+
+        Returns whether the engine may delete the container's unnamed volumes with it: they hold no data, or data that
+        is by definition that of one container, as for jobs and with `image_volumes: discard`.
+        """
+        await self._adopt(container)
+        if not container.image_volumes:
+            return True
+        state = self._machine.state
+        task = state.tasks.get(labels.replica_of(container.labels.get(labels.TASK, "")))
+        sources = set(container.image_volumes.values())
+        if any(adoption.source in sources for adoption in state.volume_adoptions.values()):
+            return False
+        if task is not None and (task.run or not keeps_image_volumes(state.specs[task.app, task.revision])):
+            return True
+        log.warning("engine_volumes_left", container=container.name, volumes=dict(container.image_volumes))
+        return False
+
+    def note_start(self, container: ContainerState) -> None:
+        """Note a started container, which may have been created just before the cluster's feature level was raised."""
+        task = self._replica(container.labels.get(labels.TASK, "")) if container.image_volumes else None
+        if task is not None and keeps_image_volumes(self._machine.state.specs[task.app, task.revision]):
+            self._due.set()
+
+    def note_removal(self) -> None:
+        """Note that a container is gone, whose data may now be copied."""
+        if self._machine.state.volume_adoptions:
+            self._due.set()
+
+    def awaits_data(self, volume: str) -> bool:
+        """Whether the data of a volume is still to be copied into it."""
+        return volume in self._machine.state.volume_adoptions
+
+    def is_adopted(self, source: str) -> bool:
+        """Whether a volume of the engine has data that is still to be copied."""
+        return any(adoption.source == source for adoption in self._machine.state.volume_adoptions.values())
+
+    async def run(self, *, pause_s: float) -> None:
+        """Adopt volumes and copy their data until cancelled, at least every `pause_s`.
+
+        Call it once the replica of the cluster's state has caught up, and the engine's containers were listed.
+        """
+        index = self._machine.watch.index
+        while self._machine.state.feature_level < ANONYMOUS_VOLUMES:
+            index = await self._machine.watch.changed(index)
+        while True:
+            self._due, complete = trio.Event(), True
+            try:
+                await self._adopt_all()
+            except VolumeBusy as error:
+                log.info("volumes_not_adopted", reason=str(error))
+                complete = False
+            for _, adoption in sorted(self._machine.state.volume_adoptions.items()):
+                if adoption.node_id == self._node_id and self._holder(adoption) is None:
+                    complete = await self._try_to_copy(adoption) and complete
+            with trio.move_on_after(pause_s if complete else min(pause_s, _RETRY_S)):
+                await self._due.wait()
+
+    async def _adopt_all(self) -> None:
+        for container in list(self._containers()):
+            await self._adopt(container)
+        self._has_adopted = True
+
+    async def _adopt(self, container: ContainerState) -> None:
+        container_id = container.labels.get(labels.TASK, "")
+        state, task, name = self._machine.state, self._replica(container_id), labels.name_beside(container_id)
+        if not container.writes or task is None or state.feature_level < ANONYMOUS_VOLUMES:
+            return
+        spec = state.specs[task.app, task.revision]
+        settings = containers_of(spec).get(name)
+        if settings is None:
+            return
+        # The anonymous volumes of compose files were scratch directories.
+        scratch = (mount for mount in scratch_mounts(settings, task.id, name) if mount.source in container.writes)
+        found = {**container.image_volumes, **{normal(mount.target): mount.source for mount in scratch}}
+        paths = set(anonymous_paths(spec, name, container.image_volumes)) if found else set()
+        claimed = state.task_volumes.get(task.id)
+        paths -= {mount.path for mount in (() if claimed is None else claimed.mounts) if mount.container == name}
+        sources = {path: source for path, source in found.items() if path in paths}
+        if sources:
+            await self._propose(AdoptAnonymousVolumes(self._node_id, task.id, name, sources))
+
+    async def _try_to_copy(self, adoption: VolumeAdoption) -> bool:
+        try:
+            await self._copy(adoption)
+        except (EngineError, OSError, VolumeError) as error:
+            log.warning("volume_not_copied", volume=adoption.volume, source=adoption.source, reason=str(error))
+            problem = f"volume {short(adoption.volume)} lacks the data of the engine's volume {adoption.source}"
+            self._problems[adoption.volume] = f"{problem}: {error}"
+            return False
+        self._problems.pop(adoption.volume, None)
+        return True
+
+    async def _copy(self, adoption: VolumeAdoption) -> None:
+        """Copy the data, record that, and only then remove its source."""
+        name = adoption.volume
+        # The engine may not have answered since the daemon's start, so the known containers are not enough.
+        listed = await self._engine.list(self._own, seen=self._containers())
+        if any(adoption.source in container.writes for container in listed if labels.TASK in container.labels):
+            raise VolumeBusy("a container still has it")
+        # If the volume does not exist, a user has deleted it, and with it the data.
+        if name in self._machine.state.volumes:
+            source = await self._source(adoption)
+            with self._volumes.uses.starting([name]):
+                target = await self._volumes.engine_volume(name)
+                await copy_volume(self._engine, source, target, self._own)
+            # `docker volume prune` may have removed the source during the copy.
+            await self._source(adoption)
+        await self._propose(EndVolumeAdoption(self._node_id, name))
+        with suppress(VolumeNotFound):
+            await self._engine.remove_volume(adoption.source)
+        log.info("volume_adopted", volume=name, source=adoption.source)
+
+    async def _source(self, adoption: VolumeAdoption) -> VolumeState:
+        for volume in await self._engine.list_volumes({}):
+            if volume.name == adoption.source:
+                return volume
+        raise VolumeNotFound(f"it was removed; to start empty, `hivemind volume rm --force {short(adoption.volume)}`")
+
+    def _holder(self, adoption: VolumeAdoption) -> ContainerState | None:
+        """The container that has the data, whether it runs or not: it may be started again."""
+        return next((container for container in self._containers() if adoption.source in container.writes), None)
+
+    # -- the cluster
+
+    def _replica(self, container_id: str) -> Task | None:
+        """The task of a container, if it is a replica on this node."""
+        task = self._machine.state.tasks.get(labels.replica_of(container_id))
+        return task if task is not None and task.node_id == self._node_id and not task.run else None
+
+    def _paths(self, container_id: str) -> set[str]:
+        name = labels.name_beside(container_id)
+        return {mount.path for mount in self.claimed(container_id) if mount.container == name}
+
+    async def _propose(self, command: AnyCommand) -> None:
+        try:
+            outcome = (await self._proposer.propose(command)).outcome
+        except ConsensusError as error:
+            raise VolumeBusy(f"the cluster has not recorded its anonymous volumes: {error}") from error
+        if isinstance(outcome, Refusal):
+            raise VolumeBusy(outcome.message)

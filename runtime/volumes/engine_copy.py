@@ -1,0 +1,60 @@
+"""Copies the files of one volume of the engine into another."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from runtime.engine.base import HOLDER_IMAGE, ContainerSpec, Engine, Mount, VolumeState
+from runtime.engine.docker.volume_access import is_reachable
+from runtime.engine.errors import ContainerNotFound
+from runtime.volumes.directories import copy_contents, replace_contents
+
+_PLACE = "/volume"
+_REMOVE_TIMEOUT_S = 10.0
+
+
+async def copy_volume(engine: Engine, source: VolumeState, target: VolumeState, labels: Mapping[str, str]) -> None:
+    """Give `target` the files of `source`, with their owners and permissions. No container may use either.
+
+    An interrupted copy can be repeated. `labels` mark the helper containers that are needed if the daemon cannot reach
+    the engine's directories. Raises EngineError and OSError.
+    """
+    if engine.name == "process" or (os.geteuid() == 0 and is_reachable(source) and is_reachable(target)):
+        await trio.to_thread.run_sync(replace_contents, Path(target.path), partial(copy_contents, Path(source.path)))
+    else:
+        await copy_through_engine(engine, source, target, labels)
+
+
+async def copy_through_engine(
+    engine: Engine, source: VolumeState, target: VolumeState, labels: Mapping[str, str]
+) -> None:
+    """Copy as an archive between two containers that never start. One would not do: Docker locks a container while an
+    archive of it is read."""
+    await engine.ensure_image(HOLDER_IMAGE)
+    async with (
+        _mounting(engine, source, f"{target.name}.from", labels) as reader,
+        _mounting(engine, target, f"{target.name}.to", labels) as writer,
+        engine.read_files(reader, _PLACE) as pieces,
+    ):
+        await engine.write_files(writer, "/", pieces)
+
+
+@asynccontextmanager
+async def _mounting(engine: Engine, volume: VolumeState, name: str, labels: Mapping[str, str]) -> AsyncIterator[str]:
+    """The id of a container that has the volume at `_PLACE`."""
+    with suppress(ContainerNotFound):
+        await engine.remove(name, force=True)  # The daemon may have been killed during an earlier copy.
+    mount = Mount(kind="volume", source=volume.name, target=_PLACE, is_scratch=True)
+    spec = ContainerSpec(name=name, image=HOLDER_IMAGE, labels=labels, mounts=(mount,), network="none")
+    engine_id = await engine.create(spec)
+    try:
+        yield engine_id
+    finally:
+        with trio.move_on_after(_REMOVE_TIMEOUT_S, shield=True), suppress(ContainerNotFound):
+            await engine.remove(engine_id, force=True)

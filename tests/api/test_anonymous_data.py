@@ -1,0 +1,120 @@
+"""Anonymous volumes in specs, compose files and manifests, and the warning that the loss of a node loses their data."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from api.app import create_app
+from api.helm.releases import OWNER
+from api.stacks.wanted import LABEL
+from consensus import commands as c
+from consensus.features import ANONYMOUS_VOLUMES, LEVEL
+from consensus.model.anonymous_volume import STACK_LABEL, anonymous_paths
+from consensus.model.app_spec import AppSpec
+
+STACK = {"compose": {"services": {"notes": {"image": "nginx", "volumes": [{"type": "volume", "target": "/notes"}]}}}}
+POD = {"containers": [{"name": "cache", "image": "redis"}]}
+MANIFESTS = {"objects": [{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "cache"}, "spec": POD}]}
+
+
+async def image_volumes(image: str, namespace: str) -> Sequence[str] | None:
+    """The node has only the image `redis`."""
+    return ["/data"] if image == "redis" else None
+
+
+@pytest.fixture
+def level() -> int:
+    return LEVEL
+
+
+@pytest.fixture
+async def world(make_world: Any, level: int) -> Any:
+    made = make_world()
+    made.app = create_app(replace(made.deps, image_volumes=image_volumes))
+    await made.found(feature_level=level)
+    return made
+
+
+async def warnings(admin: Any, method: str, path: str, body: Any) -> list[str]:
+    status, answer = await admin.send(method, path, body)
+    assert status < 300, answer
+    return [text for text in answer.get("warnings", ()) if "anonymous volume" in text]
+
+
+@pytest.mark.parametrize("path", ["/deploy", "/deploy?dry_run=true"])
+@pytest.mark.parametrize(
+    ("fields", "paths"),
+    [
+        ({"image": "redis"}, "/data"),
+        ({"image": "nginx", "anonymous_volumes": ["/notes"]}, "/notes"),
+        ({"image": "nginx", "sidecars": [{"name": "cache", "image": "redis"}]}, "/data"),
+        ({"image": "nginx"}, ""),
+        ({"image": "redis", "volumes": [{"name": "data", "mount_path": "/data/"}]}, ""),
+        ({"image": "redis", "scratch": [{"mount_path": "/data"}]}, ""),
+        ({"image": "redis", "image_volumes": "discard"}, ""),
+        ({"image": "redis", "keep_lost": True}, ""),
+    ],
+)
+async def test_a_deploy_warns_beforehand(path: str, fields: dict[str, Any], paths: str, admin: Any) -> None:
+    found = await warnings(admin, "POST", path, {"name": "db", **fields})
+    assert [text.partition(" in an anonymous")[0] for text in found] == (
+        [f"app 'db' has its data at {paths}"] * bool(paths)
+    )
+    assert all("whose node is lost starts empty" in text and f"NAME:{paths}" in text for text in found)
+
+
+async def test_the_volumes_of_an_unknown_image_are_known_once_it_runs(world: Any, admin: Any) -> None:
+    (task_id,) = await world.deploy("db", replicas=1, image="postgres")
+    assert "warnings" not in await admin.get("/apps/db")
+    await world.propose(c.ClaimAnonymousVolumes("node-1", task_id, "", ["/rows"]))
+    (shown,) = (await admin.get("/apps/db"))["warnings"]
+    (volume,) = (await admin.get("/volumes"))["volumes"]
+    assert (volume["used_by"], volume["node_id"]) == ([task_id], "node-1")
+    body = {"name": "db", "image": "postgres:18", "update_strategy": {"type": "blue-green"}}
+    replaced, warned = await warnings(admin, "PUT", "/apps/db", body)
+    assert warned == shown
+    assert replaced.startswith("update_strategy.type: blue-green does not hold")
+
+
+@pytest.mark.parametrize(
+    ("paths", "field"), [(["data"], "anonymous_volumes[0]"), (["/"], "anonymous_volumes[0]"), (["/a", "/a/"], "twice")]
+)
+async def test_bad_paths_are_refused(paths: list[str], field: str, admin: Any) -> None:
+    status, error = await admin.send("POST", "/deploy", {"name": "db", "image": "nginx", "anonymous_volumes": paths})
+    assert status == 400
+    assert field in str(error)
+
+
+async def test_a_stack_deletes_its_anonymous_volumes_only_if_asked(world: Any, admin: Any) -> None:
+    assert await warnings(admin, "PUT", "/stacks/shop", {**STACK, "dry_run": True})
+    for query, left in (("", 1), ("?volumes=true", 0)):
+        assert await warnings(admin, "PUT", "/stacks/shop", STACK)
+        state = world.machine.state
+        assert anonymous_paths(state.apps["shop/notes"].spec, "") == ["/notes"]
+        (task_id,) = state.unplaced_task_ids
+        await world.run([task_id])
+        await world.propose(c.ClaimAnonymousVolumes("node-1", task_id, "", ["/notes"]))
+        assert (await admin.send("DELETE", f"/stacks/shop{query}"))[0] == 200
+        assert len(world.machine.state.volumes) == left
+
+
+async def test_pods_have_no_anonymous_volumes(world: Any, admin: Any) -> None:
+    assert not await warnings(admin, "POST", "/manifests", MANIFESTS)
+    assert anonymous_paths(world.machine.state.apps["cache"].spec, "", ["/data"]) == []
+
+
+def test_specs_of_released_versions_are_known_by_their_labels() -> None:
+    assert STACK_LABEL == LABEL
+    assert anonymous_paths(AppSpec(name="db", image="redis", labels={OWNER: "shop"}), "", ["/data"]) == []
+
+
+@pytest.mark.parametrize("level", [ANONYMOUS_VOLUMES - 1])
+async def test_stacks_and_manifests_are_deployed_during_the_upgrade(world: Any, admin: Any) -> None:
+    (warning,) = await warnings(admin, "PUT", "/stacks/shop", STACK)
+    assert "Until all nodes are upgraded" in warning
+    assert (await admin.send("POST", "/manifests", MANIFESTS))[0] < 300
+    assert anonymous_paths(world.machine.state.apps["shop/notes"].spec, "") == ["/notes"]

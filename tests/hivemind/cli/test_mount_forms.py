@@ -1,0 +1,39 @@
+"""The short forms of anonymous volumes in flags and app files."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from hivemind.cli.mount_forms import MOUNT_OPTIONS, add_mounts, expand_mounts
+
+
+def with_flags(body: dict[str, Any], *flags: str) -> dict[str, Any]:
+    def add(**options: Any) -> None:
+        add_mounts(body, **options)
+
+    command: Any = add
+    for option in MOUNT_OPTIONS:
+        command = option(command)
+    done = CliRunner().invoke(click.command()(command), flags)
+    assert done.exit_code == 0, done.output
+    return body
+
+
+@pytest.mark.parametrize("flags", [("-v", "/data"), ("--mount", "target=/data"), ("--mount", "type=volume,dst=/data")])
+def test_a_path_without_a_source_is_an_anonymous_volume(flags: tuple[str, ...]) -> None:
+    assert with_flags({}, *flags) == {"anonymous_volumes": ["/data"]}
+
+
+def test_a_named_volume_takes_the_place_of_an_anonymous_one() -> None:
+    body = with_flags({"anonymous_volumes": ["/data", "/logs"]}, "-v", "db-1-5f3a9c01be:/data")
+    assert body == {"anonymous_volumes": ["/logs"], "volumes": [{"name": "db-1-5f3a9c01be", "mount_path": "/data"}]}
+
+
+def test_an_app_file_has_both_forms() -> None:
+    body = {"volumes": ["/data"], "anonymous_volumes": ["/logs"]}
+    expand_mounts(body)
+    assert body == {"volumes": [], "anonymous_volumes": ["/logs", "/data"]}
