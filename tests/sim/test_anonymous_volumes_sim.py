@@ -1,0 +1,444 @@
+"""Databases whose data is in their image's `VOLUME`, under all that replaces a replica.
+
+The state machine, the orchestrator and the agents are real. Each start of a database must find all rows that its slot
+has had, and two must never write to one volume. A failure prints its seed.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, get_args
+
+import pytest
+import trio
+import trio.testing
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.drain import drain_progress
+from consensus.features import ANONYMOUS_VOLUMES, LEVEL
+from consensus.model.anonymous_volume import STACK_LABEL
+from consensus.model.app_spec import AppSpec
+from consensus.model.deployment import Change, DeploymentStatus
+from consensus.model.mounts import ScratchMount, VolumeMount
+from consensus.model.node import NodeStatus, Taint
+from consensus.model.side_container import SideContainer
+from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
+from consensus.outcomes import Recorded, Refusal
+from tests.consensus.making import ADMIN, CLUSTER
+from tests.sim.data_world import DATA, DataWorld
+
+STRATEGIES: dict[str, Strategy] = {
+    "simple": Simple(),
+    "rolling": RollingUpdate(),
+    "stop-first": RollingUpdate(order="stop-first"),
+    "start-first": RollingUpdate(order="start-first", max_surge="100%"),
+    "blue-green": BlueGreen(keep_old="1s"),
+    "canary": Canary(interval="2s"),
+    "ab": ABTesting(
+        duration="2s", variants=[Variant(image="db-a", percentage=50), Variant(image="db-b", percentage=50)]
+    ),
+}
+SHAPES: dict[str, AppSpec] = {
+    "one replica": AppSpec(name="db", replicas=1, image="db-1"),
+    "three replicas": AppSpec(name="db", replicas=3, image="db-1"),
+    "global": AppSpec(name="db", replicas=1, image="db-1", mode="global"),
+    "keep_lost": AppSpec(name="db", replicas=2, image="db-1", keep_lost=True),
+    "declared": AppSpec(name="db", replicas=1, image="web", anonymous_volumes=[DATA]),
+    "sidecar": AppSpec(name="db", replicas=1, image="db-1", sidecars=[SideContainer(name="cache", image="db-side")]),
+}
+
+
+@pytest.fixture
+def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> trio.testing.MockClock:
+    async def without_thread(function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        """The clock would jump while a thread works."""
+        await trio.lowlevel.checkpoint()
+        return function(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", without_thread)
+    monkeypatch.setattr(os, "sync", lambda: None)
+    return trio.testing.MockClock(autojump_threshold=0)
+
+
+@asynccontextmanager
+async def running(folder: Path, *specs: AppSpec, seed: int = 0, level: int = LEVEL) -> AsyncIterator[DataWorld]:
+    print(f"seed {seed}")
+    async with trio.open_nursery() as nursery:
+        world = DataWorld(random.Random(seed), nursery, folder, nodes=4, level=level)
+        await accept(world, c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
+        await world.open()
+        # The simulated leader is never lost, and cannot hand over its leadership when it is drained.
+        await accept(world, c.LabelNode("n0", labels={}, taints=[Taint(key="leader", effect="NoSchedule")]))
+        for each in specs:
+            await accept(world, c.DeployApp(each))
+        await world.settle()
+        yield world
+        assert not world.conflicts
+        nursery.cancel_scope.cancel()
+
+
+async def accept(world: DataWorld, command: c.AnyCommand) -> Any:
+    outcome = await world.propose(command)
+    assert not isinstance(outcome, Refusal), outcome
+    return outcome
+
+
+async def update(world: DataWorld, strategy: Strategy | None = None, **change: Any) -> str:
+    """Start a deployment, by default one that changes a variable, and return its id."""
+    change = change or {"environment": {"RELEASE": str(world.machine.index)}}
+    recorded: Recorded = await accept(world, c.CreateDeployment("db", Change(**change), strategy, execute=True))
+    return recorded.deployment_id
+
+
+def home(world: DataWorld) -> Any:
+    """The node of the first replica."""
+    return world.nodes[world.machine.state.tasks_of_app("db")[0].node_id or ""]
+
+
+# -- the ways in which a replica is replaced, or starts again
+
+Way = Callable[[DataWorld], Awaitable[None]]
+WAYS: dict[str, Way] = {}
+
+
+def way(function: Way) -> Way:
+    WAYS[function.__name__] = function
+    return function
+
+
+def _updating(strategy: Strategy, image: str) -> Way:
+    async def run(world: DataWorld) -> None:
+        tests = isinstance(strategy, ABTesting)
+        if tests and world.machine.state.apps["db"].spec.replicas < 2:
+            return await restart(world)
+        deployment = await update(
+            world, replace(strategy, progress_deadline="40s"), **({"image": image} if image else {})
+        )
+        await world.settle()
+        ended = DeploymentStatus.ROLLED_BACK if image and not tests else DeploymentStatus.COMPLETED
+        assert world.machine.state.deployments[deployment].status is ended
+        return None
+
+    return run
+
+
+for _name, _strategy in STRATEGIES.items():
+    WAYS[f"update {_name}"] = _updating(_strategy, "")
+    WAYS[f"failed update {_name}"] = _updating(_strategy, "db-crashes")
+
+
+@way
+async def restart(world: DataWorld) -> None:
+    await accept(world, c.RestartApp("db"))
+
+
+@way
+async def roll_back(world: DataWorld) -> None:
+    deployment = await update(world)
+    await trio.sleep(world.rng.choice([0, 1, 3, 60]))
+    await accept(world, c.RollbackDeployment(deployment))
+
+
+@way
+async def update_to_a_missing_image(world: DataWorld) -> None:
+    await update(world, Simple(progress_deadline="20s"), image="missing")
+
+
+@way
+async def update_to_an_image_without_volume_and_back(world: DataWorld) -> None:
+    image = world.machine.state.apps["db"].spec.image
+    await update(world, image="stateless")
+    await world.settle()
+    await _move_first(world)
+    await update(world, image=image)
+
+
+@way
+async def stop_and_start(world: DataWorld) -> None:
+    app = world.machine.state.apps["db"]
+    if app.spec.is_global:
+        return await drain_and_return(world)
+    await accept(world, c.ScaleApp("db", 0))
+    await trio.sleep(world.rng.choice([0, 20]))
+    await accept(world, c.ScaleApp("db", app.spec.replicas))
+    return None
+
+
+@way
+async def preempt(world: DataWorld) -> None:
+    await accept(world, c.RemoveTasks([task.id for task in world.machine.state.tasks_of_app("db")], "other"))
+
+
+@way
+async def crash(world: DataWorld) -> None:
+    engine = home(world).engine
+    for engine_id in list(engine.containers):
+        engine.die(engine_id)
+
+
+@way
+async def remove_containers_by_hand(world: DataWorld) -> None:
+    engine = home(world).engine
+    for engine_id in list(engine.containers):
+        await engine.remove(engine_id, force=True)
+
+
+@way
+async def restart_the_daemon_in_an_update(world: DataWorld) -> None:
+    node = home(world)
+    await update(world)
+    await trio.sleep(world.rng.uniform(0, 3))
+    node.restart()
+    await trio.sleep(1)
+    await node.start()
+
+
+@way
+async def reboot(world: DataWorld) -> None:
+    node = home(world)
+    node.restart()
+    node.stop(power=True)
+    await trio.sleep(0.4)
+    await node.start()
+
+
+@way
+async def rebalance(world: DataWorld) -> None:
+    await _move_first(world)
+    await restart(world)
+
+
+async def _move_first(world: DataWorld) -> None:
+    task = world.machine.state.tasks_of_app("db")[0]
+    await accept(world, c.MoveTask(task.id, min(set(world.nodes) - {"n0", task.node_id}), "to share the load"))
+    await world.settle()
+
+
+@way
+async def drain_and_return(world: DataWorld) -> None:
+    node_id = home(world).id
+    await accept(world, c.SetMaintenance(node_id, enable=True, drain=True))
+    await trio.sleep(20)
+    await accept(world, c.SetMaintenance(node_id, enable=False))
+    await restart(world)
+
+
+@way
+async def taint_and_return(world: DataWorld) -> None:
+    node_id = home(world).id
+    await accept(world, c.LabelNode(node_id, labels={}, taints=[Taint(key="away", effect="NoExecute")]))
+    await trio.sleep(20)
+    await accept(world, c.LabelNode(node_id, labels={}, taints=[]))
+    await restart(world)
+
+
+async def _go(world: DataWorld, name: str) -> None:
+    print(name)
+    before = len(world.starts)
+    await WAYS[name](world)
+    await world.settle()
+    assert len(world.starts) > before or "failed update" in name, f"{name} has started no container"
+    assert not world.lost_rows(per_node=world.machine.state.apps["db"].spec.is_global), name
+
+
+def test_all_strategies_are_tried() -> None:
+    assert {type(strategy) for strategy in STRATEGIES.values()} == set(get_args(Strategy))
+
+
+@pytest.mark.parametrize(
+    ("shape", "seed"),
+    [pytest.param(shape, seed, marks=pytest.mark.soak if seed else ()) for shape in SHAPES for seed in range(10)],
+)
+async def test_no_row_is_lost(shape: str, seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    async with running(tmp_path, SHAPES[shape], seed=seed) as world:
+        for name in world.rng.sample(sorted(WAYS), len(WAYS)):
+            await _go(world, name)
+
+
+async def _upgrade(world: DataWorld) -> None:
+    for node in world.nodes.values():
+        node.restart()
+        node.facts = replace(node.facts, feature_level=LEVEL)
+        await node.start()
+    while world.machine.state.feature_level < LEVEL:
+        await world.newer_than(world.version)
+
+
+RELEASED = {
+    "image": SHAPES["three replicas"],
+    "sidecar": SHAPES["sidecar"],
+    "compose": AppSpec(
+        name="db", replicas=1, image="web", labels={STACK_LABEL: "shop"}, scratch=[ScratchMount(mount_path=DATA)]
+    ),
+}
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=() if name in ("update rolling", "stop_and_start", "crash") else pytest.mark.soak)
+        for name in sorted(WAYS)
+    ],
+)
+@pytest.mark.parametrize("shape", RELEASED)
+async def test_containers_of_released_versions_keep_their_data(
+    shape: str, name: str, tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    async with running(tmp_path, RELEASED[shape], level=ANONYMOUS_VOLUMES - 1) as world:
+        assert not world.machine.state.volumes
+        await _upgrade(world)
+        await trio.sleep(1)
+        await _go(world, name)
+        await _go(world, "restart")
+        state = world.machine.state
+        assert not state.volume_adoptions
+        assert sum(len(node.engine.volumes) for node in world.nodes.values()) == len(state.volumes)
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_an_update_in_the_moment_of_the_upgrade(
+    seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    """The successors may get their nodes before the cluster knows of the data."""
+    async with running(tmp_path, RELEASED["image"], seed=seed, level=ANONYMOUS_VOLUMES - 1) as world:
+        await _upgrade(world)
+        await _go(world, "update start-first")
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_an_update_before_the_first_start(
+    seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    """Both replicas of the slot get a node while none has pulled the image."""
+    async with running(tmp_path, seed=seed) as world:
+        await accept(world, c.DeployApp(SHAPES["one replica"]))
+        await trio.sleep(0.05)
+        await accept(world, c.SetMaintenance(home(world).id, enable=True))
+        await update(world)
+        await trio.sleep(0.05)
+        await accept(world, c.SetMaintenance(home(world).id, enable=False))
+        await world.settle()
+        assert not world.lost_rows()
+        assert len(world.machine.state.volumes) == 1
+
+
+async def test_a_scale_down_keeps_the_oldest_data_in_use(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    """A released version may have left the only replica in slot 3."""
+    async with running(tmp_path, RELEASED["image"], level=ANONYMOUS_VOLUMES - 1) as world:
+        first, second, _ = world.machine.state.tasks_of_app("db")
+        for task in (first, second):
+            world.nodes[task.node_id or ""].engine.die(task.status.engine_id or "")
+        while any(world.machine.state.tasks[task.id].serving for task in (first, second)):
+            await world.newer_than(world.version)
+        await accept(world, c.ScaleApp("db", 1))
+        await world.settle()
+        world.starts[:] = [start for start in world.starts if start.slot == 3]
+        await _upgrade(world)
+        await trio.sleep(1)
+        for replicas in (3, 1, 0, 1, 3):
+            await accept(world, c.ScaleApp("db", replicas))
+            await world.settle()
+            assert replicas != 1 or [task.slot for task in world.machine.state.tasks_of_app("db")] == [3]
+        assert not world.lost_rows()
+
+
+async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    async with running(tmp_path, SHAPES["one replica"]) as world:
+        lost, (volume,) = home(world), world.machine.state.volumes
+        lost.stop(power=True)
+        await trio.sleep(30)
+        await world.settle()
+        assert home(world) is not lost
+        assert world.starts[-1].found == []
+        await lost.start()
+        await restart(world)
+        await trio.sleep(300)
+        assert world.stored_rows() == {start.added for start in world.starts}
+        assert world.starts[-1].found == ["row-1"]
+        assert f"{volume} on {lost.id}" in world.machine.state.alerts["data-left-behind.db"].message
+        # The manual's way back to the earlier data.
+        await update(world, spec=replace(SHAPES["one replica"], volumes=[VolumeMount(volume, DATA)]))
+        await world.settle()
+        assert (home(world), world.starts[-1].found) == (lost, ["row-0"])
+        assert not world.machine.state.alerts
+
+
+@pytest.mark.parametrize("fields", [{"keep_lost": True}, {"reschedule_after": "10m"}])
+async def test_a_replica_that_waits_for_its_node_finds_its_data(
+    fields: dict[str, Any], tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    async with running(tmp_path, replace(SHAPES["one replica"], **fields)) as world:
+        lost = home(world)
+        lost.stop(power=True)
+        await trio.sleep(30)
+        assert world.machine.state.nodes[lost.id].status is NodeStatus.LOST
+        await restart(world)
+        await trio.sleep(30)
+        await lost.start()
+        await world.settle()
+        assert world.starts[1:]
+        assert not world.lost_rows()
+
+
+async def test_a_drain_leaves_the_replica_with_its_data(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    async with running(tmp_path, SHAPES["one replica"]) as world:
+        await accept(world, c.SetMaintenance(home(world).id, enable=True, drain=True))
+        await trio.sleep(60)
+        state = world.machine.state
+        progress = drain_progress(state, state.nodes[home(world).id])
+        assert progress is not None
+        (remaining,) = progress.remaining
+        assert remaining.blocked
+        assert f"without the data of volume {min(state.volumes)}" in remaining.message
+        assert state.tasks[remaining.task_id].serving
+
+
+async def test_a_deleted_app_leaves_its_volumes(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    async with running(tmp_path, SHAPES["one replica"]) as world:
+        (volume,) = world.machine.state.volumes
+        assert isinstance(await world.propose(c.DeleteVolume(volume)), Refusal)
+        await accept(world, c.DeleteApp("db"))
+        await accept(world, c.DeployApp(SHAPES["one replica"]))
+        await trio.sleep(300)
+        assert (world.starts[-1].found, world.stored_rows()) == ([], {"row-0", "row-1"})
+        await accept(world, c.DeleteVolume(volume))
+        await trio.sleep(120)
+        assert world.stored_rows() == {"row-1"}
+
+
+async def test_a_manual_blue_green_deployment_waits_for_its_promotion(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    async with running(tmp_path, SHAPES["one replica"]) as world:
+        deployment = await update(world, BlueGreen(promotion="manual"))
+        await trio.sleep(1000)
+        assert len(world.starts) == 1
+        await accept(world, c.PromoteDeployment(deployment))
+        await world.settle()
+        assert world.machine.state.deployments[deployment].status is DeploymentStatus.COMPLETED
+        assert world.starts[-1].found == ["row-0"]
+
+
+@pytest.mark.parametrize("fields", [{"image": "web"}, {"image": "db-1", "image_volumes": "discard"}])
+async def test_apps_without_data_are_updated_without_a_gap(
+    fields: dict[str, Any], tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    async with running(tmp_path, AppSpec(name="db", replicas=1, **fields)) as world:
+        await update(world)
+        while world.machine.state.apps["db"].rollout:
+            assert any(task.serving for task in world.machine.state.tasks_of_app("db"))
+            await world.newer_than(world.version)
+        await world.settle()
+        state = world.machine.state
+        assert not any((state.volumes, state.app_volumes, state.task_volumes))
+        assert all(not start.found for start in world.starts)
+        assert len(world.stored_rows()) <= 1
