@@ -134,6 +134,9 @@ class Machine:
     def _touch(self, apps: Set[str]) -> None:
         _notify(self._on_touch, apps)
 
+    def _tell_written(self, rows: Written | None) -> None:
+        _notify(self._on_write, rows)
+
     def apply(self, index: int, data: bytes) -> AnyOutcome:
         """Apply one log entry. Never raises: if that fails, the state stays as it was and `failed_entry` is set."""
         return finished(self.apply_in_steps(index, data))
@@ -226,7 +229,7 @@ class Machine:
             self._touch(draft.touched_apps)
         if entry.origin is not None and entry.origin.trace:
             _notify(self._on_trace, entry.origin.trace, draft.written)
-        _notify(self._on_write, draft.written)
+        self._tell_written(draft.written)
         return outcome
 
     def _session(self, entry: Entry) -> _Session:
@@ -295,6 +298,6 @@ class Machine:
             self._parts.setdefault(part.id, []).append(part)
         # Also those that were deleted since: a listener would keep them for good.
         self._touch(owners | self.state.task_owners)
-        _notify(self._on_write, None)
+        self._tell_written(None)
         self.watch.advance(image.index)
         return freeing

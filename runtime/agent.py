@@ -9,13 +9,14 @@ which it knows by their labels. It starts containers once the replica has caught
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 import structlog
 import trio
 from immutables import Map
 
+from consensus.commands import TaskReport
 from consensus.machine import Machine, Written
 from consensus.model.container_access import HealthReport
 from consensus.model.node import NodeFacts
@@ -181,6 +182,11 @@ class Agent:
     def health(self, task_id: str) -> HealthReport | None:
         """The probe results of a task on this node; None if it has not run since the daemon's start."""
         return self._prober.report(task_id)
+
+    @property
+    def unreported(self) -> Mapping[str, TaskReport]:
+        """The newest statuses of tasks that the cluster has not accepted yet, by task id."""
+        return self._reporter.unreported
 
     @property
     def engine_problem(self) -> str | None:

@@ -49,6 +49,7 @@ from hivemind.cluster.gossip_meta import GossipMeta, Intent
 from hivemind.cluster.known_peers import KnownPeer, PeerKeeper
 from hivemind.cluster.orchestrator_deps import CpuCounters, GossipMembers, LastLines, LeaderRaft, Ping
 from hivemind.cluster.state_check import StateCheck
+from hivemind.cluster.traffic_replica import TrafficReplica
 from hivemind.cluster.view import ClusterView
 from hivemind.config import DaemonConfig
 from hivemind.credentials import password_reset
@@ -286,9 +287,17 @@ class Parts:
         )
         self.disk_watch = DiskWatch(config.data_dir, core.engine, self.conditions, local=core.engine_is_local)
 
+        self.traffic = traffic = TrafficReplica(
+            machine,
+            node_id,
+            unreported=lambda: self.agent.unreported,
+            heard=lambda: {name for name, member in membership.members.items() if member.state is MemberState.ALIVE},
+            caught_up=self.cluster_view.caught_up,
+            alone_after_s=config.offline_start_after_s,
+        )
         self.mesh = Mesh(
             node_id=node_id,
-            machine=machine,
+            machine=traffic,
             peers=channel,
             peer_failures=PEER_FAILURES,
             rng=core.rng,
@@ -301,15 +310,15 @@ class Parts:
         )
         packet_rules = PacketRules(
             node_id=node_id,
-            machine=machine,
+            machine=traffic,
             mesh=self.mesh,
             bridge=BRIDGE,
             caught_up=self.cluster_view.caught_up,
             config=PacketRulesConfig(longest_adoption_s=config.offline_start_after_s),
         )
         dead = DeadNodes(membership)
-        resolver = _resolver(machine, dead, packet_rules)
-        names = NameService(resolver, _standby_keeper(core, dead), self.cluster_view.caught_up)
+        resolver = _resolver(traffic, dead, packet_rules)
+        names = NameService(resolver, _standby_keeper(core, traffic, dead), self.cluster_view.caught_up)
         targets = ProbeTargets(machine, membership)
         prober = Prober(targets.must_answer, containers_of=targets.containers_of)
         overlay = _overlay(core, names, prober)
@@ -341,7 +350,7 @@ class Parts:
         self.certificates = CertificateParts(core, data_keys, member_keys, secrets)
         self.images = ImageParts(core, logins, self.conditions, caught_up, parallel_pulls=agent_config.parallel_pulls)
         self.pipelines = PipelineParts(core, self.images, self.conditions, secrets, user_urls, caught_up)
-        self.proxy = ProxyParts(core, self.certificates, secrets, self.conditions, caught_up)
+        self.proxy = ProxyParts(core, traffic, self.certificates, secrets, self.conditions, caught_up)
         tracing = Tracing(core, secrets)
         self.data_delivery = DataDelivery(
             machine,
@@ -476,6 +485,7 @@ class Parts:
             Part("failure-reports", self.failure_reporter.run, optional=False),
             Part("state-check", self.state_check.run, optional=False),
             Part("members", self.members.run, optional=False),
+            Part("traffic-replica", self.traffic.run),
             # Before the agent, which attaches containers to the network.
             *(() if self.network is None else self.network.list_parts()),
             Part("agent", self.agent.run),
@@ -544,9 +554,9 @@ def _resolver(machine: Machine, dead: DeadNodes, packet_rules: PacketRules) -> R
     return Resolver(machine, dead=lambda: dead.ids, upstream=upstream, filter_=packet_rules)
 
 
-def _standby_keeper(core: NodeCore, dead: DeadNodes) -> StandbyKeeper:
+def _standby_keeper(core: NodeCore, machine: Machine, dead: DeadNodes) -> StandbyKeeper:
     return StandbyKeeper(
-        core.machine,
+        machine,
         cluster_id=core.identity.cluster_id,
         node_id=core.node_id,
         dead=lambda: dead.ids,

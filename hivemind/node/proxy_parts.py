@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from consensus.machine import Machine
 from consensus.model.namespace import split
 from hivemind.node.certificate_parts import CertificateParts
 from hivemind.node.core import PEER_FAILURES, NodeCore
@@ -22,6 +23,7 @@ class ProxyParts:
     def __init__(
         self,
         core: NodeCore,
+        machine: Machine,
         certificates: CertificateParts,
         secrets: SecretReader,
         conditions: NodeConditions,
@@ -36,7 +38,7 @@ class ProxyParts:
         requests = config.data_dir / "proxy" / "requests.log"
         self._driver = ProxyDriver(
             node_id=node_id,
-            machine=core.machine,
+            machine=machine,
             dialer=Dialer(node_id, core.channel, peer_failures=PEER_FAILURES),
             folder=folder_of_node(core.identity.cluster_id, f"proxy-{node_id}"),
             requests=requests,

@@ -68,6 +68,11 @@ class StatusReporter:
         """The number of tasks with reports that the cluster has not accepted yet."""
         return len(self._reports) + len(self._removed)
 
+    @property
+    def unreported(self) -> Mapping[str, TaskReport]:
+        """The reports that the cluster has not accepted yet, by task id."""
+        return self._reports
+
     def put(
         self,
         task_id: str,

@@ -1,0 +1,133 @@
+"""The state by which this node directs traffic: its replica, with its own observations while it has no leader.
+
+A node that starts containers without a leader cannot report them. Its replica still has their addresses from before,
+which other containers may have now, and it counts the replicas on machines that are switched off as running.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Set
+
+import trio
+from msgspec.structs import replace
+
+from consensus.commands import TaskReport
+from consensus.draft import Draft
+from consensus.entry import CommandId
+from consensus.machine import Machine, Written
+from consensus.model.task import Health
+from consensus.state import State
+
+LOOK_S = 0.25
+
+
+def with_observations(state: State, node_id: str, reports: Mapping[str, TaskReport], heard: Set[str]) -> State:
+    """Return `state` with the `reports` of the node `node_id`.
+
+    Replicas on nodes other than `heard` get no traffic if their app has a serving replica on one of these. Otherwise
+    they keep it, because containers outlive their daemon.
+    """
+    draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("observed", 1))
+    for task_id, report in reports.items():
+        task = state.tasks.get(task_id)
+        if task is not None and task.node_id == node_id and report.status.follows(task.status):
+            draft.put_task(replace(task, status=report.status, containers=report.containers))
+    near = (task for node in heard for task in draft.state.tasks_on_node(node))
+    for app in {task.app for task in near if draft.state.takes_traffic(task)}:
+        for task in draft.state.tasks_of_app(app):
+            if task.node_id not in heard and task.status.ip_address is not None:
+                draft.put_task(replace(task, status=replace(task.status, health=Health.UNREADY)))
+    return draft.state
+
+
+class TrafficReplica(Machine):
+    """Mirrors `replica` for the parts that direct traffic. It applies no entries of its own.
+
+    Its watch also advances when the observations change, so its index may be higher than that of the log.
+
+    Args:
+        unreported: returns the reports about this node's tasks that the cluster has not accepted yet, by task id.
+        heard: returns the ids of the nodes that gossip holds alive.
+        caught_up: returns once `replica` has caught up with a leader.
+        alone_after_s: how long after its start a node without a leader begins to start containers.
+    """
+
+    def __init__(
+        self,
+        replica: Machine,
+        node_id: str,
+        *,
+        unreported: Callable[[], Mapping[str, TaskReport]],
+        heard: Callable[[], Set[str]],
+        caught_up: Callable[[], Awaitable[None]],
+        alone_after_s: float,
+    ) -> None:
+        super().__init__()
+        self._replica = replica
+        self._node_id = node_id
+        self._unreported = unreported
+        self._heard = heard
+        self._caught_up = caught_up
+        self._alone_after_s = alone_after_s
+        self._is_observing = False
+        self._corrections = 0
+        replica.on_touch(self._follow_apps)
+        replica.on_write(self._follow_rows)
+        # Repeated commands write nothing, but have an index that someone may wait for.
+        replica.on_answer(lambda *_: self._mirror())
+        self._mirror()
+
+    def _mirror(self) -> None:
+        if not self._is_observing:
+            self.state, self.index = self._replica.state, self._replica.index
+            self.watch.advance(self.index + self._corrections)
+
+    def _follow_apps(self, apps: Set[str]) -> None:
+        if not self._is_observing:
+            self._mirror()
+            self._touch(apps)
+
+    def _follow_rows(self, rows: Written | None) -> None:
+        if not self._is_observing:
+            self._mirror()
+            self._tell_written(rows)
+
+    async def run(self) -> None:
+        """Add this node's observations from `alone_after_s` on, until a leader has accepted its reports."""
+        with trio.move_on_after(self._alone_after_s):
+            await self._caught_up()
+            return
+        has_leader = trio.Event()
+
+        async def wait_for_leader() -> None:
+            await self._caught_up()
+            has_leader.set()
+
+        self._is_observing = True
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(wait_for_leader)
+                await self._observe_until(has_leader)
+        finally:
+            self._is_observing = False
+            self._publish(self._replica.state)
+
+    async def _observe_until(self, has_leader: trio.Event) -> None:
+        seen = None
+        while (reports := dict(self._unreported())) or not has_leader.is_set():
+            state = self._replica.state
+            # A leader decides which nodes are lost.
+            heard = {self._node_id, *(state.nodes if has_leader.is_set() else self._heard())}
+            if (now := (self._replica.index, reports, heard)) != seen:
+                seen = now
+                self._publish(with_observations(state, self._node_id, reports, heard))
+            await trio.sleep(LOOK_S)
+
+    def _publish(self, state: State) -> None:
+        """Replace the state, and tell the listeners that anything may have changed."""
+        apps = self.state.task_owners | state.task_owners
+        self.state, self.index = state, self._replica.index
+        self._corrections += 1
+        self._touch(apps)
+        self._tell_written(None)
+        self.watch.advance(self.index + self._corrections)

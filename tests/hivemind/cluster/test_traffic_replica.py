@@ -1,0 +1,81 @@
+"""The state by which a node without a leader directs traffic."""
+
+from __future__ import annotations
+
+import trio
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.machine import Machine
+from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.state import State
+from hivemind.cluster.traffic_replica import LOOK_S, TrafficReplica, with_observations
+from tests.consensus.making import Feed, facts, spec
+
+RUNNING = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY)
+
+
+def running(feed: Feed, app: str, **addresses: str) -> dict[str, str]:
+    """Runs a replica of `app` on each node at its address. Returns the ids by node."""
+    feed.accepted(c.DeployApp(spec(app, replicas=len(addresses))))
+    ids = dict(zip(addresses, (task.id for task in feed.state.tasks_of_app(app)), strict=True))
+    feed.accepted(c.PlaceTasks([c.Placement(task_id, node) for node, task_id in ids.items()]))
+    for node, task_id in ids.items():
+        report = c.TaskReport(task_id, replace(RUNNING, ip_address=addresses[node]))
+        feed.accepted(c.ReportTasks(node_id=node, reports=[report]))
+    return ids
+
+
+def two_nodes() -> tuple[Feed, dict[str, c.TaskReport]]:
+    """Also returns the report of node a, whose replica of web has a new address."""
+    feed = Feed()
+    for number, node in enumerate("ab", 1):
+        feed.accepted(c.AddNode(node_id=node, facts=facts(number)))
+        feed.accepted(c.StartNode(node_id=node, boot_id="1", facts=facts(number)))
+    own = running(feed, "web", a="10.0.1.2", b="10.0.2.2")["a"]
+    running(feed, "db", b="10.0.2.3")
+    return feed, {own: c.TaskReport(own, replace(RUNNING, ip_address="10.0.1.9", restart_count=1))}
+
+
+def endpoints(state: State) -> set[str | None]:
+    return {task.status.ip_address for task in state.tasks.values() if state.takes_traffic(task)}
+
+
+def test_replicas_on_silent_nodes_get_traffic_only_if_there_are_no_others() -> None:
+    feed, reports = two_nodes()
+    assert endpoints(with_observations(feed.state, "a", reports, {"a"})) == {"10.0.1.9", "10.0.2.3"}
+    assert endpoints(with_observations(feed.state, "a", reports, {"a", "b"})) == {"10.0.1.9", "10.0.2.2", "10.0.2.3"}
+
+
+def mirrored(machine: Machine, reports: dict[str, c.TaskReport], has_leader: trio.Event) -> TrafficReplica:
+    return TrafficReplica(
+        machine, "a", unreported=lambda: reports, heard=set, caught_up=has_leader.wait, alone_after_s=60
+    )
+
+
+async def test_with_a_leader_it_is_the_replica(autojump_clock, nursery) -> None:
+    (feed, reports), has_leader, touched = two_nodes(), trio.Event(), set()
+    traffic = mirrored(feed.machine, reports, has_leader)
+    traffic.on_touch(touched.update)
+    has_leader.set()
+    await traffic.run()
+    running(feed, "new", a="10.0.1.3")
+    assert (traffic.state is feed.state, traffic.watch.index, touched) == (True, feed.machine.index, {"new"})
+
+
+async def test_observations_count_until_the_leader_has_them(autojump_clock, nursery) -> None:
+    (feed, reports), has_leader = two_nodes(), trio.Event()
+    traffic = mirrored(feed.machine, reports, has_leader)
+    nursery.start_soon(traffic.run)
+    await traffic.watch.changed(traffic.watch.index)
+    assert (trio.current_time() >= 60, endpoints(traffic.state)) == (True, {"10.0.1.9", "10.0.2.3"})
+    has_leader.set()
+    await traffic.watch.changed(traffic.watch.index)
+    assert endpoints(traffic.state) == {"10.0.1.9", "10.0.2.2", "10.0.2.3"}
+    feed.accepted(c.ReportTasks(node_id="a", reports=list(reports.values())))
+    reports.clear()
+    await trio.sleep(2 * LOOK_S)
+    assert traffic.state is feed.state
+    index = traffic.watch.index
+    running(feed, "new", a="10.0.1.3")
+    assert (traffic.state is feed.state, traffic.watch.index > index) == (True, True)
