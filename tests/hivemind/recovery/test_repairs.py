@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import json
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -46,8 +47,11 @@ LOG = [*HEALTHY, *POISONED, *deployed(4, "between"), *POISONED, *deployed(5, "af
 
 
 @pytest.fixture(autouse=True)
-def failing(monkeypatch: pytest.MonkeyPatch) -> None:
+def failing(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setitem(apply._APPLY, c.DeployApp, deploy_or_raise)
+    apply.apply_function.cache_clear()
+    yield
+    apply.apply_function.cache_clear()
 
 
 def make_node(data_dir: Path, entries: list[bytes], committed: int = 0) -> Path:
