@@ -227,7 +227,7 @@ add_request(job, "stop", "POST", "/jobs/{name}/runs/{run_id}/stop", "Stop a run.
 def delete(session: Session, name: str, run_id: str | None) -> None:
     """Delete a job and all its runs, or one finished run."""
     job = f"/jobs/{path_part(name)}"
-    path = job if run_id is None else f"{job}/runs/{run_id}"
+    path = job if run_id is None else f"{job}/runs/{path_part(run_id)}"
     show(session.output, session.ask(lambda client: change_own(client, job, lambda: client.delete(path))))
 
 

@@ -11,6 +11,7 @@ from hivemind.cli.readable import with_unit
 from hivemind.cli.rows import Row
 from hivemind.cli.session import Session, session_options
 from hivemind.cli.verbs import add_list, add_request
+from hivemind.client.address import path_part
 
 _COLUMNS = {
     "ID": "id",
@@ -154,7 +155,7 @@ def update(
 def delete(session: Session, tenant_id: str, cascade: bool, volumes: bool) -> None:
     """Delete a tenant."""
     query = {"cascade": cascade or None, "volumes": volumes or None}
-    answer = session.ask(lambda client: client.request("DELETE", f"/tenants/{tenant_id}", params=query))
+    answer = session.ask(lambda client: client.request("DELETE", f"/tenants/{path_part(tenant_id)}", params=query))
     show(session.output, answer.data)
 
 
@@ -180,7 +181,7 @@ def add_namespace(session: Session, tenant_id: str, name: str, move: bool) -> No
 @session_options
 def remove_namespace(session: Session, tenant_id: str, name: str) -> None:
     """Remove a namespace from a tenant. What is in it stays."""
-    path = f"/tenants/{tenant_id}/namespaces/{name}"
+    path = f"/tenants/{path_part(tenant_id)}/namespaces/{path_part(name)}"
     show(session.output, session.ask(lambda client: client.request("DELETE", path)).data)
 
 

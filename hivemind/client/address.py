@@ -21,7 +21,8 @@ _WITH_NAMES = re.compile(rf"({'|'.join(NOUNS)})(/.*)?|{'|'.join(OTHERS)}")
 
 def path_part(text: str) -> str:
     """`text` escaped as a variable of a path."""
-    return quote(text, safe="")
+    # Unescaped, these would lead to the resource above: from a run to its job.
+    return text.replace(".", "%2E") if text in (".", "..") else quote(text, safe="")
 
 
 def address(server: str, path: str, params: Mapping[str, Scalar] = {}, namespace: str | None = None) -> str:

@@ -287,6 +287,14 @@ async def test_run_deletes_only_its_own_app(world: Any, hivemind: Hivemind, monk
     assert "the app is gone" in result.output
 
 
+@pytest.mark.parametrize("run", ["..", "../../nightly"])
+async def test_the_id_of_a_run_never_leads_to_its_job(world: Any, hivemind: Hivemind, run: str) -> None:
+    """HTTP clients resolve the dots in a path."""
+    await Alike(world, "default").make()
+    result = await hivemind("job", "delete", "nightly", run)
+    assert (result.exit_code, "nightly" in world.machine.state.jobs) == (Exit.NOT_FOUND, True), result.output
+
+
 async def test_quiet_lists_print_names_that_commands_find(world: Any, hivemind: Hivemind) -> None:
     await world.deploy("web")
     await world.deploy("web", namespace="shop")
