@@ -192,8 +192,10 @@ def take_namespace(route: Route[Call], query: Query) -> str | None:
     Raises InvalidRequest.
     """
     namespace = query.take(NAMESPACE.name) if route.takes_namespace else None
-    if namespace is not None and not re.fullmatch(NAME_PATTERN, namespace):
-        raise InvalidRequest(f"parameter {NAMESPACE.name!r}: expected a name, got {namespace[:70]!r}")
+    # Writes that read the parameter themselves create something in that namespace.
+    given = namespace if route.takes_namespace or route.reads else query.text(NAMESPACE.name) or None
+    if given is not None and not re.fullmatch(NAME_PATTERN, given):
+        raise InvalidRequest(f"parameter {NAMESPACE.name!r}: expected a name, got {given[:70]!r}")
     return namespace
 
 

@@ -33,6 +33,7 @@ from api.kubernetes.quantities import quantity
 from api.kubernetes.storage import share_volume
 from api.stacks.notes import Note
 from consensus.model.expansion import Allowance
+from consensus.model.quantity import is_count
 
 _FACTS = {
     "metadata.name": "name",
@@ -483,7 +484,7 @@ def _is_optional(volume: PodVolume) -> bool:
 
 def _port_number(port: int | str, container: Container) -> int | str:
     """The number of a port that `container` may have named."""
-    if isinstance(port, str) and port.isdecimal():
+    if isinstance(port, str) and is_count(port):
         return int(port)
     return next((each.container_port for each in container.ports or () if each.name == port), port)
 

@@ -9,6 +9,7 @@ from msgspec import Meta, Struct, field
 from api.access import Access
 from api.answer import Answer, Message
 from api.call import Call
+from api.errors import InvalidRequest
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
@@ -72,11 +73,22 @@ async def get_group(call: Call) -> Answer:
     return call.details_of(GROUP)
 
 
+async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
+    """Adds the field to a refusal. The state machine cannot: its answers are stored, and equal in all versions."""
+    try:
+        await call.propose(command)
+    except InvalidRequest as error:
+        for name, start in (("roles", "there is no role "), ("members", "there is no user ")):
+            if error.message.startswith(start):
+                raise InvalidRequest(f"{name}: {error.message}") from None
+        raise
+
+
 async def create_group(call: Call) -> Answer:
     """Create a group."""
     body = await call.body(GroupBody)
     group = Group(name=body.name, roles=body.roles, members=body.members, created_at_s=call.now_s)
-    await call.propose(CreateGroup(group=group))
+    await _propose(call, CreateGroup(group=group))
     return Answer(Message(name=body.name, message="Group created successfully"), status=201)
 
 
@@ -84,7 +96,7 @@ async def update_group(call: Call) -> Answer:
     """Replace the roles and members of a group."""
     name, body = call.path["group_name"], await call.body(GroupUpdate, answer=GroupItem)
     group = Group(name=name, roles=body.roles, members=body.members, created_at_s=call.now_s)
-    await call.propose(UpdateGroup(group=group))
+    await _propose(call, UpdateGroup(group=group))
     return Answer(Message(name=name, message="Group updated successfully"))
 
 

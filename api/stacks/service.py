@@ -14,7 +14,7 @@ from consensus.model.dependency import Dependency
 from consensus.model.expansion import Allowance
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.mounts import BindMount, DataMount, ScratchMount, VolumeMount
-from consensus.model.quantity import memory_bytes
+from consensus.model.quantity import is_count, memory_bytes
 from consensus.model.resources import Resources
 from consensus.model.restart import RestartPolicy
 from consensus.model.strategy import RollingUpdate
@@ -149,7 +149,7 @@ class ServiceMapping:
         if policy is not None:
             return self._swarm_restart(policy)
         name, _, attempts = (self._service.restart or "no").partition(":")
-        if name not in ("no", "always", "unless-stopped", "on-failure") or not (attempts or "1").isdecimal():
+        if name not in ("no", "always", "unless-stopped", "on-failure") or not is_count(attempts or "1"):
             self._note("restart", f"expected no, always, unless-stopped or on-failure, got {name!r}", refused=True)
             return RestartPolicy()
         return RestartPolicy(

@@ -76,6 +76,37 @@ async def test_a_variable_of_the_path_that_is_no_name_does_not_enter_the_log(adm
     assert (await refusal(admin, world, "DELETE", "/tenants/shop/namespaces/Shop", None)).startswith("namespace: ")
 
 
+async def test_a_write_is_refused_for_a_namespace_that_is_no_name(admin: Any, world: Any) -> None:
+    for method, path in (
+        ("POST", "/images/build?image=a&namespace=Shop"),
+        ("DELETE", "/helm/releases/a?namespace=Shop"),
+    ):
+        assert "'namespace': expected a name" in await refusal(admin, world, method, path, None)
+
+
+async def test_a_group_is_refused_with_the_field_that_names_nothing(admin: Any, world: Any) -> None:
+    for field in ("roles", "members"):
+        message = await refusal(admin, world, "POST", "/groups", {"name": "g", field: ["nobody"]})
+        assert message.startswith(f"{field}: there is no ")
+
+
+@pytest.mark.parametrize(
+    "service",
+    [
+        {"restart": "on-failure:" + "9" * 5000},
+        {
+            "labels": {
+                "traefik.http.routers.a.rule": "Host(`a.test`)",
+                "traefik.http.services.a.loadbalancer.server.port": "9" * 5000,
+            }
+        },
+    ],
+)
+async def test_a_number_of_any_length_is_no_internal_error(admin: Any, service: dict[str, Any]) -> None:
+    status, answer = await admin.send("PUT", "/stacks/a", {"compose": {"services": {"a": {"image": "a", **service}}}})
+    assert status in (200, 400), answer
+
+
 async def test_scripts_colours_and_binary_contents_are_accepted(admin: Any) -> None:
     app = APP | {"command": ["sh", "-c", "a\n\tb\x1b\n"], "env": {"PS1": "\x1b[31m"}, "labels": {"note": "ä\nb\n"}}
     assert (await admin.send("POST", "/deploy", app))[0] == 201

@@ -82,7 +82,7 @@ class SmtpServer:
         if self.from_the_start:
             encrypt()
         say("220 mail.test ESMTP")
-        while line := stream.readline().decode().strip():
+        while line := stream.readline().decode(errors="replace").strip():
             word, _, rest = line.partition(" ")
             match word.upper():
                 case "EHLO":
