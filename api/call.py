@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import hashlib
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol, TypeVar, cast
@@ -60,7 +61,8 @@ class _BodyNamespace(Struct, frozen=True):
 N = TypeVar("N", bound=_Named)
 S = TypeVar("S")
 T = TypeVar("T")
-SLICE = 100
+SLICE_S = 0.002
+"""Lists are converted in slices of time, not of rows: a row may have thousands of ports."""
 MAX_KEY_LENGTH = 255
 KEYED_FINGERPRINTS = 3
 """The feature level from which on all nodes use the same secret for the fingerprints of requests."""
@@ -377,9 +379,14 @@ class Call:
         if request.as_they_come:
             sources = sources[request.offset : request.offset + request.limit]
         items: list[Struct] = []
-        for start in range(0, len(sources), SLICE):
-            items += [item for item in map(show, sources[start : start + SLICE]) if request.wants(item)]
-            await trio.lowlevel.checkpoint()
+        deadline_s = time.perf_counter() + SLICE_S
+        for source in sources:
+            if request.wants(item := show(source)):
+                items.append(item)
+            if time.perf_counter() >= deadline_s:
+                await trio.lowlevel.checkpoint()
+                deadline_s = time.perf_counter() + SLICE_S
+        await trio.lowlevel.checkpoint()
         if request.as_they_come:
             return Answer(lists.page_of(items, total, request, listing))
         page = lists.in_order(items, request)[request.offset : request.offset + request.limit]

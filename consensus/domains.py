@@ -37,7 +37,7 @@ def specs_with(state: State, domain: str, *, but: str = "") -> Iterator[tuple[st
             revisions = ()
         for revision in revisions:
             spec = state.specs[name, revision]
-            if any(route.domain == domain for route in spec.routes):
+            if domain in spec.domains:
                 yield name, spec
 
 

@@ -63,7 +63,7 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
         return PublishedPort(self.host_port, self.protocol, canonical(self.host_address))
 
 
-# `dict` lets a spec keep what is derived from its ports. It may have thousands, and is asked at every status report.
+# `dict` lets a spec keep what is derived from its ports and routes. It may have thousands, and is asked often.
 class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True, dict=True):
     """The body of ``POST /deploy``, stored and returned as it was given.
 
@@ -209,11 +209,11 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """The container port of health checks that name no port."""
         return next((port.container_port for port in self.ports if port.protocol == "tcp"), None)
 
-    @property
+    @cached_property
     def domains(self) -> frozenset[str]:
         return frozenset(route.domain for route in self.routes) if self.routes else _NO_DOMAINS
 
-    @property
+    @cached_property
     def route_keys(self) -> frozenset[tuple[str, str, bool]]:
         """Domains with paths."""
         return frozenset(route.key for route in self.routes)

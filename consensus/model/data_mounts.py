@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
+from itertools import pairwise
 from posixpath import normpath
 from signal import Signals
 
@@ -27,6 +28,7 @@ def data_problems(
     """
     taken = dict.fromkeys((*variables, *settings.env_fields), "env")
     paths = dict.fromkeys(mount_paths, "a volume")
+    files: dict[str, str] = {}
     for kind, mounts in (("secret", settings.secrets), ("config", settings.configs)):
         for i, mount in enumerate(mounts):
             field = f"{kind}s[{i}]"
@@ -40,12 +42,19 @@ def data_problems(
             if path.endswith("/") or normpath(path) != path or "\0" in path:
                 yield f"{field}.target", f"expected the path of a file, without . and .., got {mount.target!r}"
                 continue
-            for other, owner in paths.items():
-                if other == path:
-                    yield f"{field}.target", f"{path} is the path of {owner}, too"
-                elif owner != "a volume" and (other.startswith(f"{path}/") or path.startswith(f"{other}/")):
-                    yield f"{field}.target", f"{path} and {other}, the path of {owner}, cannot both be files"
-            paths[path] = field
+            if path in paths:
+                yield f"{field}.target", f"{path} is the path of {paths[path]}, too"
+            paths[path] = files[path] = field
+    yield from _nested_files(files)
+
+
+def _nested_files(fields: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Errors for files below other files. `fields` has the field of each path; the later field gets the error."""
+    position = {path: i for i, path in enumerate(fields)}
+    for pair in pairwise(sorted(fields, key=lambda path: f"{path}/")):
+        if pair[1].startswith(f"{pair[0]}/"):
+            other, path = sorted(pair, key=position.__getitem__)
+            yield f"{fields[path]}.target", f"{path} and {other}, the path of {fields[other]}, cannot both be files"
 
 
 def _own_problems(mount: DataMount) -> Iterator[tuple[str, str]]:

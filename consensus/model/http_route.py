@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import Annotated, Any, Literal
 from urllib.parse import urlsplit
 
@@ -194,18 +194,23 @@ def wildcard_of(domain: str) -> str:
     return WILDCARD + domain.partition(".")[2]
 
 
-def route_problems(
-    routes: Sequence[HttpRoute], ports: Collection[int], names: Mapping[str, int]
-) -> Iterator[tuple[str, str]]:
+def route_problems(routes: Sequence[HttpRoute], ports: Set[int], names: Mapping[str, int]) -> Iterator[tuple[str, str]]:
     """Errors in the routes of an app with the TCP `ports`, of which some have `names`."""
     keys = set()
+    by_domain: dict[str, list[HttpRoute]] = {}
+    for route in routes:
+        by_domain.setdefault(route.domain, []).append(route)
     for i, route in enumerate(routes):
         found = list(route.problems())
         yield from ((f"routes[{i}].{name}", text) for name, text in found)
         if route.key in keys:
             yield f"routes[{i}]", f"another route has {route.domain}{route.path}, too"
         keys.add(route.key)
-        if not found and route.redirection is not None and _leads_back(route, route.redirection, routes):
+        if (
+            not found
+            and route.redirection is not None
+            and _leads_back(route, route.redirection, by_domain[route.domain])
+        ):
             address = route.redirection.to
             yield f"routes[{i}].redirect", f"expected another address: {address} is led here again"
         if route.redirect is None and (problem := _port_problem(route.port, ports, names)):
@@ -213,20 +218,22 @@ def route_problems(
 
 
 def _leads_back(route: HttpRoute, redirect: Redirect, routes: Sequence[HttpRoute]) -> bool:
-    """Whether clients that `route` redirects come back to it, as far as the `routes` of the app say."""
+    """Whether clients that `route` redirects come back to it, as far as the app's `routes` of its domain say."""
     target = urlsplit(redirect.to)
     if target.netloc.lower() != route.domain or (target.scheme == "https" and route.tls == OFF):
         return False
     is_whole = not redirect.keep_path or (route.exact and target.path.strip("/"))
     path = target.path or "/" if is_whole else target.path.rstrip("/") + route.path
-    having = [each for each in routes if each.domain == route.domain and each.has(path)]
+    having = [each for each in routes if each.has(path)]
     return bool(having) and max(having, key=lambda each: (each.exact, len(each.path))) is route
 
 
-def _port_problem(port: int | str | None, ports: Collection[int], names: Mapping[str, int]) -> str:
-    known = ", ".join(map(str, (*names, *sorted(set(ports) - set(names.values())))))
+def _port_problem(port: int | str | None, ports: Set[int], names: Mapping[str, int]) -> str:
     if not ports:
         return "expected a tcp port in `ports`: there is none"
+    if len(ports) == 1 if port is None else port in ports or port in names:
+        return ""
+    known = ", ".join(map(str, (*names, *sorted(ports - set(names.values())))))
     if port is None:
-        return "" if len(set(ports)) == 1 else f"required, since there are several tcp ports: {known}"
-    return "" if port in ports or port in names else f"expected a tcp port of `ports` ({known}), got {port!r}"
+        return f"required, since there are several tcp ports: {known}"
+    return f"expected a tcp port of `ports` ({known}), got {port!r}"

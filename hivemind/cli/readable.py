@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
 _SIZES = re.compile(r"(?:(?:memory|disk|storage|network|block)_)?(?:total|available|usage|rx|tx|read|write|size|bytes)")
 """Fields of the API with bytes, if their values are whole numbers."""
 _MEMORY = re.compile(r"memory(?:_limit)?")
+_MIN_RANGE = 10
+"""Fewer consecutive ports are listed one by one."""
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
 _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
 
@@ -41,9 +43,25 @@ def ago(text: str, now_s: float) -> str:
 
 
 def with_ports(row: Mapping[str, Any]) -> dict[str, Any]:
-    """An app or a container with its ports as Docker writes them: ``8080->80/tcp, 9000/tcp``."""
-    texts = []
+    """An app or a container with its ports as Docker writes them: ``8080->80/tcp, 9000-9100/udp``."""
+    runs: list[list[Mapping[str, Any]]] = []
     for port in row.get("ports") or ():  # Servers of the first version list none.
-        target = f"{port['container_port']}/{port['protocol']}"
-        texts.append(target if port["host_port"] is None else f"{port['host_port']}->{target}")
-    return {**row, "ports": texts}
+        if runs and _follows(port, runs[-1][-1]):
+            runs[-1].append(port)
+        else:
+            runs.append([port])
+    ranges = [part for run in runs for part in ([run] if len(run) >= _MIN_RANGE else [[port] for port in run])]
+    return {**row, "ports": [_range_text(ports) for ports in ranges]}
+
+
+def _follows(port: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
+    expected = before["protocol"], before["container_port"] + 1, before["host_port"] and before["host_port"] + 1
+    return (port["protocol"], port["container_port"], port["host_port"]) == expected
+
+
+def _range_text(ports: Sequence[Mapping[str, Any]]) -> str:
+    def numbers(field: str) -> str:
+        return f"{ports[0][field]}-{ports[-1][field]}" if len(ports) > 1 else str(ports[0][field])
+
+    target = f"{numbers('container_port')}/{ports[0]['protocol']}"
+    return target if ports[0]["host_port"] is None else f"{numbers('host_port')}->{target}"

@@ -144,7 +144,8 @@ class Balancer:
                 return sorted(keys, key=lambda key: -self._score(key, _uniform(client, key)))
             case Strategy.LEAST_CONNECTIONS:
                 loads = [self._connections.get(key, 0) / self._weights[key] for key in keys]
-                least = [key for key, load in zip(keys, loads, strict=True) if load == min(loads)]
+                lowest = min(loads)
+                least = [key for key, load in zip(keys, loads, strict=True) if load == lowest]
                 pick = self._next_in_round(least)
                 rest = sorted(zip(loads, keys, strict=True))
                 return [pick, *(key for _, key in rest if key != pick)]

@@ -89,9 +89,11 @@ def _port(spec: AppSpec, newest: AppSpec, route: HttpRoute) -> int | None:
         return None
     if isinstance(route.port, str) and route.port in spec.tcp_port_names:
         return spec.tcp_port_names[route.port]
-    own = {port.container_port for port in spec.ports if port.protocol == "tcp"}
-    wanted = newest.port_of(route)
-    return next(iter(own)) if route.port is None and len(own) == 1 else wanted
+    if route.port is None and (first := spec.first_tcp_port) is not None:
+        others = (port for port in spec.ports if port.protocol == "tcp" and port.container_port != first)
+        if spec.ports is newest.ports or next(others, None) is None:
+            return first
+    return newest.port_of(route)
 
 
 def _strategy(service: Service | None) -> str:

@@ -224,15 +224,15 @@ class _Batch:
             return self._best(task, group, spread)
         pinned = self._pins(task.demand.volumes)
         # New data goes where apps find their other volumes, or they would fit nowhere.
-        companions = self._pins(chain.from_iterable(map(self._companions_of, task.demand.volumes)))
+        companions = self._pins(chain.from_iterable(set(map(self._companions_of, task.demand.volumes))))
         if companions:
             candidate = self._best_pinned(task, pinned | companions, group, spread)
             if candidate is not None:
                 return candidate
         return self._best_pinned(task, pinned, group, spread) if pinned else self._best(task, group, spread)
 
-    def _companions_of(self, volume: str) -> Iterable[str]:
-        return self._companions.get(volume, ())
+    def _companions_of(self, volume: str) -> frozenset[str]:
+        return self._companions.get(volume, frozenset())
 
     def _take(self, task: PendingTask, group: _DemandGroup, candidate: Candidate) -> None:
         node_id, spread = candidate.node.id, self._spread[task.spread_key]

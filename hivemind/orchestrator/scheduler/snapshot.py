@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from itertools import chain
 
 from msgspec import Struct
@@ -128,7 +128,7 @@ def take_snapshot(
         nodes=tuple(sorted(state.nodes.values(), key=lambda node: node.id)),
         reserved={node_id: cache.of(state, node_id) for node_id in state.nodes},
         spread={key: _spread(state, task) for key, task in apps.items()},
-        pinned=pinned | _pinned(state, frozenset().union(*companions.values()) - volumes),
+        pinned=pinned | _pinned(state, frozenset().union(*set(companions.values())) - volumes),
         companions=companions,
         affinities={text: match_affinity(state, text, node_metrics.coordinates) for text in affinities if text},
         busy=node_metrics.busy,
@@ -160,11 +160,29 @@ def _bound_ports(state: State) -> dict[str, frozenset[HostPort]]:
 
 
 def _pinned(state: State, volumes: Iterable[str]) -> dict[str, frozenset[str]]:
-    return {name: nodes for name in volumes if (nodes := _nodes_of_volume(state, name))}
+    names = list(volumes)
+    users = _users(state, {name for name in names if state.volumes[name].node_id is None})
+    return {name: nodes for name in names if (nodes := _nodes_of_volume(state, name, users.get(name, ())))}
+
+
+def _users(state: State, volumes: Set[str]) -> dict[str, list[Task]]:
+    """The tasks that mount each of `volumes`, found in one pass over the specs."""
+    users: dict[str, list[Task]] = {}
+    specs = state.specs.items() if volumes else ()
+    for app in {
+        app for (app, _), spec in specs if any(each.per_replica or each.name in volumes for each in spec.all_volumes)
+    }:
+        for task in state.tasks_of_app(app):
+            for name in {mount.name for mount in state.spec_of(task).of_slot(task.slot).all_volumes} & volumes:
+                users.setdefault(name, []).append(task)
+    return users
 
 
 def _companions(state: State, volumes: frozenset[str]) -> dict[str, frozenset[str]]:
-    """The local volumes that apps mount together with each of `volumes`, directly or through further ones."""
+    """The local volumes that apps mount together with each of `volumes`, directly or through further ones.
+
+    The volumes of a group share one set, which includes them all.
+    """
     if not volumes:
         return {}
     groups: dict[str, frozenset[str]] = {}
@@ -174,15 +192,15 @@ def _companions(state: State, volumes: frozenset[str]) -> dict[str, frozenset[st
         if len(local) > 1:
             group = frozenset(local).union(*(groups.get(name, ()) for name in local))
             groups.update(dict.fromkeys(group, group))
-    return {name: groups[name] - {name} for name in volumes if name in groups}
+    return {name: groups[name] for name in volumes if name in groups}
 
 
-def _nodes_of_volume(state: State, volume: str) -> frozenset[str]:
+def _nodes_of_volume(state: State, volume: str, users: Iterable[Task]) -> frozenset[str]:
     """The nodes with the volume's data: the one it is bound to, else those of the tasks that mount it."""
     bound = state.volumes[volume].node_id
     if bound is not None:
         return frozenset({bound})
-    placed = [task for task in state.volume_users(volume) if task.node_id in state.nodes]
+    placed = [task for task in users if task.node_id in state.nodes]
     held = [task for task in placed if task.node_id is not None and state.nodes[task.node_id].holds_tasks]
     wanted = [task for task in held if task.wanted]
     return frozenset(task.node_id for task in wanted or held if task.node_id is not None)

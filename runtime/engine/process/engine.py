@@ -65,6 +65,8 @@ from runtime.engine.process.volumes import Volumes
 from runtime.engine.registry_login import RegistryLogin
 from runtime.engine.sub_directories import make_sub_directory
 
+_MANY_MOUNTS = 32
+"""From this number on, mounts are linked in a thread: each takes several calls to the file system."""
 _SHIM_PROGRAM = str(Path(__file__).with_name("shim.py"))
 _CANNOT_START_EXIT_CODE = 127
 _STOP_SIGNAL = "SIGTERM"
@@ -185,12 +187,12 @@ class ProcessEngine:
         async with self._exclusive(engine_id) as task:
             if task.running():
                 return
-            if len(task.spec.ports) < MANY_PORTS:
+            if len(task.spec.ports) < MANY_PORTS and len(task.spec.mounts) < _MANY_MOUNTS:
                 self._prepare(task, self._map_ports(task, ()))
             else:
                 async with self._choosing_ports:
                     others = [other for other in self._tasks.values() if other is not task]
-                    self._prepare(task, await anyio.to_thread.run_sync(self._map_ports, task, others))
+                    await anyio.to_thread.run_sync(lambda: self._prepare(task, self._map_ports(task, others)))
             # `-S -I` skip site-packages and the environment, so that the shim starts in about 15 ms.
             launch = await anyio.run_process(
                 [sys.executable, "-S", "-I", _SHIM_PROGRAM, str(task.folder)],

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Iterable, Iterator, Mapping, Set
 
 from msgspec import Struct
 
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import domain, qualified
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task, TaskState
@@ -41,6 +43,19 @@ class TargetPort(Struct, frozen=True):
     name: str = ""
 
 
+class _TaskPorts:
+    """The ports of a task, in `service` if that is given. There may be thousands, which few queries read."""
+
+    def __init__(self, app: App | None, service: str | None, spec: AppSpec, port_map: Mapping[int, int]) -> None:
+        self._app, self._service, self._spec, self._port_map = app, service, spec, port_map
+
+    def __iter__(self) -> Iterator[TargetPort]:
+        app, service = self._app, self._service
+        for port in self._spec.ports if app is None or service is None else app.ports_in(service, self._spec):
+            number = self._port_map.get(port.container_port, port.container_port)
+            yield TargetPort(port.protocol, number, (port.number_in_service, port.container_port), port.name or "")
+
+
 class Target(Struct, frozen=True):
     """An address that a name resolves to.
 
@@ -50,7 +65,7 @@ class Target(Struct, frozen=True):
 
     address: str
     address6: str = ""
-    ports: tuple[TargetPort, ...] = ()
+    ports: Iterable[TargetPort] = ()
     task_id: str = ""
     app: str = ""
     node_id: str = ""
@@ -179,7 +194,7 @@ def _has_own_ports(state: State, service: str) -> bool:
     """Whether a port of the service leads to another port of the containers."""
     apps = (state.apps[app] for app in state.apps_by_service.get(service, ()))
     ports = (port for app in apps for port in app.ports_in(service, app.spec))
-    return any(port.number_in_service != port.container_port for port in ports)
+    return any(port.service_port != port.container_port for port in ports if port.service_port)
 
 
 def _of_task(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
@@ -253,14 +268,5 @@ def _overlay_targets(
         assert node_id is not None
         if not any(ipaddress.IPv4Address(address) in known for known in ranges):
             continue
-        port_map, spec = task.status.port_map, state.spec_of(task)
-        ports = tuple(
-            TargetPort(
-                port.protocol,
-                port_map.get(port.container_port, port.container_port),
-                (port.number_in_service, port.container_port),
-                port.name or "",
-            )
-            for port in (spec.ports if service is None else state.apps[task.app].ports_in(service, spec))
-        )
+        ports = _TaskPorts(state.apps.get(task.app), service, state.spec_of(task), task.status.port_map)
         yield Target(address, task.status.ip6_address or "", ports, task.id, task.app, node_id)

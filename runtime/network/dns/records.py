@@ -6,6 +6,7 @@ Follows RFC 1035 (messages), 2308 (negative answers), 2782 (SRV), 6891 (EDNS), 8
 from __future__ import annotations
 
 from collections.abc import Set
+from itertools import groupby, islice
 from typing import Any
 
 import dns.edns
@@ -35,6 +36,10 @@ HEADER_BYTES = 12
 _RECORD_BYTES = 12
 """The size of a record without its data, where its name is a pointer (RFC 1035 §4.1.3, §4.1.4)."""
 _MAX_VARIANTS = 8
+_MAX_PORTS = 64
+"""The most ports of one task in an answer. No message has room for a range of thousands."""
+_MAX_TXT_PORTS_BYTES = 245
+"""A string in a TXT record has at most 255 bytes."""
 _WELL_KNOWN = {"http": 80, "https": 443, "domain": 53, "postgresql": 5432, "mysql": 3306, "redis": 6379, "amqp": 5672}
 
 
@@ -193,7 +198,9 @@ def _add_host(response: dns.message.Message, name: dns.name.Name, targets: tuple
 
 
 def _txt(target: Target) -> str:
-    ports = ",".join(dict.fromkeys(f"{port.port}/{port.protocol}" for port in target.ports))
+    ports = ",".join(dict.fromkeys(f"{port.port}/{port.protocol}" for port in islice(target.ports, _MAX_PORTS)))
+    if len(ports) > _MAX_TXT_PORTS_BYTES:
+        ports = ports[:_MAX_TXT_PORTS_BYTES].rpartition(",")[0] + ",..."
     facts = {"task": target.task_id, "app": target.app, "node": target.node_id, "ports": ports}
     return " ".join(f'"{key}={value}"' for key, value in facts.items() if value)
 
@@ -218,6 +225,7 @@ def _add_srv(
     matching = named or [each for each in ports if number in each[1].numbers]
     if matching or service.isdecimal():
         ports = matching
+    ports = [each for _, own in groupby(ports, key=lambda each: each[0].task_id) for each in islice(own, _MAX_PORTS)]
     _add(response.answer, name, "SRV", [f"0 1 {port.port} {names.task_name(target)}." for target, port in ports])
     for target in dict.fromkeys(target for target, _ in ports):
         owner = dns.name.from_text(f"{names.task_name(target)}.")

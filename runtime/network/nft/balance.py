@@ -2,7 +2,7 @@
 
 Each frontend has its own chain, found through a verdict map: the cost per connection does not grow with the number of
 services, and a changed backend changes one chain. The order in which a weighted round visits the backends is computed
-beforehand (smooth weighted round-robin).
+beforehand.
 
 A group of ports has one chain, too. It is found by a rule that has the group's ranges, so that its size costs nothing.
 """
@@ -16,7 +16,6 @@ from msgspec import Struct
 
 from consensus.model.published_port import PublishedPort, number_ranges
 from consensus.model.service import Strategy
-from runtime.network.balancer import SmoothRoundRobin
 from runtime.network.frontends import PortGroup, SinglePort, first_port, port_address, port_number
 from runtime.network.nft import match
 from runtime.network.nft.ruleset import Chain, Expression, Hook, NamedSet
@@ -184,8 +183,9 @@ def turns(route: Route, overlay: LocalOverlay) -> list[Backend]:
     total = sum(weight for _, weight in weighted)
     if total > MAX_TURNS:
         weighted = [(backend, max(1, round(weight * MAX_TURNS / total))) for backend, weight in weighted]
-    round_robin, keys, weights = SmoothRoundRobin(), [b.task_id for b, _ in weighted], [w for _, w in weighted]
-    return [weighted[round_robin.next(keys, weights)][0] for _ in range(sum(weights))]
+    # Each backend's turns are spread evenly over the round.
+    times = [((turn + 0.5) / weight, i) for i, (_, weight) in enumerate(weighted) for turn in range(weight)]
+    return [weighted[i][0] for _, i in sorted(times)]
 
 
 def hairpins(addresses: Sequence[str]) -> NamedSet:

@@ -3,6 +3,7 @@
 import { pageUrl } from "../core/connection.js";
 import { html } from "../core/html.js";
 import { useRows } from "../core/live.js";
+import { portRanges } from "../core/ranges.js";
 import { to } from "../core/router.js";
 import { may } from "../core/session.js";
 import { code, since, status } from "../parts/columns.js";
@@ -18,7 +19,7 @@ const FIELDS = "name,namespace,image,replicas,running_replicas,status,updated_at
 /** The URLs of an app: its domains, and its published ports at this node. @param {any} app */
 const addressesOf = (app) => [
   ...(app.domains ?? []).filter((/** @type {string} */ domain) => !domain.startsWith("*")).map((/** @type {string} */ domain) => `https://${domain}`),
-  ...(app.ports ?? []).filter((/** @type {any} */ port) => port.host_port && port.protocol === "tcp").map((/** @type {any} */ port) => `http://${pageUrl("").hostname}:${port.host_port}`),
+  ...portRanges(app.ports ?? []).filter((/** @type {any} */ port) => port.host_port && port.protocol === "tcp").map((/** @type {any} */ port) => `http://${pageUrl("").hostname}:${port.host_port}`),
 ];
 
 /** @param {{app: any}} props */

@@ -83,6 +83,16 @@ def test_srv_answers_contain_ports_and_additional_addresses() -> None:
     assert not texts(ask(cluster, "_99._tcp.1.shop", "SRV"))
 
 
+def test_a_task_with_a_range_of_ports_has_answers_that_fit() -> None:
+    cluster = Cluster()
+    (task,) = cluster.deploy("turn", 1, ports=tuple(Port(number, protocol="udp") for number in range(40_000, 50_001)))
+    assert texts(ask(cluster, "turn")) == {"10.244.0.2"}
+    assert texts(ask(cluster, "_50000._udp.turn", "SRV")) == {f"0 1 50000 {task}.local."}
+    assert len(texts(ask(cluster, "turn", "SRV"))) == 64
+    (facts,) = texts(ask(cluster, "turn", "TXT"))
+    assert facts.endswith('40023/udp,..."')
+
+
 def test_a_service_with_ports_of_its_own_resolves_to_its_virtual_address() -> None:
     """Its ports are not found at the containers. SRV records have the containers' ports."""
     cluster = Cluster()

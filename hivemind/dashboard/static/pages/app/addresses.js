@@ -4,6 +4,7 @@ import { part } from "../../core/api.js";
 import { pageUrl } from "../../core/connection.js";
 import { html } from "../../core/html.js";
 import { useRows } from "../../core/live.js";
+import { portRanges, rangeText } from "../../core/ranges.js";
 import { may } from "../../core/session.js";
 import { Panel } from "../../parts/page.js";
 import { DomainState, Outside } from "../domains.js";
@@ -13,7 +14,7 @@ export function Addresses({ app }) {
   const { name, namespace, service, ports } = app;
   const routes = app.routes ?? [];
   const domains = useRows(routes.length ? "/domains" : null, { every: 10 }).rows;
-  const published = ports.filter((/** @type {any} */ port) => port.host_port);
+  const published = portRanges(ports).filter((/** @type {any} */ port) => port.host_port);
   const outside = routes.length + published.length > 0;
   const edit = !outside && may("PUT /apps/{app_name}", namespace) && html`<a class="more" href=${`deploy?app=${part(name)}&namespace=${part(namespace)}`}>Add a port or a domain</a>`;
   return html`<${Panel} title="Addresses" actions=${edit}>
@@ -24,10 +25,10 @@ export function Addresses({ app }) {
         return html`<li key=${url}>${route.domain.startsWith("*") ? url : html`<${Outside} url=${url} />`}${domain && html`<${DomainState} domain=${domain} />`}</li>`;
       })}
       ${published.map((/** @type {any} */ port) => {
-        const address = `${pageUrl("").hostname}:${port.host_port}`;
+        const address = `${pageUrl("").hostname}:${rangeText(port.host_port, port.count)}`;
         return html`<li key=${address + port.protocol}>
-          ${port.protocol === "tcp" ? html`<${Outside} url=${`${port.container_port === 443 ? "https" : "http"}://${address}`} />` : html`<code>${address}/udp</code>`}
-          <span>port ${port.container_port} of the container, at every node</span>
+          ${port.protocol === "tcp" && port.count === 1 ? html`<${Outside} url=${`${port.container_port === 443 ? "https" : "http"}://${address}`} />` : html`<code>${address}/${port.protocol}</code>`}
+          <span>${port.count > 1 ? "ports" : "port"} ${rangeText(port.container_port, port.count)} of the container, at every node</span>
         </li>`;
       })}
       ${service && html`<li><code>${namespace === "default" ? service : `${service}.${namespace}`}</code><span>${outside ? "for other containers" : "for other containers only"}</span></li>`}

@@ -3,6 +3,7 @@
 import { HIDDEN } from "../../core/differences.js";
 import { bytes } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
+import { portRanges, rangeText } from "../../core/ranges.js";
 import { Facts, Panel } from "../../parts/page.js";
 import { Status } from "../../parts/state.js";
 
@@ -51,7 +52,7 @@ export function Settings({ app }) {
     <div class="columns">
       <${Mounts} title="Volumes" rows=${app.volumes.map((/** @type {any} */ one) => [one.name, `${one.mount_path}${one.read_only ? ", read-only" : ""}`])} />
       <${Mounts} title="Secrets and config files" rows=${[...(app.secrets ?? []), ...(app.configs ?? [])].map((/** @type {any} */ one) => [one.name, one.env ? `variable ${one.env}` : (one.target ?? `/run/secrets/${one.name}`)])} />
-      <${Mounts} title="Ports" rows=${app.ports.map((/** @type {any} */ one) => [`${one.container_port}/${one.protocol}`, one.host_port ? `published at ${one.host_port}` : "in the cluster only"])} />
+      <${Mounts} title="Ports" rows=${portRanges(app.ports).map((/** @type {any} */ one) => [`${rangeText(one.container_port, one.count)}/${one.protocol}`, one.host_port ? `published at ${rangeText(one.host_port, one.count)}` : "in the cluster only"])} />
     </div>
     <${Panel} title="More settings"><${Facts} rows=${more.map(([name, value]) => [name.replaceAll("_", " "), shown(value)])} /><//>
   `;

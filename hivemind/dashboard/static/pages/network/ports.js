@@ -2,6 +2,7 @@
 
 import { html, useMemo } from "../../core/html.js";
 import { useRows } from "../../core/live.js";
+import { portRanges, rangeText } from "../../core/ranges.js";
 import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { NAMESPACE } from "../../parts/columns.js";
@@ -10,9 +11,9 @@ import { Table } from "../../parts/table.js";
 
 /** @type {import("../../parts/table.js").Column[]} */
 const COLUMNS = [
-  { title: "Port", value: (one) => one.port, show: (one) => `${one.address ? `${one.address}:` : ""}${one.port}/${one.protocol}` },
+  { title: "Port", value: (one) => one.port, show: (one) => `${one.address ? `${one.address}:` : ""}${rangeText(one.port, one.count)}/${one.protocol}` },
   { title: "Leads to", value: (one) => one.name, show: (one) => html`<a href=${to("apps", one.name, "", one.namespace)}>${one.name}</a>` },
-  { title: "Its port", value: (one) => one.target, number: true },
+  { title: "Its port", value: (one) => one.target, show: (one) => rangeText(one.target, one.count), number: true },
   NAMESPACE,
 ];
 
@@ -26,6 +27,6 @@ export function Ports() {
 /** @param {any[]} apps */
 const published = (apps) =>
   apps
-    .flatMap((app) => app.ports.map((/** @type {any} */ one) => ({ ...one, name: app.name, namespace: app.namespace, port: one.host_port, target: one.container_port, address: one.host_address })))
+    .flatMap((app) => portRanges(app.ports).map((/** @type {any} */ one) => ({ ...one, name: app.name, namespace: app.namespace, port: one.host_port, target: one.container_port, address: one.host_address })))
     .filter((one) => one.port)
     .sort((one, other) => one.port - other.port);

@@ -3,6 +3,7 @@
 import { part, put } from "../../core/api.js";
 import { html } from "../../core/html.js";
 import { useLive } from "../../core/live.js";
+import { joinRanges, rangeText } from "../../core/ranges.js";
 import { to, useNamespace } from "../../core/router.js";
 import { replicaName } from "../../parts/apps.js";
 import { inNamespace } from "../../parts/command.js";
@@ -15,7 +16,7 @@ import { Table } from "../../parts/table.js";
 
 /** @type {import("../../parts/table.js").Column[]} */
 const ENDPOINTS = [
-  { title: "Endpoint", value: (one) => `${one.ip_address}${one.port ? `:${one.port}` : ""}`, show: (one) => html`<code>${one.ip_address}${one.port ? `:${one.port}` : ""}</code>` },
+  { title: "Endpoint", value: (one) => `${one.ip_address}${one.port ? `:${one.port}` : ""}`, show: (one) => html`<code>${one.ip_address}${one.port ? `:${rangeText(one.port, one.count)}` : ""}</code>` },
   status("Health", "health"),
   { title: "Container", value: (one) => replicaName(one.container_id) },
   NODE,
@@ -42,7 +43,7 @@ export function Service({ name }) {
     html`<${Delete} needs="DELETE /services/{service_name}" namespace=${namespace} name=${name} about="Its name and address lead nowhere then." command=${["service", "delete", name, ...where]}
       path=${path} back="network" />`}
   `;
-  const ports = service.ports.map((/** @type {any} */ one) => `${one.port}${one.target_port && one.target_port !== one.port ? ` → ${one.target_port}` : ""}${one.protocol === "udp" ? "/udp" : ""}${one.host_port ? `, published at ${one.host_port}` : ""}`);
+  const ports = joinRanges(service.ports, ["port", "target_port", "host_port"], ["protocol"]).map((/** @type {any} */ one) => `${rangeText(one.port, one.count)}${one.target_port && one.target_port !== one.port ? ` → ${rangeText(one.target_port, one.count)}` : ""}${one.protocol === "udp" ? "/udp" : ""}${one.host_port ? `, published at ${rangeText(one.host_port, one.count)}` : ""}`);
   return html`<${Page} title=${name} up=${up} actions=${actions} command=${["service", "info", name, ...where]}>
     <${Problem} error=${error} />
     <${Panel} title="General">
@@ -59,7 +60,7 @@ export function Service({ name }) {
       ]} />
     <//>
     <${Panel} title="Endpoints">
-      <${Table} plain label="endpoints" rows=${service.endpoints} columns=${ENDPOINTS} id=${(/** @type {any} */ one) => `${one.container_id} ${one.ip_address} ${one.port}`} empty=${html`<${Empty} title="Nothing answers its requests."><p>No replica runs.</p><//>`} />
+      <${Table} plain label="endpoints" rows=${joinRanges(service.endpoints, ["port"], ["container_id", "ip_address"])} columns=${ENDPOINTS} id=${(/** @type {any} */ one) => `${one.container_id} ${one.ip_address} ${one.port}`} empty=${html`<${Empty} title="Nothing answers its requests."><p>No replica runs.</p><//>`} />
     <//>
   <//>`;
 }
