@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ssl
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -144,7 +145,9 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         context = ssl.SSLContext(protocol)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         # A handshake takes a third of the CPU that it takes with the default, which makes keys for several curves.
-        context.set_ecdh_curve("X25519")
+        # Debian 12's Python cannot select this curve. Its default includes it, so both kinds of nodes agree.
+        with suppress(ssl.SSLError):
+            context.set_ecdh_curve("X25519")
         context.load_verify_locations(cadata="\n".join(self.ca_pems))
         # ssl reads keys only from files. This one has mode 0600 and is deleted at once.
         with tempfile.NamedTemporaryFile(suffix=".pem") as file:
