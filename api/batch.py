@@ -8,7 +8,9 @@ will leave, to which its command is then applied (consensus/apply/batch.py).
 from __future__ import annotations
 
 import hashlib
+import weakref
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -136,7 +138,9 @@ class _Prepared:
         self._result: Result | None = None
         self._error: ApiError | None = None
         try:
-            self._route, self._call = _prepare(batch, operation, number, propose=self._propose, after=after)
+            # A reference cycle would keep the call, and the state in it, until a garbage collection.
+            propose = partial(_Prepared._propose, weakref.proxy(self))
+            self._route, self._call = _prepare(batch, operation, number, propose=propose, after=after)
             if self._route.reads or not self._route.replicated:
                 raise InvalidRequest(f"{self._route.name} cannot be part of an atomic batch")
         except ApiError as error:

@@ -73,7 +73,7 @@ class Connection:
             self._socket.close()
             # Without reference cycles, the connection and its last request are freed at once.
             if self._protocol is not None:
-                self._protocol.connection_state.clear()
+                self._protocol.release()
                 self._protocol = None
 
     async def _run(self) -> None:

@@ -18,6 +18,7 @@ from hypercorn.events import Closed, Event, RawData, Updated
 from hypercorn.protocol.events import Body, EndBody, Response, StreamClosed
 from hypercorn.protocol.events import Event as StreamEvent
 from hypercorn.protocol.h11 import STREAM_ID, H11Protocol, H11WSConnection
+from hypercorn.protocol.ws_stream import WSStream
 from hypercorn.trio.task_group import TaskGroup
 from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import AppWrapper, ConnectionState, H11SendableEvent
@@ -62,6 +63,7 @@ class Http11(H11Protocol):
         self._withhold_continue = False
         self._closed = False
         self._held_head = b""
+        self._websocket: WSStream | None = None
 
     async def handle(self, event: Event) -> None:
         if isinstance(event, RawData):
@@ -74,6 +76,14 @@ class Http11(H11Protocol):
             # Wake a pipelined request that waits for a response which can no longer be completed.
             await self.can_read.set()
             await self._close_stream()
+
+    def release(self) -> None:
+        """Break the reference cycles of a connection that has ended."""
+        self.connection_state.clear()
+        stream, self.stream, self._websocket = self.stream or self._websocket, None, None
+        # The parser of wsproto keeps a generator of its own method. A refused WebSocket has no `connection`.
+        if isinstance(stream, WSStream) and hasattr(stream, "connection"):
+            stream.connection._proto._parse_more.close()
 
     async def _send_raw(self, data: bytes) -> None:
         """Writes complete, encoded frames to the connection of an accepted WebSocket.
@@ -207,6 +217,8 @@ class Http11(H11Protocol):
     async def _close_stream(self) -> None:
         if self.stream is not None:
             stream, self.stream = self.stream, None
+            if isinstance(stream, WSStream):
+                self._websocket = stream
             await stream.handle(StreamClosed(stream_id=STREAM_ID))
 
     async def _send_error_response(self, status_code: int) -> None:

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import ctypes
 import gc
-import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # malloc.h
 _YOUNG_OBJECTS = 1_000
 """With 5,000, a collection took up to 90 ms while 10,000 tasks were created, and with 1,000 up to 17 ms. Both took the
 same time in total."""
 _OLDEST_GENERATION = 2
-FULL_COLLECTION_S = 0.006
-"""The CPU time of a full collection above which its survivors are excluded from later ones."""
+MOST_SURVIVORS = 12_000
+"""More survivors of a full collection are excluded from later ones. Visiting this many takes up to about 10 ms."""
 
 
 def tune_malloc() -> None:
@@ -38,28 +37,18 @@ def tune_garbage_collector() -> None:
     """Make full collections frequent and short. Call it when the daemon has started.
 
     A full collection visits all objects, which held the event loop for 200 ms with 11,000 apps. But without full
-    collections, every reference cycle that has lived for a moment stays for good. So they run often, and as soon as one
-    takes long, its survivors are excluded: most are rows of the state, which have no cycles.
+    collections, every reference cycle that has lived for a moment stays for good. So they run often, and whenever one
+    has many survivors, these are excluded: most are rows of the state, which have no cycles. A cycle that is in use at
+    that moment is never freed, so objects that outlive a step of the loop must form none.
     """
     exclude_objects()
     # Python delays a full collection until the survivors of the last one have grown by a quarter. Now there are none.
     gc.collect()
     gc.set_threshold(_YOUNG_OBJECTS, 0, 0)
-    if not any(isinstance(callback, FullCollections) for callback in gc.callbacks):
-        gc.callbacks.append(FullCollections())
+    if _exclude_survivors not in gc.callbacks:
+        gc.callbacks.append(_exclude_survivors)
 
 
-class FullCollections:
-    """A callback of `gc` that excludes the survivors of a slow full collection. `cpu_time` returns seconds."""
-
-    def __init__(self, cpu_time: Callable[[], float] = time.thread_time) -> None:
-        self._cpu_time = cpu_time
-        self._began_s = 0.0
-
-    def __call__(self, phase: str, info: Mapping[str, int]) -> None:
-        if info["generation"] != _OLDEST_GENERATION:
-            return
-        if phase == "start":
-            self._began_s = self._cpu_time()
-        elif self._cpu_time() - self._began_s > FULL_COLLECTION_S:
-            gc.freeze()
+def _exclude_survivors(phase: str, info: Mapping[str, int]) -> None:
+    if phase == "stop" and info["generation"] == _OLDEST_GENERATION and len(gc.get_objects()) > MOST_SURVIVORS:
+        gc.freeze()

@@ -8,7 +8,9 @@ rounds follow until nothing is left to do. Large plans are made in a worker thre
 from __future__ import annotations
 
 import math
+import weakref
 from collections.abc import Sequence
+from functools import partial
 
 import structlog
 import trio
@@ -55,8 +57,10 @@ class Term:
         self._config = config
         self._observer = Observer(deps.self_id, config)
         self._plans = Plans(self._observer, config, deps.members.node_metrics, deps.machine.state)
-        self._pinger = Pinger(deps.ping, self._observer, config, self._wake)
-        self._cpu = CpuReader(deps, self._plans.autoscaling, config.cpu_read_s, self._wake)
+        # A reference cycle would keep an ended term, and the state in its plans, in memory.
+        wake = partial(Term._wake, weakref.proxy(self))
+        self._pinger = Pinger(deps.ping, self._observer, config, wake)
+        self._cpu = CpuReader(deps, self._plans.autoscaling, config.cpu_read_s, wake)
         self._woken = trio.Event()
         self._changing_voters = False
         self._retry_at_s = math.inf

@@ -82,7 +82,11 @@ class CallConnection:
         finally:
             self._pending.pop(call_id, None)
         if call.error is not None:
-            raise call.error
+            try:
+                raise call.error
+            finally:
+                # Its traceback refers to the call. The cycle would keep the variables of all callers in memory.
+                call.error = None
         return call.body
 
     async def run(self) -> None:
@@ -91,7 +95,7 @@ class CallConnection:
         try:
             self._connection = await self._dialler.dial(self.node_id, "rpc")
         except PeerError as error:
-            failure = error
+            failure = error.with_traceback(None)
         except trio.Cancelled:
             failure = PeerUnreachable(self.node_id, "the peer channel is closed")
             raise

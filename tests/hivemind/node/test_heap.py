@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 PRELUDE = """
-import gc, itertools, weakref
+import gc, weakref
 from hivemind.node import heap
 
 class Cycle:
@@ -23,7 +23,6 @@ def printed(program: str) -> str:
 
 def test_a_cycle_that_has_lived_for_long_is_freed() -> None:
     program = """
-heap.FULL_COLLECTION_S = float("inf")
 heap.tune_garbage_collector()
 old = Cycle()
 gc.collect()
@@ -36,20 +35,11 @@ print(alive())
 
 
 def test_no_collection_visits_all_rows_of_a_large_state() -> None:
-    """The clock says that a collection takes a microsecond for each object."""
     program = """
-visited, now_s = [], 0.0
-
-def count(phase, info):
-    global now_s
-    if phase == "stop":
-        visited.append(len(gc.get_objects()))
-        now_s += visited[-1] / 1e6
-
-gc.callbacks += [count, heap.FullCollections(lambda: now_s)]
 heap.tune_garbage_collector()
-visited.clear()
+visited = []
+gc.callbacks.append(lambda phase, info: visited.append(len(gc.get_objects())))
 rows = [[] for _ in range(200_000)]
-print(max(visited))
+print(max(visited) / heap.MOST_SURVIVORS)
 """
-    assert 6_000 < int(printed(program)) < 12_000
+    assert 1 < float(printed(program)) < 1.5
