@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from api.helm.charts import ChartError, ChartRequest, RenderedChart
 from consensus.model.expansion import Allowance, TooLarge
+from runtime import oom_scores
 
 CPU_S = 60
 MEMORY_BYTES = 2 * 1024**3
@@ -36,7 +37,7 @@ async def render_apart(request: ChartRequest) -> RenderedChart:
     command = [sys.executable, "-I", "-c", _START, str(Path(__file__).parents[2])]
     with trio.move_on_after(_TIMEOUT_S):
         done = await trio.run_process(
-            command,
+            oom_scores.unprotected(command),
             stdin=msgspec.msgpack.encode(request),
             capture_stdout=True,
             capture_stderr=True,

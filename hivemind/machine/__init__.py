@@ -1,5 +1,6 @@
 """What a machine needs around its daemon, for operators.
 
 service.py   installs and removes the systemd unit hivemind.service
-findings.py  what `hivemind doctor` reports; examination.py: looks at the machine for it
+findings.py  what `hivemind doctor` reports; examination.py: looks at the machine for it, and protection.py at
+             the daemon's OOM score and the reserve
 """

@@ -22,7 +22,7 @@ import trio
 
 from consensus.model.network import Encryption, OverlayMode
 from hivemind.config import DaemonConfig
-from hivemind.machine import findings
+from hivemind.machine import findings, protection
 from hivemind.machine.findings import Finding, Level, Port
 from hivemind.node.lockfile import daemon_of
 from hivemind.peer.errors import PeerError
@@ -61,6 +61,7 @@ async def examine(config: DaemonConfig) -> list[Finding]:
         *_mtu(config.advertise),
         *await trio.to_thread.run_sync(_disk, config.data_dir),
         findings.memory(psutil.virtual_memory().total),
+        *await protection.examine(config, docker, running),
         *await _others(config),
     ]
 

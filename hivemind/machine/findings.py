@@ -8,6 +8,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from runtime.engine.reserve import Limits
 from runtime.node.disks import Disk
 
 MIN_MEMORY_BYTES = 512 << 20
@@ -176,6 +177,39 @@ def memory(total_bytes: int) -> Finding:
     if total_bytes >= MIN_MEMORY_BYTES:
         return Finding("memory", Level.OK, f"{total_bytes >> 20} MiB")
     return Finding("memory", Level.NOTE, f"{total_bytes >> 20} MiB", f"a node needs {MIN_MEMORY_BYTES >> 20} MiB")
+
+
+def oom_protection(score: int) -> Finding:
+    """`score`: the running daemon's `oom_score_adj`."""
+    if score < 0:
+        return Finding("oom", Level.OK, f"the kernel kills the daemon last (oom_score_adj {score})")
+    text = f"the kernel may kill the daemon if memory runs out (oom_score_adj {score})"
+    return Finding("oom", Level.NOTE, text, "run it as root with CAP_SYS_RESOURCE, or with `OOMScoreAdjust=-900`")
+
+
+def reserve(planned: Limits, present: Limits, *, outside: int) -> list[Finding]:
+    """
+    Args:
+        planned: the limits of all containers together, by the settings.
+        present: the limits that the kernel shows.
+        outside: how many running containers are not covered by them.
+    """
+    advice = "give each app a `memory_limit` and a `pids_limit`"
+    found = [Finding("reserve", Level.NOTE, f"it is not kept in full: {each}", advice) for each in planned.problems]
+    if not planned.amounts:
+        return found or [Finding("reserve", Level.NOTE, "it is off: containers may take all memory and process ids")]
+    if present.amounts == planned.amounts:
+        found.append(Finding("reserve", Level.OK, f"containers may use {present} together"))
+    elif present.amounts:
+        text = f"containers may use {present} together, but the settings say {planned}"
+        found.append(Finding("reserve", Level.NOTE, text, "restart the daemon, and see `reserve_not_kept` in its log"))
+    elif not outside:
+        found.append(Finding("reserve", Level.OK, f"the daemon will limit containers to {planned} together"))
+    if outside:
+        text = f"running containers without the common limits: {outside}"
+        advice = "`hivemind app restart` replaces those of older versions; otherwise see `reserve_not_kept` in the log"
+        found.append(Finding("reserve", Level.NOTE, text, advice))
+    return found
 
 
 def mtu(link: str, size: int) -> Finding:

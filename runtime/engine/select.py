@@ -37,7 +37,7 @@ async def open_engine(
     """
     if name == "docker":
         return DockerEngine(Docker(docker_host), address=address, reserve=reserve)
-    engine = await anyio.to_thread.run_sync(lambda: ProcessEngine(data_dir, address=address))
+    engine = await anyio.to_thread.run_sync(lambda: ProcessEngine(data_dir, address=address, reserve=reserve))
     await engine.adopt()
     return engine
 

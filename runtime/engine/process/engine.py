@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from consensus.model.container_access import ContainerStats, LogLines
 from consensus.model.image import ImageFound
+from runtime import oom_scores
 from runtime.engine.access import Access, open_directory
 from runtime.engine.base import (
     ContainerSpec,
@@ -61,8 +62,10 @@ from runtime.engine.process.logs import LogIterator
 from runtime.engine.process.metrics import UsageMeter, tree_usage
 from runtime.engine.process.ports import MANY_PORTS, free_ports, has_address
 from runtime.engine.process.task_files import TaskEnd, TaskFiles, TaskRun, TaskStart
+from runtime.engine.process.task_groups import TaskGroups
 from runtime.engine.process.volumes import Volumes
 from runtime.engine.registry_login import RegistryLogin
+from runtime.engine.reserve import Limits, Reserve
 from runtime.engine.sub_directories import make_sub_directory
 
 _MANY_MOUNTS = 32
@@ -77,10 +80,10 @@ class ProcessEngine:
     """An `Engine` that runs tasks as processes of this machine; see the package's docstring for its limits.
 
     Tasks listen at `address`. The engine takes over the tasks that it finds under `data_dir`, which only one engine may
-    use at a time.
+    use at a time. With `reserve`, all tasks are limited together.
     """
 
-    def __init__(self, data_dir: Path, *, address: str) -> None:
+    def __init__(self, data_dir: Path, *, address: str, reserve: Reserve | None = None) -> None:
         self._address = address
         self._had_address = has_address(address)
         self._tasks_folder = data_dir / "tasks"
@@ -92,6 +95,7 @@ class ProcessEngine:
         self._subscriptions: set[EventSubscription] = set()
         self._meter = UsageMeter()
         self._cpu_groups = CpuGroups()
+        self._task_groups = TaskGroups(reserve)
 
     @property
     def name(self) -> Literal["docker", "process"]:
@@ -187,12 +191,13 @@ class ProcessEngine:
         async with self._exclusive(engine_id) as task:
             if task.running():
                 return
+            limits = await self._task_groups.ensure_limits()
             if len(task.spec.ports) < MANY_PORTS and len(task.spec.mounts) < _MANY_MOUNTS:
-                self._prepare(task, self._map_ports(task, ()))
+                self._prepare(task, self._map_ports(task, ()), limits)
             else:
                 async with self._choosing_ports:
                     others = [other for other in self._tasks.values() if other is not task]
-                    await anyio.to_thread.run_sync(lambda: self._prepare(task, self._map_ports(task, others)))
+                    await anyio.to_thread.run_sync(lambda: self._prepare(task, self._map_ports(task, others), limits))
             # `-S -I` skip site-packages and the environment, so that the shim starts in about 15 ms.
             launch = await anyio.run_process(
                 [sys.executable, "-S", "-I", _SHIM_PROGRAM, str(task.folder)],
@@ -221,7 +226,7 @@ class ProcessEngine:
         given = [port for other in others if (run := other.run) is not None for port in run.port_map.values()]
         return free_ports(self._address, spec.ports, previous.port_map if previous else {}, given)
 
-    def _prepare(self, task: TaskFiles, port_map: dict[int, int]) -> None:
+    def _prepare(self, task: TaskFiles, port_map: dict[int, int], limits: Limits) -> None:
         spec = task.spec
         owner = user_ids(spec.user) if spec.user else None
         volumes = self._volumes.link(task.root, spec.mounts, time.time(), owner)
@@ -233,6 +238,7 @@ class ProcessEngine:
         env = task_env(named, address=self._address, port_map=port_map, root=task.root, volumes=volumes)
         cores = spec.cpu_limit_cores
         cpu_group = self._cpu_groups.limit(task.engine_id, cores) if cores is not None else None
+        group = self._task_groups.create(task.engine_id, limits, has_pids_limit=spec.pids_limit is not None)
         task.begin(
             TaskRun(
                 argv=task_argv(spec),
@@ -243,6 +249,9 @@ class ProcessEngine:
                 memory_limit_bytes=spec.memory_limit_bytes,
                 pids_limit=spec.pids_limit,
                 cgroup_procs=cpu_group,
+                entrances=group.entrances,
+                oom_events=group.oom_events,
+                oom_score=oom_scores.task_score(),
                 log_max_bytes=spec.log_rotation.max_bytes,
                 log_max_files=spec.log_rotation.max_files,
                 port_map=port_map,
@@ -274,6 +283,8 @@ class ProcessEngine:
                 await self._end(started)
             del self._tasks[task.engine_id]
             await anyio.to_thread.run_sync(task.delete)
+            # In this order: with cgroup v2 the task has one group, and the common one must keep its limits.
+            self._task_groups.forget(task.engine_id)
             self._cpu_groups.forget(task.engine_id)
         self._locks.pop(task.engine_id, None)
         self._publish(task, "destroy")

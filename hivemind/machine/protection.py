@@ -1,0 +1,41 @@
+"""Looks for `hivemind doctor` at what protects the daemon from containers: its OOM score and the reserve."""
+
+from __future__ import annotations
+
+from hivemind.config import DaemonConfig
+from hivemind.machine import findings
+from hivemind.machine.findings import Finding, Level
+from runtime import labels, oom_scores
+from runtime.engine.cgroups import CONTROLLERS, Cgroups
+from runtime.engine.docker.placement import read_placement
+from runtime.engine.docker_api import Docker, DockerError
+from runtime.engine.process import task_groups
+from runtime.engine.reserve import Limits, ReserveSettings, plan_limits
+
+
+async def examine(config: DaemonConfig, docker_host: str, daemon_pid: int | None) -> list[Finding]:
+    """`docker_host` is "" if Docker is not used or does not answer; `daemon_pid` is None if no daemon runs."""
+    score = [] if daemon_pid is None else [findings.oom_protection(oom_scores.read_score(daemon_pid))]
+    return [*score, *await _examine_reserve(config, docker_host, daemon_pid)]
+
+
+async def _examine_reserve(config: DaemonConfig, docker_host: str, daemon_pid: int | None) -> list[Finding]:
+    cgroups, running = Cgroups(), list[str]()
+    if docker_host:
+        docker = Docker(docker_host)
+        try:
+            placement = read_placement(await docker.system.info(), docker_host)
+            running = [each.id for each in await docker.containers.list(filters={"label": [labels.TASK]})]
+        except DockerError as error:
+            return [Finding("reserve", Level.NOTE, f"not checked: {error}")]
+        finally:
+            await docker.close()
+    elif config.runtime == "docker" or config.docker_host:
+        return []
+    else:
+        placement = task_groups.read_placement(cgroups, daemon_pid or "self")
+    planned = plan_limits(ReserveSettings(config.reserved_memory, config.reserved_pids), placement, cgroups)
+    shown = {controller: cgroups.read_limit(controller, placement.group) for controller in CONTROLLERS}
+    present = Limits({controller: limit for controller, limit in shown.items() if limit is not None})
+    outside = sum(not (present.amounts and cgroups.has_child(placement.group, each)) for each in running)
+    return findings.reserve(planned, present, outside=outside)

@@ -1,0 +1,62 @@
+"""The reserve on a machine with systemd, whose engine changes from the cgroup driver cgroupfs to systemd."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from runtime.engine.cgroups import Cgroups
+from runtime.engine.reserve import SLICE
+from tests.e2e.installing import build_package
+from tests.e2e.test_bare_machines import login
+from tests.e2e.test_reserve import HOG, HOST_BYTES, HOST_PIDS
+from tests.lab.debian import DebianLab, Machine
+from tests.support.images import write_busybox_archive
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
+
+
+def use_driver(machine: Machine, driver: str) -> None:
+    settings = f'{{"exec-opts": ["native.cgroupdriver={driver}"]}}'
+    machine.shell(f"echo '{settings}' > /etc/docker/daemon.json && systemctl restart docker")
+
+
+def wait_for_parent(machine: Machine, parent: str) -> None:
+    """Wait until the replica of `web` runs below this cgroup."""
+    command = "docker inspect -f '{{.HostConfig.CgroupParent}}' $(docker ps -q --filter name=hivemind-web)"
+    wait_until(
+        lambda: machine.shell(command, check=False) == parent,
+        300,
+        lambda: machine.shell("hivemind ps -a; journalctl -u hivemind -n 20"),
+        poll_s=1,
+    )
+
+
+def test_systemd_keeps_the_limits(tmp_path: Path) -> None:
+    package, archive, cgroups = build_package(), write_busybox_archive(tmp_path), Cgroups()
+    with DebianLab(1) as lab:
+        machine = lab.machine(1)
+        host = f"{lab.place.prefix}/{machine.name}"
+        for file in (package, archive):
+            machine.copy(file, "/root")
+        machine.shell(f"apt-get install -y docker.io ./{package.name} && docker load -i {archive.name}")
+        use_driver(machine, "cgroupfs")
+        cgroups.write_limit("memory", host, HOST_BYTES)
+        cgroups.write_limit("pids", host, HOST_PIDS)
+        machine.shell("hivemind admin install-service")
+        machine.shell(login(machine))
+        machine.shell("hivemind run --name web --stop-grace-period 0s busybox:local sleep 3600")
+        wait_for_parent(machine, "/hivemind")
+
+        # The engine would refuse to start the old container, whose parent is no slice.
+        use_driver(machine, "systemd")
+        wait_for_parent(machine, SLICE)
+        machine.shell("systemctl daemon-reload")
+        assert cgroups.read_limit("memory", f"{host}/{SLICE}") == 0.75 * HOST_BYTES
+        assert cgroups.read_limit("pids", f"{host}/{SLICE}") == 0.75 * HOST_PIDS
+
+        machine.shell(f"hivemind run --name hog --restart no busybox:local {' '.join(HOG)}", check=False)
+        wait_until(lambda: "the node ran out of memory" in machine.shell("hivemind ps -a"), 300, poll_s=1)
+        assert machine.shell("systemctl show -P NRestarts hivemind") == "0"
