@@ -135,7 +135,7 @@ def test_anchors_and_merges_work(tmp_path: Path) -> None:
         ("ports: ['127.0.0.1::80']", "ports[0]: expected [[ADDRESS:]HOST:]CONTAINER[/tcp|/udp], got '127.0.0.1::80'"),
         ("ports: ['localhost:80:80']", "ports[0]: expected [[ADDRESS:]HOST:]CONTAINER"),
         ("routes: [a b]", "routes[0]: expected [http://]DOMAIN[/PATH][=PORT], got 'a b'"),
-        ("volumes: [/data]", "volumes[0]: expected NAME|/HOST/PATH:PATH[:ro|:shared], got '/data'"),
+        ("volumes: [data]", "volumes[0]: expected [NAME:|/HOST/PATH:]PATH[:ro|:shared], got 'data'"),
         ("volumes: [./www:/www]", "volumes[0]: expected an absolute path of the nodes, got './www'"),
         ("secrets: ['token:']", "secrets[0]: expected NAME[:PATH]|VARIABLE=NAME, got 'token:'"),
         ("scratch: ['/tmp:exec']", "scratch[0]: expected PATH[:size=SIZE], got '/tmp:exec'"),
