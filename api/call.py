@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import hashlib
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol, TypeVar, cast
 
@@ -63,6 +63,8 @@ S = TypeVar("S")
 T = TypeVar("T")
 SLICE_S = 0.002
 """Lists are converted in slices of time, not of rows: a row may have thousands of ports."""
+INLINE_BODY_BYTES = 64 * 1024
+"""Checking the values of a larger body takes longer than the event loop may be held."""
 MAX_KEY_LENGTH = 255
 KEYED_FINGERPRINTS = 3
 """The feature level from which on all nodes use the same secret for the fingerprints of requests."""
@@ -141,6 +143,7 @@ class Call:
         self._read_body = read_body
         self._propose = propose
         self._pieces = pieces
+        self._has_large_body = False
         self._state_before = state_before
         self._own_guard: Guard | None = None
         self.image_warnings: list[str] = []
@@ -177,7 +180,17 @@ class Call:
         # `curl -d` sends JSON as x-www-form-urlencoded by default. A real form fails in the decoder.
         if media_type != "application/json" and not media_type.endswith(("+json", "/x-www-form-urlencoded")):
             raise UnsupportedMediaType(f"expected a body of type application/json, got {media_type[:80]!r}")
-        return bodies.decode(await self._read_body(), kind, answer=answer)
+        data = await self._read_body()
+        self._has_large_body = len(data) > INLINE_BODY_BYTES
+        decode = partial(bodies.decode, data, kind, answer=answer)
+        return await trio.to_thread.run_sync(decode) if self._has_large_body else decode()
+
+    async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
+        """As `refuse_problems`, for a generator of the problems of the body. A large body is checked in a thread."""
+        if self._has_large_body:
+            await trio.to_thread.run_sync(refuse_problems, problems)
+        else:
+            refuse_problems(problems)
 
     async def new(self, body: N) -> N:
         """`body`, the declaration of a new row, with the prefix of its `name` removed and its `namespace` set.

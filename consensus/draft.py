@@ -227,15 +227,18 @@ class Draft:
         """The indexes of published ports, in which `app` has those of `after` instead of `before`."""
         if ([] if before is None else before.ports) == ([] if after is None else after.ports):
             return {}
+        old, new = ({} if spec is None else spec.published_addresses for spec in (before, after))
+        if old == new:
+            return {}
         everywhere, at_address = self.state.app_by_host_port.mutate(), self.state.apps_by_host_address
-        for key, addresses in () if before is None else before.published_addresses.items():
-            for address in addresses:
+        for key, addresses in old.items():
+            for address in () if new.get(key) == addresses else addresses:
                 if address:
                     at_address = _without_member(at_address, key, address)
                 else:
                     del everywhere[key]
-        for key, addresses in () if after is None else after.published_addresses.items():
-            for address in addresses:
+        for key, addresses in new.items():
+            for address in () if old.get(key) == addresses else addresses:
                 if address:
                     at_address = at_address.set(key, at_address.get(key, Map()).set(address, app))
                 else:

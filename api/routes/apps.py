@@ -11,7 +11,7 @@ from api.access import SEE_ENV, Access, Need
 from api.anonymous_data import loss_warnings
 from api.answer import Answer, Message
 from api.app_updates import update
-from api.call import Call, refuse_problems
+from api.call import Call
 from api.data_access import authorise_data_access
 from api.deps import PlannedReplica
 from api.engine_warnings import engine_warnings
@@ -100,7 +100,7 @@ APP = Noun(
 async def deploy(call: Call) -> Answer:
     """Deploy a new app, or with `update` also one that exists."""
     spec = await call.new(await call.body(AppSpec))
-    refuse_problems(spec.problems())
+    await call.refuse(spec.problems())
     updates = call.query.boolean(_UPDATE.name)
     looks = updates and call.reach.holds(spec.namespace)
     name = call.key("apps", qualified(spec.namespace, spec.name)) if looks else ""

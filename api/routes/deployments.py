@@ -217,7 +217,7 @@ async def update_app(call: Call) -> Answer:
     app = call.state.apps.get(name)
     before = None if app is None else app.spec
     body = await call.body(AppSpec)
-    refuse_problems(body.problems())
+    await call.refuse(body.problems())
     authorise_host_access(call, body, before)
     spec = await call.renewed(body, "app_name", before)
     done = await update(call, name, spec, before)

@@ -93,11 +93,10 @@ class DomainDetail(DomainItem, frozen=True, kw_only=True):
 def routes_by_domain(state: State, reach: Reach) -> Mapping[str, Routed]:
     """The routes of each domain, by domain, of the apps that the client may read."""
     found: dict[str, list[tuple[App, HttpRoute]]] = {}
-    for domain, apps in state.apps_by_domain.items():
-        for name in sorted(apps):
-            app = state.apps[name]
-            if reach.holds(app.spec.namespace):
-                found.setdefault(domain, []).extend((app, each) for each in app.spec.routes if each.domain == domain)
+    for name in sorted({name for apps in state.apps_by_domain.values() for name in apps}):
+        app = state.apps[name]
+        for route in app.spec.routes if reach.holds(app.spec.namespace) else ():
+            found.setdefault(route.domain, []).append((app, route))
     return found
 
 
