@@ -22,6 +22,9 @@ from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.plans import Plans
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.isolation import Members, Network
+from runtime.network.nft.ruleset import IPV4
 from runtime.network.route_table import RouteTable
 from runtime.proxy.plan import TargetTable
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec
@@ -86,13 +89,15 @@ def serve_good(state):
     done |= {f"{frontend} leads to {route}" for frontend, route in routes.routes.items()}
     targets.update(state, targets.affected(state, state.apps))
     done |= set(map(repr, targets.targets))
+    rules = Compiler("n1").update(state, state.apps, {})
+    done |= {f"good rule {chain}" for chain in rules.chains.values() if "10.244.0.3" in repr(chain)}
     return {each for each in done if "good" in each}
 
 
 @pytest.mark.parametrize("kind", [AppSpec, JobSpec, BackupSpec, PipelineSpec])
 def test_no_field_of_one_object_stops_the_work_for_the_others(kind):
     expected, reported = serve_good(make_cluster()), set()
-    for work in ("placed", "CreateTasks", "ScheduleRun", "BeginBackup", "SchedulePipeline", "RouteTarget"):
+    for work in ("placed", "CreateTasks", "ScheduleRun", "BeginBackup", "SchedulePipeline", "RouteTarget", "good rule"):
         assert any(work in each for each in expected), work
     for field in (name for name in kind.__struct_fields__ if name not in IDENTITY):
         state = make_cluster()
@@ -105,3 +110,16 @@ def test_no_field_of_one_object_stops_the_work_for_the_others(kind):
         assert all("bad" in unit for unit in errors), (field, errors)
         reported |= errors.keys()
     assert reported, "no poisoned field was read"
+
+
+def test_containers_whose_networks_cannot_be_read_are_closed():
+    state = make_cluster()
+    for bad in list_bad_specs(state, AppSpec):
+        force_setattr(bad, "networks", Poison())
+        bad.__dict__.clear()
+    members = Members()
+    with record_failures():
+        members.update(state, state.apps)
+    rules = repr(members.rules(Network(IPV4, "10.244.0.0/24", frozenset(["10.244.0.1"]), ("10.244.0.0/16",))))
+    assert "10.244.0.2" in rules
+    assert "10.244.0.3" not in rules

@@ -41,6 +41,8 @@ _PEEKED = 4
 That costs a system call for each, which a busy resolver saves."""
 _FINISH_S = 2.0
 """How long a resolver that stops goes on with the queries that it has read."""
+_QUERY = "a DNS query"
+"""The unit of failure: an error leaves one query without an answer."""
 _STREAM_IDLE_S = 10.0
 _MAX_CACHED_CLIENTS = 4096
 _NEW_CLIENT_S = 2.0
@@ -186,6 +188,7 @@ class Resolver:
 
     # -- datagrams
 
+    @contained(_QUERY)
     def _handle_datagram(
         self, datagrams: socket.socket, query: bytes, client: Address, pending: PendingQueries, nursery: trio.Nursery
     ) -> None:
@@ -209,7 +212,7 @@ class Resolver:
     async def _answer_later(
         self, datagrams: socket.socket, query: bytes, client: Address, asking: Client | None, done: Callable[[], None]
     ) -> None:
-        with self._finishing():
+        with self._finishing(), contained(_QUERY):
             answer = await self._complete_answer(query, client[0], asking, tcp=False)
             if answer is not None:
                 self.counters.answers[answer[1] & _RCODE] += 1
@@ -222,7 +225,7 @@ class Resolver:
         goes_on = True
         while goes_on:
             goes_on = False
-            with self._finishing(), suppress(OSError, trio.BrokenResourceError, EOFError):
+            with self._finishing(), contained(_QUERY), suppress(OSError, trio.BrokenResourceError, EOFError):
                 goes_on = await self._answer_on_stream(stream)
             if goes_on:
                 # A resolver that stops does not wait for a further query.

@@ -15,9 +15,11 @@ from msgspec import Struct
 
 from consensus.model.app import App
 from consensus.model.isolation import Isolation
+from consensus.model.task import Task
 from consensus.state import State
 from runtime.network.nft import match
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Hook, Key, NamedSet, Ruleset, set_of
+from runtime.supervision.containment import Units
 
 _CHECKS, _MEMBERS, _INTERNAL, _CONFINED = "networks", "isolated", "internal", "confined"
 _NODES = "node_addresses"
@@ -53,6 +55,16 @@ class _Member(Struct, frozen=True):
     isolation: Isolation
 
 
+_CLOSED = Isolation(frozenset(), admits=frozenset(), internal=True, confined=True)
+"""For containers whose networks are unknown after an error: they must not be more open than they should be."""
+
+
+def _find_addresses(task: Task) -> dict[Family, str]:
+    status = task.status
+    given = () if status.state.terminal else ((IPV4, status.ip_address), (IPV6, status.ip6_address))
+    return {family: address for family, address in given if address}
+
+
 def _restricts(state: State, app: App) -> bool:
     isolation = state.isolation_of(app.spec)
     return isolation is not None and isolation.restricts
@@ -63,11 +75,13 @@ class Members:
 
     def __init__(self) -> None:
         self._by_app: dict[str, list[_Member]] = {}
+        self._apps = Units("app")
         self._admitted: set[str] = set()
         """All groups that containers have ever admitted."""
 
     def update(self, state: State, touched_apps: Collection[str]) -> bool:
         """Brings the members up to date, and returns whether they differ. `touched_apps`: see `Compiler.update`."""
+        touched_apps = {*touched_apps, *self._apps.failed}
         if not self._update(state, touched_apps):
             return False
         admitted = {
@@ -85,7 +99,10 @@ class Members:
     def _update(self, state: State, apps: Iterable[str]) -> bool:
         has_changed = False
         for app in apps:
-            members = list(self._members(state, app)) if self._may_matter(state, app) else []
+            with self._apps.guard(app):
+                members = list(self._members(state, app)) if self._may_matter(state, app) else []
+            if app in self._apps.failed:
+                members = [_Member(_find_addresses(task), _CLOSED) for task in state.tasks_of_app(app)]
             if members != self._by_app.get(app, []):
                 has_changed = True
                 self._by_app[app] = members
@@ -113,9 +130,7 @@ class Members:
             isolation = isolations[task.revision]
             if isolation is None or not (isolation.restricts or isolation.joins & self._admitted):
                 continue
-            status = task.status
-            given = () if status.state.terminal else ((IPV4, status.ip_address), (IPV6, status.ip6_address))
-            yield _Member({family: address for family, address in given if address}, isolation)
+            yield _Member(_find_addresses(task), isolation)
 
     def _all(self) -> Iterator[_Member]:
         for members in self._by_app.values():
