@@ -32,6 +32,7 @@ from consensus.tables import TABLES, namespace_of
 _RESOURCES = {
     "backup_schedules": "volumes",
     "config_files": "config-files",
+    "kept_copies": "volumes",
     "pipelines": "apps",
     "runs": "jobs",
     "tasks": "containers",

@@ -27,6 +27,7 @@ domains.py      which apps have a domain, and which nodes answer it
 followed_apps.py    apps that restart after others
 writers.py      which tasks may write to a volume at the same time
 anonymous_volumes.py  the volumes without a name in the spec that a replica finds again
+volume_copies.py  questions about the copies of volumes' data, and the words for users
 replica_volumes.py  the volumes of single replicas, and whom they belong to
 events.py       the last 10,000 events; follow.py: streams of them that can be resumed
 watch.py        waits until the replica has applied an index

@@ -85,9 +85,20 @@ from consensus.commands.tenant import (
     SuspendTenant,
     UpdateTenant,
 )
+from consensus.commands.volume import (
+    BindVolume,
+    ClaimCopy,
+    CreateVolume,
+    DeleteKeptCopy,
+    RenewCopy,
+    ReportCopies,
+    ResetVolume,
+    RestoreKeptCopy,
+)
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import Silence
 from consensus.model.app_spec import AppSpec, Port
+from consensus.model.cluster import Cluster
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
@@ -124,6 +135,8 @@ RETURNS_TO_STANDBY = 3
 """From this level on, a blue-green deployment of the revision that stands by gets its replicas, not new ones."""
 ANONYMOUS_VOLUMES = 4
 """From this level on, replicas pass on the data in their images' `VOLUME` paths and in their anonymous volumes."""
+VOLUME_COPIES = 4
+"""From this level on, the cluster has records of the copies of local volumes' data."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -187,6 +200,12 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ClaimAnonymousVolumes: 4,
     AdoptAnonymousVolumes: 4,
     EndVolumeAdoption: 4,
+    ResetVolume: 4,
+    RestoreKeptCopy: 4,
+    DeleteKeptCopy: 4,
+    ClaimCopy: 4,
+    RenewCopy: 4,
+    ReportCopies: 4,
 }
 """Commands that were added after level 1. Those that only write a row have the level of its table instead."""
 ROWS_SINCE: Mapping[type[Struct], int] = {table.row: table.level for table in TABLES.values() if table.level > 1}
@@ -260,6 +279,10 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Selector, "expressions"): 3,
     **{(kind, "anonymous_volumes"): 4 for kind in (AppSpec, JobSpec, SideContainer)},
     (AppSpec, "image_volumes"): 4,
+    (CreateVolume, "engine_name"): 4,
+    (BindVolume, "engine_name"): 4,
+    (BindVolume, "moved"): 4,
+    (Cluster, "earlier_ids"): 4,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
 TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {
@@ -270,7 +293,12 @@ TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {
     (ServicePort, "target_port"): (str, 3),
 }
 """Fields, by struct and name, that may have values of another type since a later level than that of the field."""
-ALERT_KINDS_SINCE: Mapping[str, int] = {AlertKind.DATA_LEFT_BEHIND: 4, AlertKind.PART_FAILED: 4}
+ALERT_KINDS_SINCE: Mapping[str, int] = {
+    AlertKind.DATA_LEFT_BEHIND: 4,
+    AlertKind.PART_FAILED: 4,
+    AlertKind.VOLUME_MISSING: 4,
+    AlertKind.COPY_KEPT: 4,
+}
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Dependency, "condition"): {"completed": 3},

@@ -30,6 +30,14 @@ def foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
     return ""
 
 
+def owner_labels(state: State, name: str) -> dict[str, str]:
+    """The label that gives the volume `name` to the app whose replica would mount it; none if there is no such app."""
+    for key, app in sorted(state.apps.items()):
+        if any(mount.per_replica and mount.may_mean(name) for mount in app.spec.all_volumes):
+            return {OWNER: short(key)}
+    return {}
+
+
 def taken_volume(state: State, spec: AppSpec, replicas: int) -> str:
     """Why the app cannot have `replicas`, if one of them would get a volume that was not made for the app; or ""."""
     for slot in range(1, min(replicas, _LOOKED_AT) + 1) if spec.has_own_volumes else ():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import node as nodes
+from consensus.apply import volume_copy
 from consensus.commands import RemoveNode
 from consensus.draft import Draft
 from consensus.entry import CommandId
@@ -53,6 +54,7 @@ def restored(image: Image, cluster: Cluster, *, admin: User | None, time_s: floa
     # A new node may get the name of an old one, and would count as a holder.
     for held in image.state.cluster_images.values():
         draft.put(replace(held, versions=[replace(version, holders=[]) for version in held.versions]))
+    volume_copy.forget_cluster(draft, before.id)
     if admin is not None:
         known = draft.state.users.get(admin.id)
         if known is not None:

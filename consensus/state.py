@@ -54,12 +54,13 @@ from consensus.model.task import Task
 from consensus.model.tenant import Tenant, Use
 from consensus.model.user import ApiKey, RevokedToken, User
 from consensus.model.volume import Volume
+from consensus.model.volume_copy import DiscardedCopy, KeptCopy, LiveCopy
 from consensus.model.workload import intolerable
 from consensus.table import Table
 
 Keys = Map[str, None]
 _WithNamespace = (
-    Deployment | Service | Volume | Secret | ConfigFile | ClusterImage | Pipeline | PipelineRun | Certificate
+    Deployment | Service | Volume | Secret | ConfigFile | ClusterImage | Pipeline | PipelineRun | Certificate | KeptCopy
 )
 _NONE: Keys = Map()
 _NO_OWNERS: Map[str, str] = Map()
@@ -155,6 +156,9 @@ class State(Struct, frozen=True, kw_only=True):
     app_volumes: Annotated[Map[str, AppVolumes], Table(key="app", level=4)] = Map()
     task_volumes: Annotated[Map[str, TaskVolumes], Table(key="task_id", level=4)] = Map()
     volume_adoptions: Annotated[Map[str, VolumeAdoption], Table(key="volume", level=4)] = Map()
+    live_copies: Annotated[Map[str, LiveCopy], Table(key="id", level=4)] = Map()
+    kept_copies: Annotated[Map[str, KeptCopy], Table(key="id", kind="kept-copy", namespace=_own, level=4)] = Map()
+    discarded_copies: Annotated[Map[str, DiscardedCopy], Table(key="id", level=4)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

@@ -8,6 +8,7 @@ which it knows by their labels. It starts containers once the replica has caught
 
 from __future__ import annotations
 
+import operator
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
@@ -44,7 +45,7 @@ from runtime.tasks.inputs import Desired, Permitted, Seen, Unassigned
 from runtime.tasks.operations import Operations
 from runtime.tasks.status_reporter import StatusReporter
 from runtime.volumes.anonymous import AnonymousVolumes
-from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.cleaner import VolumeCleaner, records_of
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.scratch_keeper import ScratchKeeper
 from runtime.volumes.turns import VolumeTurns
@@ -111,7 +112,8 @@ class Agent:
             engine,
             cluster_id=cluster_id,
             node_id=node_id,
-            find=lambda name: machine.state.volumes.get(name),
+            state=lambda: machine.state,
+            proposer=proposer,
             mounts=self._mounts,
         )
         self._anonymous = AnonymousVolumes(
@@ -138,7 +140,7 @@ class Agent:
             images=images,
         )
         self._data = data
-        self.volume_cleaner = VolumeCleaner(engine, cluster_id=cluster_id, node_id=node_id)
+        self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
         self._tasks: TaskDriver | None = None
         self._known: dict[str, Task] = {}
         self._changed: dict[str, None] | None = None
@@ -235,7 +237,7 @@ class Agent:
                 nursery.start_soon(self._follow_replica, tasks)
                 nursery.start_soon(self._permit, tasks)
                 nursery.start_soon(keep_running, "listing of containers", partial(self._resync, tasks))
-                nursery.start_soon(keep_running, "removal of volumes", self._clean_volumes)
+                nursery.start_soon(keep_running, "copies of volumes", self._clean_volumes)
                 if self._data is not None:
                     follow = partial(self._data.follow, self._node_id, self._caught_up, self.container)
                     nursery.start_soon(keep_running, "secrets and configs", follow)
@@ -356,16 +358,14 @@ class Agent:
         await self._caught_up()
         index = self._machine.watch.index
         while True:
-            volumes = self._machine.state.volumes
-            pause_s = float("inf")
+            records, pause_s = records_of(self._machine.state), self._config.resync_s
             try:
-                if await self.volume_cleaner.clean(lambda: self._machine.state):
-                    pause_s = self._config.resync_s
+                await self.volume_cleaner.clean()
             except EngineError as error:
                 log.info("volumes_not_cleaned", reason=str(error))
                 pause_s = self._config.engine_retry_last_s
             with trio.move_on_after(pause_s):
-                while self._machine.state.volumes is volumes:
+                while all(map(operator.is_, records_of(self._machine.state), records)):
                     index = await self._machine.watch.changed(index)
 
     async def _adopt_volumes(self) -> None:

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.model.namespace import word
-
 CLUSTER = "hivemind.cluster"
 NODE = "hivemind.node"
 APP = "hivemind.app"
@@ -57,11 +55,6 @@ def name_beside(task_id: str) -> str:
 def is_beside(task_id: str) -> bool:
     """Whether the id is of a container beside the main one."""
     return _BESIDE in task_id
-
-
-def volume_name(cluster_id: str, node_id: str, name: str) -> str:
-    """The engine's name for a named volume. It names the node, so nodes that share an engine have separate volumes."""
-    return f"hivemind-{cluster_id[:12]}-{node_id}-{word(name)}"
 
 
 def scratch_name(task_id: str, directory: str) -> str:

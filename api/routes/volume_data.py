@@ -1,7 +1,7 @@
 """The data of local volumes: usage, backup, restore, copies, snapshots and moves, through any node.
 
-Operations that replace a volume's data require that no container mounts it. Operations that bring data to a node call
-`VolumeGateway.arrived` at the end, even if they failed, so that the node can delete data that belongs to no volume.
+Operations that replace a volume's data require that no container mounts it. Data that comes to another node, or in
+place of missing data, goes to a new copy there, and one command then makes that copy the volume's.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import structlog
 from msgspec import Struct, field
 
 from api.access import Access
-from api.answer import Answer, Stream
+from api.answer import Answer, Message, Stream
 from api.byte_body import Archive
 from api.call import Call
 from api.errors import Conflict, InvalidRequest
@@ -23,14 +23,15 @@ from api.parameter import Parameter
 from api.route import Route
 from api.subject import Subject
 from api.views.volume import VolumeItem, users_by_volume, volume_item
-from consensus.commands import BindVolume, CreateVolume
+from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_data import Compression, VolumeContents, VolumeUnreachable
+from consensus.model.volume_data import ArrivedData, Compression, VolumeContents, VolumeUnreachable
 from consensus.names import key_for
 from consensus.namespaces import homes
 from consensus.timestamp import iso_utc
+from consensus.volume_copies import absent_note, blocking_users
 
 log = structlog.get_logger()
 
@@ -99,8 +100,9 @@ def _home(volume: Volume) -> str:
     return volume.node_id
 
 
-def _refuse_users(call: Call, name: str) -> None:
-    users = call.state.volume_users(name)
+def _refuse_users(call: Call, volume: Volume, node_id: str | None) -> None:
+    """Raises Conflict if the volume cannot get other data on `node_id` now."""
+    name, users = volume.name, blocking_users(call.state, volume, node_id)
     if users:
         containers = ", ".join(task.id for task in users[:5])
         raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first")
@@ -135,13 +137,19 @@ async def usage(call: Call) -> Answer:
     )
 
 
-async def backup(call: Call) -> Stream:
-    """Read the data of a volume as a compressed tar archive."""
-    volume = _find(call)
+def read_compression(call: Call) -> Compression:
+    """The query's parameter COMPRESSION. Raises InvalidRequest."""
     text = call.query.text("compression") or "zstd"
     compression = next((name for name in MEDIA_TYPES if name == text), None)
     if compression is None:
         raise InvalidRequest(f"parameter 'compression': expected gzip or zstd, got {text[:20]!r}")
+    return compression
+
+
+async def backup(call: Call) -> Stream:
+    """Read the data of a volume as a compressed tar archive."""
+    volume = _find(call)
+    compression = read_compression(call)
     pieces = call.deps.volumes.backup(_home(volume), volume.name, compression)
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
 
@@ -149,8 +157,8 @@ async def backup(call: Call) -> Stream:
 async def restore(call: Call) -> Answer:
     """Replace the data of a volume by an archive."""
     volume = _find(call)
-    _refuse_users(call, volume.name)
     node_id = reader_of(call, volume, call.query.text("node"))
+    _refuse_users(call, volume, node_id)
     fill = partial(call.deps.volumes.restore, node_id, volume.name, call.pieces)
     return await _restored(call, volume, node_id, fill, "Volume restored successfully")
 
@@ -163,8 +171,8 @@ async def restore_stored(call: Call) -> Answer:
     if schedule is None:
         raise InvalidRequest(f"schedule: there is no backup schedule {body.schedule!r}")
     call.require(call.state.volumes[schedule.spec.volume].namespace)
-    _refuse_users(call, volume.name)
     node_id, backup = reader_of(call, volume, body.node), body.backup
+    _refuse_users(call, volume, node_id)
     if backup is None:
         stored = await call.deps.volumes.stored(node_id, key)
         if not stored:
@@ -175,13 +183,22 @@ async def restore_stored(call: Call) -> Answer:
 
 
 async def _restored(
-    call: Call, volume: Volume, node_id: str, fill: Callable[[], Awaitable[VolumeContents]], message: str
+    call: Call, volume: Volume, node_id: str, fill: Callable[[], Awaitable[ArrivedData]], message: str
 ) -> Answer:
+    note = absent_note(call.state, volume)
     async with _arriving(call, node_id, volume.name):
         done = await fill()
-        if volume.node_id != node_id:
-            await call.propose(BindVolume(name=volume.name, expected=volume.node_id, node_id=node_id))
-    return _done(call, volume.name, node_id, done, message)
+        if volume.node_id != node_id or done.engine_name:
+            await call.propose(BindVolume(volume.name, volume.node_id, node_id, done.engine_name))
+    return _done(call, volume.name, node_id, done, f"{message}. {note}" if note else message)
+
+
+async def reset_volume(call: Call) -> Answer:
+    """Go on with an empty volume, because its data is missing or its node is away. No data is deleted."""
+    volume = _find(call)
+    note = absent_note(call.state, volume)
+    await call.propose(ResetVolume(volume.name))
+    return Answer(Message(name=short(volume.name), message=f"Volume starts empty. {note}".strip()))
 
 
 def reader_of(call: Call, volume: Volume, requested: str | None) -> str:
@@ -233,7 +250,7 @@ async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool)
     )
     async with _arriving(call, node_id, name):
         done = await call.deps.volumes.copy(node_id, source.name, name)
-        await call.propose(CreateVolume(volume=copy))
+        await call.propose(CreateVolume(volume=copy, engine_name=done.engine_name))
     noun = "Snapshot" if snapshot else "Volume"
     return _done(call, name, node_id, done, f"{noun} of {short(source.name)} created successfully", status=201)
 
@@ -244,7 +261,7 @@ async def list_snapshots(call: Call) -> Answer:
     users = users_by_volume(state)
     snapshots = [v for v in state.volumes.values() if v.is_snapshot_of(volume.name)]
     snapshots.sort(key=lambda v: (v.created_at_s, v.name))
-    return await call.listed(snapshots, lambda v: volume_item(v, users.get(v.name, [])))
+    return await call.listed(snapshots, lambda v: volume_item(state, v, users.get(v.name, [])))
 
 
 async def roll_back(call: Call) -> Answer:
@@ -254,13 +271,12 @@ async def roll_back(call: Call) -> Answer:
     snapshot = call.state.volumes.get(key_for(home, volume.namespace, short(body.snapshot)))
     if snapshot is None or not snapshot.is_snapshot_of(volume.name):
         raise InvalidRequest(f"snapshot: expected a snapshot of {volume.name!r}, got {body.snapshot!r}")
-    _refuse_users(call, volume.name)
     node_id = _home(volume)
+    _refuse_users(call, volume, node_id)
     if snapshot.node_id != node_id:
         raise Conflict(f"snapshot {snapshot.name!r} is on node {snapshot.node_id}, the volume on {node_id}")
-    async with _arriving(call, node_id, volume.name):
-        done = await call.deps.volumes.copy(node_id, snapshot.name, volume.name)
-    return _done(call, volume.name, node_id, done, f"Volume restored to snapshot {short(snapshot.name)}")
+    fill = partial(call.deps.volumes.copy, node_id, snapshot.name, volume.name)
+    return await _restored(call, volume, node_id, fill, f"Volume restored to snapshot {short(snapshot.name)}")
 
 
 async def move(call: Call) -> Answer:
@@ -272,10 +288,10 @@ async def move(call: Call) -> Answer:
         raise InvalidRequest(f"node: expected a node that is ready, got {body.node!r}")
     if node.id == source:
         raise Conflict(f"volume {volume.name!r} is on node {source} already")
-    _refuse_users(call, volume.name)
+    _refuse_users(call, volume, node.id)
     async with _arriving(call, node.id, volume.name):
         done = await call.deps.volumes.move(volume.name, source=source, target=node.id)
-        await call.propose(BindVolume(name=volume.name, expected=source, node_id=node.id))
+        await call.propose(BindVolume(volume.name, source, node.id, done.engine_name, moved=bool(done.engine_name)))
     return _done(call, volume.name, node.id, done, f"Volume moved from {source}")
 
 
@@ -288,7 +304,7 @@ def _done(call: Call, name: str, node_id: str, contents: VolumeContents, message
 
 
 _VOLUME = Subject("volumes", "volume_name")
-_COMPRESSION = Parameter("compression", description="zstd (default) or gzip")
+COMPRESSION = Parameter("compression", description="zstd (default) or gzip")
 _NODE = Parameter("node", description="the node for a volume that has no data yet, or whose node is gone")
 ROUTES = (
     Route(
@@ -307,7 +323,7 @@ ROUTES = (
         permission="volumes:update",
         handler=backup,
         owner=_VOLUME,
-        parameters=(_COMPRESSION,),
+        parameters=(COMPRESSION,),
         media_type=MEDIA_TYPES["zstd"],
         batchable=False,
     ),
@@ -334,6 +350,15 @@ ROUTES = (
         answer=DataAnswer,
         owner=_VOLUME,
         replicated=False,
+    ),
+    Route(
+        method="POST",
+        path="/volumes/{volume_name}/reset",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=reset_volume,
+        answer=Message,
+        subject=_VOLUME,
     ),
     Route(
         method="POST",

@@ -19,6 +19,7 @@ from consensus.commands import CreateVolume, DeleteVolume
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
+from consensus.volume_copies import absent_note
 
 
 class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -51,7 +52,7 @@ VOLUME = Noun(
     plural="volumes",
     permission="volumes:read",
     table="volumes",
-    item=lambda context, key: volume_item(context.state.volumes[key], context.volume_users.get(key, [])),
+    item=lambda context, key: volume_item(context.state, context.state.volumes[key], context.volume_users.get(key, [])),
     listing=Listing("volumes", VolumeItem),
 )
 
@@ -103,8 +104,10 @@ async def delete_by_path(call: Call) -> Answer:
 
 
 async def _delete(call: Call, name: str, *, force: bool) -> Answer:
+    volume, message = call.state.volumes.get(name), "Volume deleted successfully"
+    note = "" if volume is None else absent_note(call.state, volume)
     await call.propose(DeleteVolume(name=name, force=force), about=("volumes", name))
-    return Answer(Message(name=short(name), message="Volume deleted successfully"))
+    return Answer(Message(name=short(name), message=f"{message}. {note}" if note else message))
 
 
 _VOLUME = Subject("volumes", "volume_name")

@@ -28,3 +28,6 @@ def deletions(state: State, tenant: Tenant, *, volumes: bool) -> Iterator[Operat
             force = "&force=true" if table == "volumes" else ""
             path = _PATHS.get(table, table.replace("_", "-"))
             yield Operation("DELETE", f"/{path}/{short(key)}?namespace={namespace}{force}")
+    for key, copy in sorted(state.kept_copies.items()) if volumes else ():
+        if copy.namespace in tenant.namespaces:
+            yield Operation("DELETE", f"/kept-copies/{key}")

@@ -1,14 +1,17 @@
-"""Volumes, and the containers that mount them."""
+"""Volumes, the containers that mount them, and their kept copies."""
 
 from __future__ import annotations
 
 from msgspec import Struct
 
+from consensus.model.alert import AlertKind
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
+from consensus.model.volume_copy import REASONS, KeptCopy
 from consensus.state import State
 from consensus.timestamp import iso_utc
+from consensus.volume_copies import absent_note, is_away, live_copy, missing_message
 
 
 class VolumeItem(Struct, frozen=True, kw_only=True):
@@ -16,6 +19,9 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         used_by: the containers that mount it.
+        status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
+            `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
+        message: how to go on if the data is missing, or what happens to it if its node is away.
     """
 
     name: str
@@ -33,6 +39,8 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     without_quota: str
     cloned_from: str | None
     snapshot: bool
+    status: str | None = None
+    message: str = ""
 
 
 def users_by_volume(state: State) -> dict[str, list[str]]:
@@ -44,7 +52,26 @@ def users_by_volume(state: State) -> dict[str, list[str]]:
     return users
 
 
-def volume_item(volume: Volume, used_by: list[str]) -> VolumeItem:
+def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
+    """The fields `status` and `message`."""
+    if volume.type != "local":
+        return None, ""
+    copy = live_copy(state, volume.name, volume.node_id)
+    if volume.node_id is None or (copy is not None and copy.status == "new"):
+        return "empty", ""
+    # The alert also covers the further nodes of a global app.
+    alert = state.alerts.get(AlertKind.VOLUME_MISSING.id_of(volume.name))
+    if copy is not None and copy.status == "missing":
+        return "missing", missing_message(state, volume, volume.node_id)
+    if is_away(state, volume.node_id):
+        return "unreachable", absent_note(state, volume)
+    if alert is not None:
+        return "missing", alert.message
+    return "unknown" if copy is None else "present", ""
+
+
+def volume_item(state: State, volume: Volume, used_by: list[str]) -> VolumeItem:
+    status, message = _data_status(state, volume)
     return VolumeItem(
         name=short(volume.name),
         namespace=volume.namespace,
@@ -61,4 +88,45 @@ def volume_item(volume: Volume, used_by: list[str]) -> VolumeItem:
         without_quota=volume.without_quota,
         cloned_from=None if volume.cloned_from is None else short(volume.cloned_from),
         snapshot=volume.snapshot,
+        status=status,
+        message=message,
+    )
+
+
+class KeptCopyItem(Struct, frozen=True, kw_only=True):
+    """A copy of a volume's data that is not in use, and that stays until a user restores or deletes it.
+
+    Attributes:
+        volume: the volume that had the data. It may no longer exist.
+        status: `present`, or `unreachable` while the node is away or has not reported the copy.
+        reason: why the copy is not in use.
+        bytes: the size of its files; null until the node has measured it.
+        changed_at: the time of the newest change in it.
+    """
+
+    id: str
+    volume: str
+    namespace: str
+    node_id: str
+    status: str
+    reason: str
+    bytes: int | None
+    files: int | None
+    changed_at: str | None
+    kept_at: str
+
+
+def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
+    size = copy.size
+    return KeptCopyItem(
+        id=copy.id,
+        volume=short(copy.volume),
+        namespace=copy.namespace,
+        node_id=copy.node_id,
+        status="present" if copy.found and not is_away(state, copy.node_id) else "unreachable",
+        reason=REASONS[copy.reason],
+        bytes=None if size is None else size.size_bytes,
+        files=None if size is None else size.files,
+        changed_at=None if size is None else iso_utc(size.changed_at_s),
+        kept_at=iso_utc(copy.kept_at_s),
     )

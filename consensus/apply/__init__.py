@@ -38,6 +38,7 @@ task.py            tasks; slots.py: their places in an app
 tenant.py          tenants and their quotas
 user.py            users, API keys and revoked tokens
 volume.py          volumes; anonymous_volume.py: those that no spec names
+volume_data.py     other data for volumes; volume_copy.py: the records of their copies
 wording.py         the words of refusals while nodes of the latest release may be in the cluster
 """
 
@@ -85,6 +86,8 @@ from consensus.apply import (
     tenant,
     user,
     volume,
+    volume_copy,
+    volume_data,
 )
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
 from consensus.draft import Draft
@@ -143,7 +146,13 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.CreatePriorityClass: priority.create,
     commands.DeletePriorityClass: priority.delete,
     commands.CreateVolume: volume.create,
-    commands.BindVolume: volume.bind,
+    commands.BindVolume: volume_data.bind,
+    commands.ResetVolume: volume_data.reset,
+    commands.RestoreKeptCopy: volume_data.restore_kept,
+    commands.ClaimCopy: volume_data.claim,
+    commands.DeleteKeptCopy: volume_copy.delete_kept,
+    commands.RenewCopy: volume_copy.renew,
+    commands.ReportCopies: volume_copy.report,
     commands.DeleteVolume: volume.delete,
     commands.ClaimAnonymousVolumes: anonymous_volume.claim,
     commands.AdoptAnonymousVolumes: anonymous_volume.adopt,

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from consensus.anonymous_volumes import is_left_behind, mounts_of, slot_volumes
 from consensus.apply.task import retire
+from consensus.apply.volume import bind_empty
 from consensus.apply.volume import create as create_volume
 from consensus.commands import AdoptAnonymousVolumes, ClaimAnonymousVolumes, CreateVolume, EndVolumeAdoption
 from consensus.draft import Draft
@@ -63,7 +64,7 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
     for volume in volumes:
         if volume.type == "local" and volume.node_id is None:
             # A user has created it again, under the name of one that was deleted.
-            draft.put(replace(volume, node_id=task.node_id))
+            bind_empty(draft, volume, task)
     missing = [path for path in command.paths if path not in {mount.path for mount in found}]
     mounts = [*found, *(_create(draft, task, command.container, path) for path in missing)]
     dropped = [mount for mount in slot.used if mount.container == command.container]

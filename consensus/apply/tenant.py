@@ -127,7 +127,7 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
         return not_found("tenant", command.tenant_id)
     content = contents(draft.state, tenant.namespaces)
     if command.kept:
-        content = {table: count for table, count in content.items() if table != "volumes"}
+        content = {table: count for table, count in content.items() if table not in ("volumes", "kept_copies")}
     if content:
         text = ", ".join(f"{count} {table.replace('_', ' ')}" for table, count in content.items())
         return conflict(f"tenant {tenant.id!r} still has {text}; `cascade` deletes them, too")
@@ -154,7 +154,7 @@ def contents(state: State, namespaces: Iterable[str]) -> Mapping[str, int]:
     wanted = frozenset(namespaces)
     return Counter(
         table
-        for table in sorted(NAMED_TABLES)
+        for table in sorted({*NAMED_TABLES, "kept_copies"})
         for key in getattr(state, table)
         if namespace_of(state, table, key) in wanted
     )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import backup
-from consensus.commands import BindVolume, CreateVolume, DeleteVolume
+from consensus.apply import backup, volume_copy
+from consensus.commands import CreateVolume, DeleteVolume
 from consensus.draft import Draft
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
@@ -14,6 +14,7 @@ from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.replica_volumes import OWNER, taken_volume
+from consensus.volume_copies import live_copy
 
 
 def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:
@@ -39,21 +40,12 @@ def create(draft: Draft, command: CreateVolume) -> AnyOutcome:
     if volume.node_id is not None and volume.node_id not in draft.state.nodes:
         return invalid(f"node: there is no node {volume.node_id!r}")
     draft.put(volume)
+    if volume.type == "local" and volume.node_id is not None:
+        if command.engine_name:
+            volume_copy.make_live(draft, volume.name, volume.node_id, command.engine_name, line=draft.mint())
+        elif volume.cloned_from is None:
+            volume_copy.allow_new(draft, volume.name, volume.node_id)
     return Done()
-
-
-def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
-    volume = draft.state.volumes.get(command.name)
-    if volume is None:
-        return not_found("volume", command.name)
-    if command.node_id not in draft.state.nodes:
-        return invalid(f"node: there is no node {command.node_id!r}")
-    if volume.node_id != command.expected:
-        return conflict(f"volume {volume.name!r} is on node {volume.node_id} by now")
-    refusal = in_use(draft, volume.name)
-    if refusal is None:
-        draft.put(replace(volume, node_id=command.node_id))
-    return refusal or Done()
 
 
 def bind_first(draft: Draft, task: Task) -> None:
@@ -70,22 +62,30 @@ def bind_first(draft: Draft, task: Task) -> None:
                 created_at_s=draft.time_s,
             )
         if volume is not None and volume.type == "local" and volume.node_id is None:
-            draft.put(replace(volume, node_id=task.node_id))
+            bind_empty(draft, volume, task)
 
 
-def in_use(draft: Draft, name: str) -> Refusal | None:
-    """A refusal if tasks use the volume."""
-    users = draft.state.volume_users(name)
+def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
+    """Bind a local volume without a node to the node of `task`, which may then create it."""
+    draft.put(replace(volume, node_id=task.node_id))
+    if task.node_id is not None and live_copy(draft.state, volume.name, task.node_id) is None:
+        volume_copy.allow_new(draft, volume.name, task.node_id)
+
+
+def used_by(name: str, users: list[Task]) -> Refusal | None:
+    """A refusal if there are `users` of the volume."""
     if not users:
         return None
     return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}")
 
 
 def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
-    if command.name not in draft.state.volumes:
+    volume = draft.state.volumes.get(command.name)
+    if volume is None:
         return not_found("volume", command.name)
-    refusal = None if command.force else in_use(draft, command.name)
+    refusal = None if command.force else used_by(volume.name, draft.state.volume_users(volume.name))
     if refusal is None:
-        backup.forget_of(draft, command.name)
-        draft.delete(Volume, command.name)
+        backup.forget_of(draft, volume.name)
+        volume_copy.delete_data(draft, volume)
+        draft.delete(Volume, volume.name)
     return refusal or Done()

@@ -172,7 +172,17 @@ from consensus.commands.tenant import (
     UpdateTenant,
 )
 from consensus.commands.user import CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
-from consensus.commands.volume import BindVolume, CreateVolume, DeleteVolume
+from consensus.commands.volume import (
+    BindVolume,
+    ClaimCopy,
+    CreateVolume,
+    DeleteKeptCopy,
+    DeleteVolume,
+    RenewCopy,
+    ReportCopies,
+    ResetVolume,
+    RestoreKeptCopy,
+)
 
 
 class Batch(Command, frozen=True):
@@ -240,6 +250,12 @@ AnyCommand = (
     | ClaimAnonymousVolumes
     | AdoptAnonymousVolumes
     | EndVolumeAdoption
+    | ResetVolume
+    | RestoreKeptCopy
+    | DeleteKeptCopy
+    | ClaimCopy
+    | RenewCopy
+    | ReportCopies
     | CreateBackupSchedule
     | UpdateBackupSchedule
     | DeleteBackupSchedule
@@ -352,6 +368,7 @@ __all__ = [
     "ChangeNodeLabels",
     "ChangeSettings",
     "ClaimAnonymousVolumes",
+    "ClaimCopy",
     "Command",
     "CreateAlertReceiver",
     "CreateApiKey",
@@ -388,6 +405,7 @@ __all__ = [
     "DeleteGroup",
     "DeleteJob",
     "DeleteJoinToken",
+    "DeleteKeptCopy",
     "DeleteNetworkPolicy",
     "DeleteNodePool",
     "DeletePipeline",
@@ -436,9 +454,11 @@ __all__ = [
     "RemoveNode",
     "RemoveTasks",
     "RenewCertificate",
+    "RenewCopy",
     "ReplaceCertificate",
     "ReportCloudMachine",
     "ReportConditions",
+    "ReportCopies",
     "ReportFacts",
     "ReportImageHolders",
     "ReportNodePool",
@@ -450,8 +470,10 @@ __all__ = [
     "RequestCertificate",
     "RerunPipeline",
     "RescheduleTasks",
+    "ResetVolume",
     "ResolveAlert",
     "RestartApp",
+    "RestoreKeptCopy",
     "RevokeToken",
     "RollbackDeployment",
     "RotateJoinSecret",

@@ -1,26 +1,88 @@
-"""Volumes."""
+"""Volumes, and the copies of their data (`consensus.model.volume_copy`)."""
 
 from __future__ import annotations
 
 from consensus.commands.base import Command
 from consensus.model.volume import Volume
+from consensus.model.volume_copy import CopyName, FoundCopy
 
 
 class CreateVolume(Command, frozen=True):
+    """`engine_name`: the copy that a clone or a snapshot has on its node already."""
+
     volume: Volume
+    engine_name: str = ""
 
 
 class BindVolume(Command, frozen=True):
-    """Records that a local volume's data has moved to `node_id`.
+    """Records that a local volume's data is now on `node_id`, in the copy `engine_name`.
 
-    Refused if the data is no longer on `expected`, or while a task uses the volume.
+    Refused if the data is no longer on `expected`, or while a task uses the volume. The previous copy is kept, unless
+    the data was `moved` from it.
     """
 
     name: str
     expected: str | None
     node_id: str
+    engine_name: str = ""
+    moved: bool = False
 
 
 class DeleteVolume(Command, frozen=True):
+    """Deletes a volume, and discards its data. Data on a node that is away is kept."""
+
     name: str
     force: bool = False
+
+
+class ResetVolume(Command, frozen=True):
+    """A user's order to go on with an empty volume, because its data is missing or its node is away."""
+
+    name: str
+
+
+class RestoreKeptCopy(Command, frozen=True):
+    """Makes a kept copy the data of `volume`, a bare name in the copy's namespace. The volume's present data is kept.
+
+    A volume that does not exist is created.
+    """
+
+    copy_id: str
+    volume: str
+
+
+class DeleteKeptCopy(Command, frozen=True):
+    copy_id: str
+
+
+class ClaimCopy(Command, frozen=True):
+    """A node asks for the record of a volume's copy, of which the cluster has none there.
+
+    `engine_name` is the copy that the node has from before feature level 4, or "" if it has none.
+    """
+
+    volume: str
+    node_id: str
+    engine_name: str = ""
+
+
+class RenewCopy(Command, frozen=True):
+    """A node is about to replace the contents of a live copy, which begins a new line. Refused if it is not live."""
+
+    volume: str
+    node_id: str
+    engine_name: str
+
+
+class ReportCopies(Command, frozen=True):
+    """What a node's engine has, as far as it differs from the records.
+
+    Attributes:
+        present: live copies that exist.
+        absent: copies of any kind that do not.
+    """
+
+    node_id: str
+    present: tuple[CopyName, ...] = ()
+    absent: tuple[CopyName, ...] = ()
+    found: tuple[FoundCopy, ...] = ()

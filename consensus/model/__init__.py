@@ -52,7 +52,7 @@ event.py             events
 Values and errors that the API gets from the runtime of a node, and that are not replicated:
 container_access.py  logs, statistics, health and commands of a container; former_container.py: removed ones
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none
-volume_data.py       the data of a volume
+volume_data.py       the data of a volume; volume_copy.py: its live, kept and discarded copies
 node_vitals.py       the load of a node; usage.py: what nodes and apps have used in the last hours
 node_images.py       the images on a node
 registry.py          requests and answers of the image registry

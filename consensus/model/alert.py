@@ -39,6 +39,8 @@ class AlertKind(enum.StrEnum):
     CERTIFICATE_PROBLEM = "certificate-problem"
     PART_FAILED = "part-failed"
     DATA_LEFT_BEHIND = "data-left-behind"
+    VOLUME_MISSING = "volume-missing"
+    COPY_KEPT = "copy-kept"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

@@ -18,6 +18,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         previous_token_key_sealed: still verifies tokens until `previous_token_key_until_s`.
         token_key_since_s: when the present token key was introduced; 0 if the cluster was founded with it.
         feature_level: the level that all nodes support (consensus/features.py).
+        earlier_ids: the clusters from whose backups this one was restored. Machines may still have their volumes.
     """
 
     id: str
@@ -33,3 +34,4 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     join_secret_sealed: bytes
     feature_level: int = 1
     network: Network = Network()
+    earlier_ids: tuple[str, ...] = ()

@@ -27,6 +27,16 @@ class VolumeContents(Struct, frozen=True):
     files: int
 
 
+class ArrivedData(VolumeContents, frozen=True, omit_defaults=True):
+    """The contents after a restore, a copy or a move.
+
+    `engine_name` is the new copy that has them, which the cluster must record. It is "" if they have replaced those of
+    the live copy, and below feature level 4.
+    """
+
+    engine_name: str = ""
+
+
 class StoredBackup(Struct, frozen=True):
     """An archive that a backup schedule made and that is still in its store."""
 

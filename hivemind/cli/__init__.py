@@ -27,7 +27,7 @@ container.py            containers; container_exec.py: ``exec``; exec_terminal.p
                         port_forward.py: ``port-forward``; cp.py: ``cp``; tar_stream.py: its archives
 service.py              services
 volume.py               volumes; volume_files.py: backup files; backup_schedule.py: scheduled backups;
-                        volume_requests.py: requests that copy data
+                        volume_requests.py: requests that copy data; kept_copies.py: data that is not in use
 secret.py               secrets
 domain.py               domains; certificate.py: their certificates; certificate_files.py: files with them
 config_file.py          config files; data_source.py: reads files and values; keyed_data.py: kubectl's flags for both

@@ -14,7 +14,7 @@ from hivemind.cli.own_namespace import change_own
 from hivemind.cli.session import Session, session_options
 from hivemind.cli.spec_file import BODY_FILE, read_body
 from hivemind.cli.verbs import add_list, add_request
-from hivemind.cli.volume_requests import copy_data
+from hivemind.cli.volume_requests import announce_restore, copy_data
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -194,6 +194,7 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
             schedule = await change_own(client, path, lambda: client.get(path))
             target = schedule["volume"] if target is None else target
             target = f"{schedule['namespace']}/{target}" if "namespace" in schedule else target
+        await announce_restore(client, target)
         body = {"schedule": name, "backup": backup, "node": node}
         return await copy_data(client, f"/volumes/{path_part(target)}/restore", body)
 

@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.backup_schedule import backup_schedule
+from hivemind.cli.kept_copies import kept
 from hivemind.cli.listing import all_rows
 from hivemind.cli.output import show
 from hivemind.cli.own_namespace import change_own
 from hivemind.cli.session import Session, session_options
 from hivemind.cli.short_forms import pair
 from hivemind.cli.verbs import SEVERAL, add_list, add_request, for_each
-from hivemind.cli.volume_requests import copy_data
+from hivemind.cli.volume_requests import announce_restore, backup_options, copy_data
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 
@@ -33,6 +34,7 @@ _COLUMNS = {
     "NODE": "node_id",
     "USED BY": "used_by",
     "CREATED": "created_at",
+    "DATA": "status",
 }
 
 
@@ -42,6 +44,7 @@ def volume() -> None:
 
 
 volume.add_command(backup_schedule)
+volume.add_command(kept)
 
 
 add_list(volume, "/volumes", "volumes", _COLUMNS, "List the volumes.")
@@ -124,24 +127,15 @@ add_request(volume, "usage", "GET", "/volumes/{name}/usage", "Show the disk usag
 @volume.command()
 @click.argument("name")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@click.option(
-    "--compression",
-    type=click.Choice(["zstd", "gzip"]),
-    default="zstd",
-    show_default=True,
-    help="Compression of the backup.",
-)
-@click.option(
-    "--passphrase-file",
-    type=click.Path(exists=True, path_type=Path),
-    help="Encrypt the backup with the passphrase in this file.",
-)
+@backup_options
 @session_options
 def backup(session: Session, name: str, file: Path, compression: str, passphrase_file: Path | None) -> None:
     """Back up a volume to FILE, a compressed tar archive."""
     from hivemind.cli.volume_files import write_backup
 
-    size = session.run(lambda client: write_backup(client, name, file, compression, passphrase_file))
+    size = session.run(
+        lambda client: write_backup(client.backup_volume(name, compression=compression), file, passphrase_file)
+    )
     click.echo(f"{file}: {size} bytes")
 
 
@@ -154,15 +148,33 @@ def backup(session: Session, name: str, file: Path, compression: str, passphrase
 )
 @session_options
 def restore(session: Session, name: str, file: Path, node: str | None, passphrase_file: Path | None) -> None:
-    """Replace the contents of a volume with the backup FILE."""
+    """Replace the contents of a volume with the backup FILE.
+
+    If the volume's node is away, the backup is restored on another node. The data on the absent node is not deleted:
+    it becomes a kept copy.
+    """
     from hivemind.cli.volume_files import restore_from
 
+    async def send(client: Client) -> Any:
+        await announce_restore(client, name)
+        return await restore_from(client, name, file, node, passphrase_file)
+
     async def work(client: Client) -> Any:
-        return await change_own(
-            client, f"/volumes/{path_part(name)}", lambda: restore_from(client, name, file, node, passphrase_file)
-        )
+        return await change_own(client, f"/volumes/{path_part(name)}", lambda: send(client))
 
     show(session.output, session.run(work))
+
+
+@volume.command()
+@click.argument("name")
+@session_options
+def reset(session: Session, name: str) -> None:
+    """Go on with an empty volume, if its data is missing.
+
+    This also works while the volume's node is away. No data is deleted: data that turns up later is a kept copy.
+    """
+    path = f"/volumes/{path_part(name)}"
+    show(session.output, session.ask(lambda client: change_own(client, path, lambda: client.post(f"{path}/reset"))))
 
 
 @volume.command()

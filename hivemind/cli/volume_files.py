@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
-from contextlib import aclosing
+from contextlib import AbstractAsyncContextManager, aclosing
 from pathlib import Path
 from typing import IO, Any, BinaryIO, cast
 
@@ -18,7 +18,9 @@ from runtime.volumes.sealing import MAGIC, PIECE_BYTES, SealBroken, Sealer, open
 from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 
-async def write_backup(client: Client, name: str, file: Path, compression: str, passphrase_file: Path | None) -> int:
+async def write_backup(
+    archive: AbstractAsyncContextManager[AsyncIterator[bytes]], file: Path, passphrase_file: Path | None
+) -> int:
     """Replaces `file` by a backup whose checksum is right, or leaves it as it was. Returns the size in bytes.
 
     Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
@@ -35,7 +37,7 @@ async def write_backup(client: Client, name: str, file: Path, compression: str, 
                 yield piece
 
         damage = None
-        async with client.backup_volume(name, compression=compression) as pieces, aclosing(written(pieces)) as passed:
+        async with archive as pieces, aclosing(written(pieces)) as passed:
             # HTTP does not always tell: a proxy may end a broken answer like a whole one.
             try:
                 await trio.to_thread.run_sync(check_archive, cast(IO[bytes], ThreadReader(passed)))

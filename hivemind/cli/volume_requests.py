@@ -2,13 +2,50 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.exits import remark
+from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _TIMEOUT_S = 7 * 86400.0
 """In place of the client's 30 s, in which few volumes are copied. If the server fails, the connection breaks."""
+
+
+def backup_options(command: Any) -> Any:
+    """Adds the options of a backup to a file."""
+    compression = click.option(
+        "--compression",
+        type=click.Choice(["zstd", "gzip"]),
+        default="zstd",
+        show_default=True,
+        help="Compression of the backup.",
+    )
+    passphrase = click.option(
+        "--passphrase-file",
+        type=click.Path(exists=True, path_type=Path),
+        help="Encrypt the backup with the passphrase in this file.",
+    )
+    return compression(passphrase(command))
+
+
+async def announce_restore(client: AsyncRequests, name: str) -> None:
+    """Say what a restore will do to the volume's data on a node that is away. Raises ApiError for an unknown volume."""
+    from hivemind.client import ApiError
+
+    try:
+        volume = await client.get(f"/volumes/{path_part(name)}")
+    except ApiError as error:
+        if error.status != 403:
+            raise
+        return  # A user may have the permission to restore, and not to read. The answer has the note, too.
+    if volume.get("status") == "unreachable":
+        remark(volume["message"])
 
 
 async def copy_data(client: AsyncRequests, path: str, body: Any) -> Any:

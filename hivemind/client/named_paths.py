@@ -28,6 +28,7 @@ OTHERS = (
     "/history",
     "/images/held",
     "/images/remove",
+    "/kept-copies",
     "/restart",
     "/scale",
     "/security/scan",

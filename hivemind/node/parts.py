@@ -392,13 +392,7 @@ class Parts:
         local = NodeContainers(self.agent, core.engine, lambda: list(self.vitals.history), kept_logs)
         containers = ContainerGateway(node_id=node_id, local=local, peers=channel, peer_failures=PEER_FAILURES)
 
-        volume_data = VolumeData(
-            core.engine,
-            self.agent.volumes,
-            self.agent.volume_cleaner,
-            cluster_id=core.identity.cluster_id,
-            node_id=node_id,
-        )
+        volume_data = VolumeData(core.engine, self.agent.volumes, self.agent.volume_cleaner)
         backups = VolumeBackups(
             volume_data,
             state=lambda: machine.state,

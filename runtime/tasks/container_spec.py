@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from functools import partial
 from typing import cast
 
 import msgspec
@@ -46,6 +45,7 @@ class Replica(Struct, frozen=True, kw_only=True):
         address: the replica's own address; None while it has none, since no container of it runs.
         attachment: the overlay's configuration; None for the engine's default network.
         find_volume: returns a volume of the cluster by name.
+        engine_names: the engine's names of the volumes that the container mounts.
     """
 
     task: Task
@@ -56,6 +56,7 @@ class Replica(Struct, frozen=True, kw_only=True):
     address: str | None = None
     attachment: Attachment | None = None
     find_volume: Callable[[str], Volume | None] = lambda name: None
+    engine_names: Mapping[str, str] = {}
 
 
 def container_spec(
@@ -101,7 +102,7 @@ def container_spec(
             container,
             labels.replica_of(task.id),
             find_volume=replica.find_volume,
-            engine_name=partial(labels.volume_name, replica.cluster_id, replica.node_id),
+            engine_name=lambda name: replica.engine_names.get(name, ""),
             name="" if container is spec else container.name,
         ),
         sysctls={

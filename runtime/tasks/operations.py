@@ -13,7 +13,7 @@ from consensus.model.anonymous_volume import mounted
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.node import NodeFacts
-from consensus.model.volume_data import VolumeBusy
+from consensus.model.volume_data import VolumeBusy, VolumeNotHere
 from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import DataDelivery, DataUnavailable
@@ -113,6 +113,8 @@ class Operations:
             return Succeeded(number, container=container)
         except VolumeBusy as error:
             return Failed(number, str(error), not_now=True)
+        except VolumeNotHere as error:
+            return Failed(number, str(error), unready=True)
         except ContainerNotFound as error:
             return Failed(number, str(error), container_gone=True)
         except EngineUnavailable as error:
@@ -205,6 +207,7 @@ class Operations:
                 settings = spec.container if isinstance(spec, SideSpec) else spec
                 await self._deliver(labels.replica_of(task_id), settings)
                 image = self._images.name_on_engine(spec.pinned_image, spec.namespace)
+                await self._volumes.check(engine_id, settings.volumes)
                 await self._files.before_start(settings, image=image, fs_group=spec.fs_group)
                 await self._engine.start(engine_id)
             case Inspect(_, engine_id):
@@ -241,6 +244,7 @@ class Operations:
             node_address="" if self._facts is None else self._facts.address,
             attachment=await self._attach(),
             find_volume=self._volumes.find,
+            engine_names=await self._volumes.provide(container.volumes),
             address=operation.address or None,
         )
         image = self._images.resolved(spec.pinned_image)

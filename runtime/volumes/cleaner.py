@@ -1,110 +1,223 @@
-"""Removes the engine's volumes that the cluster no longer has on this node, and the remains of interrupted restores."""
+"""Keeps the cluster's records of copies in step with this node's engine, and removes the copies that are discarded.
+
+Data is removed only on an order in the state (`DiscardedCopy`). That the state lacks a volume, or has it on another
+node, is no order: such a copy is reported, and kept until a user decides.
+"""
 
 from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Mapping
 from pathlib import Path
 
 import structlog
 import trio
+from msgspec.structs import replace
 
+from consensus.commands import AnyCommand, ReportCopies
+from consensus.errors import ConsensusError
 from consensus.model.volume import Volume
+from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id
+from consensus.outcomes import Refusal
+from consensus.proposer import Proposer
 from consensus.state import State
+from consensus.volume_copies import live_copy, records_copies
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeInUse, VolumeNotFound
 from runtime.volumes.directories import remove_left_over
-from runtime.volumes.provider import CREATED
+from runtime.volumes.inventory import Findings, compare, is_former, report_of
+from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.sizes import measure
+from runtime.volumes.uses import ALIVE
 
 log = structlog.get_logger()
 
 SETTLE_S = 60.0
-"""How long data stays that was brought here, if the state does not say that it belongs here. This node may apply the
-entry that says so later than the node that proposed it, or a new leader may commit it after the proposer gave up. By
-then the other node has deleted its own copy."""
+"""How long a copy that was filled here may lack a record before it is reported as kept. This node may apply the entry
+with the record later than the node that proposed it, or a new leader may commit it after the proposer gave up."""
+_PER_REPORT = 200
+
+
+def records_of(state: State) -> tuple[object, ...]:
+    """The parts of the state that the cleaner follows; compare them by identity."""
+    return (
+        state.volumes,
+        state.live_copies,
+        state.kept_copies,
+        state.discarded_copies,
+        state.cluster,
+        state.removed_nodes,
+    )
 
 
 class VolumeCleaner:
-    """Removes the engine's volumes that the cluster's state does not have, or has on another node.
+    """Reports this node's copies, and removes the discarded ones.
 
     Attributes:
-        protected: the names of volumes whose data is being brought here, before the cluster's state says so.
-        in_use: how many operations read or replace a volume's data. A volume that is deleted during its backup stays
-            until the end, as the backup would otherwise lack files.
+        in_use: by volume, how many operations read or replace its data. A volume that is deleted during its backup
+            stays until the end, as the backup would otherwise lack files.
     """
 
-    def __init__(self, engine: Engine, *, cluster_id: str, node_id: str) -> None:
+    def __init__(self, engine: Engine, provider: VolumeProvider, proposer: Proposer) -> None:
         self._engine = engine
-        self._own = labels.own_labels(cluster_id, node_id)
-        self._node_id = node_id
-        self.protected: set[str] = set()
+        self._provider = provider
+        self._proposer = proposer
+        self._node_id = provider.node_id
+        self._own = labels.own_labels(provider.cluster_id, provider.node_id)
         self.in_use: Counter[str] = Counter()
-        self._arrived: dict[str, tuple[float, Volume | None]] = {}
+        self._filled_until_s: dict[str, float] = {}
+        self._inherited: frozenset[str] | None = None
         self._tidied: set[str] = set()
+        self._sizes: dict[str, CopySize | None] = {}
+        self._legacy: dict[str, Volume] = {}
 
-    def arrived(self, name: str, volume: Volume | None) -> None:
-        """End the protection of a volume, which is `volume` in this node's replica. The replica decides whether it
-        stays, but only after it has changed, or after SETTLE_S."""
-        self.protected.discard(name)
-        self._arrived[name] = trio.current_time(), volume
+    def filling(self, engine_name: str) -> None:
+        """Note that a new copy is being filled, which has no record yet."""
+        self._filled_until_s[engine_name] = float("inf")
 
-    async def clean(self, state: Callable[[], State]) -> int:
-        """Remove the volumes, and return how many cannot be removed yet: in use, or just arrived.
+    def filled(self, engine_name: str) -> None:
+        """Note that the filling has ended. Without a record, the copy is reported as kept after SETTLE_S."""
+        self._filled_until_s[engine_name] = trio.current_time() + SETTLE_S
 
-        `state` returns the present one. The replica must have caught up; an old state would remove volumes that are
-        needed, such as those that have been created since the engine was asked. Raises EngineError.
+    async def clean(self) -> None:
+        """Look at the engine once. Call it after changes of the records, and regularly: data may vanish at any time.
+
+        The replica should have caught up, or the reports are of no use. Raises EngineError.
         """
-        left = 0
-        for volume in await self._engine.list_volumes(self._own):
-            name = volume.labels.get(labels.VOLUME)
-            if name is None or name in self.protected:
-                continue
-            if self._is_here(state(), name) and not _is_former(state().volumes[name], volume):
-                self._arrived.pop(name, None)
-                if name not in self._tidied and not self.in_use[name]:
-                    self._tidied.add(name)
-                    await self._tidy(name, Path(volume.path))
-                continue
-            if self.in_use[name] or self._settles(state(), name):
-                left += 1
-                continue
-            self._arrived.pop(name, None)
-            try:
-                await self._engine.remove_volume(volume.name)
-                log.info("volume_removed", volume=name)
-            except VolumeInUse:
-                left += 1
-            except VolumeNotFound:
-                continue
-            except EngineError as error:
-                if error.temporary:
-                    raise
-                log.warning("volume_not_removed", volume=name, reason=str(error))
-        return left
-
-    async def _tidy(self, name: str, directory: Path) -> None:
-        """Once after each start: the daemon may have been killed during a restore."""
-        if not os.access(directory.parent, os.W_OK):
+        state = self._provider.state()
+        await self._remove_mounts_of_servers()
+        volumes = await self._provider.local_volumes()
+        if self._inherited is None:
+            self._inherited = frozenset(volumes)
+        await self._tidy(state, volumes)
+        if not records_copies(state):
+            await self._clean_legacy(volumes)
             return
-        self.in_use[name] += 1
+        findings = compare(
+            state, volumes, cluster_id=self._provider.cluster_id, node_id=self._node_id, inherited=self._inherited
+        )
+        await self._remove_discarded(findings)
+        for claim in findings.claims:
+            await self._propose(claim)
+        # Before the sizes, which take long to measure.
+        for start in range(0, max(len(findings.present), len(findings.absent)), _PER_REPORT):
+            part = slice(start, start + _PER_REPORT)
+            await self._propose(
+                ReportCopies(self._node_id, tuple(findings.present[part]), tuple(findings.absent[part]))
+            )
+        await self._report_kept(findings.kept, volumes)
+
+    async def _remove_discarded(self, findings: Findings) -> None:
+        """Follow the orders to remove copies, and add the results to `findings`."""
+        for order in findings.discarded:
+            if self._provider.state().discarded_copies.get(order.id) != order:
+                continue
+            if order.moved and not self._provider.uses.is_unchanged_since_sent(order.volume, order.engine_name):
+                findings.kept.append(report_of(order, "moved"))
+            elif not self.in_use[order.volume] and await self._remove(order.engine_name, order.volume):
+                findings.absent.append(CopyName(order.volume, order.engine_name))
+
+    async def _report_kept(self, kept: list[FoundCopy], volumes: Mapping[str, VolumeState]) -> None:
+        now_s = trio.current_time()
+        self._filled_until_s = {name: end_s for name, end_s in self._filled_until_s.items() if end_s > now_s}
+        recorded = self._provider.state().kept_copies
+        kept = [
+            copy
+            for copy in kept
+            if copy.engine_name not in self._filled_until_s or copy_id(copy.engine_name) in recorded
+        ]
+        self._sizes = {
+            copy.engine_name: self._sizes[copy.engine_name] for copy in kept if copy.engine_name in self._sizes
+        }
+        for copy in kept:
+            row = recorded.get(copy_id(copy.engine_name))
+            is_reported = row is not None and row.found and row.node_id == self._node_id
+            size = await self._size(volumes[copy.engine_name], again=not is_reported)
+            if row is None or not is_reported or row.size != size:
+                await self._propose(ReportCopies(self._node_id, found=(replace(copy, size=size),)))
+
+    async def _size(self, found: VolumeState, *, again: bool) -> CopySize | None:
+        """Measured once, unless a container still writes, as on a machine that has just returned."""
+        if found.name in self._sizes and not again:
+            return self._sizes[found.name]
+        containers = await self._engine.list({})
+        size = await trio.to_thread.run_sync(measure, Path(found.path), abandon_on_cancel=True)
+        self._sizes.pop(found.name, None)
+        if not any(each.status in ALIVE and found.name in each.writes for each in containers):
+            self._sizes[found.name] = size
+        return size
+
+    async def _remove_mounts_of_servers(self) -> None:
+        """Remove the engine's volumes for deleted NFS and network volumes. They only say what to mount."""
+        for found in await self._engine.list_volumes(self._own):
+            name = found.labels.get(labels.VOLUME)
+            if name is not None and found.on_demand:
+                volume = self._provider.find(name)
+                if volume is None or not volume.is_remote or is_former(volume, found):
+                    await self._remove(found.name, name)
+
+    async def _clean_legacy(self, volumes: Mapping[str, VolumeState]) -> None:
+        """Below feature level 4 the state has no orders. But if a volume that this daemon has seen on its node is gone
+        from the state, a user has deleted it. All other copies stay, and are reported after the upgrade."""
+        seen, present = self._legacy, self._provider.state().volumes
+        self._legacy = {name: volume for name, volume in present.items() if volume.node_id == self._node_id}
+        for found in volumes.values():
+            name = found.labels[labels.VOLUME]
+            if name not in seen or name in self._legacy or not self._own.items() <= found.labels.items():
+                continue
+            volume = self._provider.find(name)
+            if volume is not None and (
+                volume.node_id == self._node_id or volume.created_at_s == seen[name].created_at_s
+            ):
+                continue
+            if self.in_use[name] or not await self._remove(found.name, name):
+                self._legacy[name] = seen[name]
+
+    async def _remove(self, engine_name: str, name: str) -> bool:
+        """Remove an engine's volume, and return whether it is gone. A container may still have it."""
         try:
-            await trio.to_thread.run_sync(remove_left_over, directory)
-        except OSError as error:
-            log.warning("volume_not_tidied", volume=name, reason=str(error))
-        finally:
-            self.in_use[name] -= 1
+            await self._engine.remove_volume(engine_name)
+        except VolumeNotFound:
+            return True
+        except VolumeInUse:
+            return False
+        except EngineError as error:
+            if error.temporary:
+                raise
+            log.warning("volume_not_removed", volume=name, reason=str(error))
+            return False
+        log.info("volume_removed", volume=name, engine_name=engine_name)
+        return True
 
-    def _settles(self, state: State, name: str) -> bool:
-        arrived_s, volume = self._arrived.get(name, (float("-inf"), None))
-        return trio.current_time() < arrived_s + SETTLE_S and state.volumes.get(name) == volume
+    async def _tidy(self, state: State, volumes: Mapping[str, VolumeState]) -> None:
+        """Once after each start, for this node's volumes: the daemon may have been killed during a restore."""
+        self._tidied &= volumes.keys()
+        for found in volumes.values():
+            name, directory = found.labels[labels.VOLUME], Path(found.path)
+            if found.name in self._tidied or self.in_use[name]:
+                continue
+            copy = live_copy(state, name, self._node_id)
+            if not self._own.items() <= found.labels.items() and (copy is None or copy.engine_name != found.name):
+                continue
+            self._tidied.add(found.name)
+            if found.name not in (self._inherited or ()) or not os.access(directory.parent, os.W_OK):
+                continue
+            self.in_use[name] += 1
+            try:
+                await trio.to_thread.run_sync(remove_left_over, directory)
+            except OSError as error:
+                log.warning("volume_not_tidied", volume=name, reason=str(error))
+            finally:
+                self.in_use[name] -= 1
 
-    def _is_here(self, state: State, name: str) -> bool:
-        volume = state.volumes.get(name)
-        return volume is not None and (volume.type != "local" or volume.node_id in (None, self._node_id))
-
-
-def _is_former(volume: Volume, found: VolumeState) -> bool:
-    """Whether `found` has the data of a deleted volume, and `volume` is a new one of the same name without data."""
-    return volume.node_id is None and found.labels.get(CREATED, repr(volume.created_at_s)) != repr(volume.created_at_s)
+    async def _propose(self, command: AnyCommand) -> None:
+        """A report that fails is made again after the next look."""
+        try:
+            outcome = (await self._proposer.propose(command)).outcome
+        except ConsensusError as error:
+            log.info("copies_not_reported", reason=str(error))
+            return
+        if isinstance(outcome, Refusal):
+            log.info("copies_not_reported", reason=outcome.message)

@@ -31,12 +31,10 @@ class ContainerFiles:
     async def provide(
         self, container: Mounting, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
     ) -> None:
-        """Create the volumes and directories that the container mounts, before it is created.
+        """Create the directories that the container mounts, before it is created.
 
         `name` is that of a sidecar or init container; the main container has none.
         """
-        for mount in container.volumes:
-            await self._volumes.provide(mount.name)
         await self._make_sub_directories(container, image)
         await self._scratch.provide(container, task_id, image=image, fs_group=fs_group, name=name)
 

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import IO, TypeVar, cast
+from typing import IO, cast
 
+import structlog
 import trio
 
 from consensus.model.volume_data import (
     ArchiveRefused,
+    ArrivedData,
     Compression,
     VolumeBusy,
     VolumeContents,
@@ -23,8 +25,8 @@ from consensus.model.volume_data import (
     VolumeUnreachable,
     VolumeUnsupported,
 )
-from runtime import labels
-from runtime.engine.base import Engine
+from consensus.volume_copies import live_copy, missing_message, records_copies
+from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive
 from runtime.volumes.cleaner import VolumeCleaner
@@ -32,7 +34,9 @@ from runtime.volumes.directories import copy_contents, replace_contents
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.thread_streams import ThreadReader
 
-T = TypeVar("T")
+log = structlog.get_logger()
+
+_REMOVAL_TIMEOUT_S = 10.0
 _QUEUED_PIECES = 4
 _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 
@@ -40,37 +44,49 @@ _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 class VolumeData:
     """The data of this node's volumes. All methods raise VolumeError or its subclasses."""
 
-    def __init__(
-        self, engine: Engine, provider: VolumeProvider, cleaner: VolumeCleaner, *, cluster_id: str, node_id: str
-    ) -> None:
+    def __init__(self, engine: Engine, provider: VolumeProvider, cleaner: VolumeCleaner) -> None:
         self._engine = engine
         self._provider = provider
         self._cleaner = cleaner
-        self._own = labels.own_labels(cluster_id, node_id)
-        self._node_id = node_id
+        self._node_id = provider.node_id
         self._changing: set[str] = set()
 
     async def usage(self, name: str) -> VolumeContents:
-        directory = await self._directory(name)
+        directory = self._directory(name, await self._find(name))
         with _disk_errors(name):
             return await trio.to_thread.run_sync(contents, directory)
 
+    def line(self, name: str) -> str:
+        """The line of the volume's data on this node; see `LiveCopy`."""
+        copy = live_copy(self._provider.state(), name, self._node_id)
+        return "" if copy is None else copy.line
+
     @asynccontextmanager
     async def backup(
-        self, name: str, compression: Compression, *, moving: bool = False
+        self, name: str, compression: Compression, *, moving: bool = False, kept: str = ""
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """An archive of the volume, in pieces. The iterator raises VolumeError if the archive cannot be completed.
 
-        `moving`: the volume moves to another node, so containers that start meanwhile wait. What they wrote here would
-        be lost.
+        Args:
+            moving: the volume moves to another node, so containers that start meanwhile wait. What they wrote here
+                would be lost.
+            kept: the engine's name of a kept copy, which is read in place of the live one.
         """
+        uses = self._provider.uses
         with ExitStack() as stack:
             stack.enter_context(self._exclusive(name) if moving else self._reading(name))
             if moving:
-                stack.enter_context(self._provider.uses.replacing(name))
-                await self._provider.uses.refuse_users(name)
-            directory = await self._directory(name)
-            pieces = _Pieces(name, directory, compression)
+                stack.enter_context(uses.replacing(name))
+                await uses.refuse_users(name)
+            found = await self._find(name, kept)
+
+            async def finish() -> None:
+                # Files that vanish are left out of an archive, so it would look complete.
+                await self._find(name, found.name)
+                if moving:
+                    uses.note_sent(name, found.name)
+
+            pieces = _Pieces(name, self._directory(name, found), compression, finish)
             failure: Exception | None = None
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(pieces.make)
@@ -83,47 +99,115 @@ class VolumeData:
             if failure is not None:
                 raise failure
 
-    async def restore(self, name: str, pieces: AsyncIterator[bytes]) -> VolumeContents:
-        """Replace the volume's contents with those of an archive, or change nothing if that fails."""
-        async with self._replacing(name):
-            directory = await self._create(name)
-            with _disk_errors(name):
-                read = cast(IO[bytes], ThreadReader(pieces))
-                fill = partial(read_archive, read=read)
-                return await trio.to_thread.run_sync(replace_contents, directory, fill, abandon_on_cancel=False)
+    async def restore(self, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
+        """Give the volume the contents of an archive, or change nothing if that fails.
 
-    async def copy(self, source: str, name: str) -> VolumeContents:
-        """Replace the contents of `name` with a copy of those of `source`, which is also on this node."""
-        origin = await self._directory(source)
-        async with self._replacing(name, source):
-            directory = await self._create(name)
+        If the volume's data is on this node, it is replaced. Otherwise the contents go to a new copy.
+        """
+        async with self._replacing(name), self._target(name, like=name, may_replace=True) as (directory, new):
             with _disk_errors(name):
-                await trio.to_thread.run_sync(replace_contents, directory, partial(copy_contents, origin))
-                return await trio.to_thread.run_sync(contents, directory)
+                fill = partial(read_archive, read=cast(IO[bytes], ThreadReader(pieces)))
+                done = await trio.to_thread.run_sync(replace_contents, directory, fill, abandon_on_cancel=False)
+        return ArrivedData(done.size_bytes, done.files, new)
 
-    async def _directory(self, name: str) -> Path:
-        try:
-            volumes = await self._engine.list_volumes({**self._own, labels.VOLUME: name})
-        except EngineError as error:
-            raise VolumeUnreachable(f"the container engine of {self._node_id} does not answer: {error}") from error
-        if not volumes:
+    async def copy(self, source: str, name: str) -> ArrivedData:
+        """Give `name` a copy of the contents of `source`, which is also on this node.
+
+        Only a snapshot of `name` replaces its data. Other contents go to a new copy.
+        """
+        found, snapshot = await self._find(source), self._provider.find(source)
+        origin = self._directory(source, found)
+        is_rollback = snapshot is not None and snapshot.is_snapshot_of(name)
+
+        def fill(directory: Path) -> None:
+            copy_contents(origin, directory)
+            trio.from_thread.run(self._find, source, found.name)
+
+        target = self._target(name, like=name if is_rollback else source, may_replace=is_rollback)
+        async with self._replacing(name, source), target as (directory, new):
+            with _disk_errors(name):
+                await trio.to_thread.run_sync(replace_contents, directory, fill)
+                done = await trio.to_thread.run_sync(contents, directory)
+        return ArrivedData(done.size_bytes, done.files, new)
+
+    async def _find(self, name: str, engine_name: str = "") -> VolumeState:
+        """The live copy of the volume, or the copy `engine_name`."""
+        with self._engine_errors():
+            if engine_name:
+                found = (await self._provider.local_volumes()).get(engine_name)
+            else:
+                found = await self._provider.existing(name)
+        if found is not None:
+            return found
+        state = self._provider.state()
+        volume, copy = state.volumes.get(name), live_copy(state, name, self._node_id)
+        if engine_name or volume is None or copy is None or copy.status == "new":
             raise VolumeNotHere(f"volume {name!r} has no data on node {self._node_id}")
-        return self._readable(name, volumes[0].path)
+        raise VolumeNotHere(missing_message(state, volume, self._node_id))
 
-    async def _create(self, name: str) -> Path:
+    @asynccontextmanager
+    async def _target(self, name: str, *, like: str, may_replace: bool) -> AsyncIterator[tuple[Path, str]]:
+        """The directory to fill, and the engine's name of its copy if that is a new one without a record."""
+        volume = self._provider.find(name)
+        is_home = volume is not None and volume.node_id == self._node_id
+        with self._engine_errors():
+            existing = await self._provider.existing(name)
+            if not records_copies(self._provider.state()):
+                await self._refuse_stale(name, None if is_home else existing)
+                found, new = await self._provider.engine_volume(name), ""
+            elif is_home and may_replace and existing is not None:
+                found, new = await self._provider.engine_volume(name), ""
+                await self._provider.renew(name, found)
+                self._provider.uses.note_write(name)
+            else:
+                found, new = None, self._provider.new_name(name)
+        if found is not None:
+            yield self._directory(name, found), new
+            return
+        self._cleaner.filling(new)
         try:
-            volume = await self._provider.engine_volume(name)
-        except EngineError as error:
-            raise VolumeUnreachable(f"volume {name!r} cannot be made on node {self._node_id}: {error}") from error
-        return self._readable(name, volume.path)
+            with self._engine_errors():
+                found = await self._provider.create_copy(name, new, like=like)
+            yield self._directory(name, found), new
+        except BaseException:
+            await self._remove_unfilled(name, new)
+            raise
+        finally:
+            self._cleaner.filled(new)
 
-    def _readable(self, name: str, path: str) -> Path:
-        if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
+    async def _refuse_stale(self, name: str, found: VolumeState | None) -> None:
+        """Below feature level 4 a node has one copy for each name, so new data would overwrite an earlier copy."""
+        if found is not None:
+            with _disk_errors(name):
+                if await trio.to_thread.run_sync(os.listdir, self._directory(name, found)):
+                    raise VolumeBusy(
+                        f"node {self._node_id} has an earlier copy of volume {name!r}, which must not be overwritten:"
+                        " use another node, or upgrade all nodes first"
+                    )
+
+    async def _remove_unfilled(self, name: str, engine_name: str) -> None:
+        """Remove a new copy whose filling has failed. No container has mounted it."""
+        with trio.move_on_after(_REMOVAL_TIMEOUT_S) as scope:
+            scope.shield = True
+            try:
+                await self._engine.remove_volume(engine_name)
+            except EngineError as error:
+                log.info("unfilled_copy_not_removed", volume=name, reason=str(error))
+
+    @contextmanager
+    def _engine_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except EngineError as error:
+            raise VolumeUnreachable(f"the container engine of {self._node_id} has failed: {error}") from error
+
+    def _directory(self, name: str, found: VolumeState) -> Path:
+        if not os.access(found.path, os.R_OK | os.W_OK | os.X_OK):
             raise VolumeUnsupported(
-                f"the files of volume {name!r} ({path}) cannot be reached by the daemon on {self._node_id}:"
+                f"the files of volume {name!r} ({found.path}) cannot be reached by the daemon on {self._node_id}:"
                 " it must run as root, on the engine's own machine"
             )
-        return Path(path)
+        return Path(found.path)
 
     @contextmanager
     def _reading(self, name: str) -> Iterator[None]:
@@ -156,23 +240,19 @@ class VolumeData:
                 stack.enter_context(self._reading(source))
             stack.enter_context(uses.replacing(name))
             await uses.refuse_users(name)
-            self._cleaner.protected.add(name)
-            try:
-                yield
-            except BaseException:
-                self._cleaner.protected.discard(name)
-                raise
-
-    def arrived(self, name: str) -> None:
-        """End the protection of a volume that was restored or copied here. Now the cluster's state decides whether it
-        stays."""
-        self._cleaner.arrived(name, self._provider.find(name))
+            yield
 
 
 class _Pieces(AsyncIterator[bytes]):
-    """The pieces of an archive. A worker thread packs them, at most a few pieces ahead of the reader."""
+    """The pieces of an archive. A worker thread packs them, at most a few pieces ahead of the reader.
 
-    def __init__(self, name: str, directory: Path, compression: Compression) -> None:
+    `finish` is called after the last piece is packed. If it raises VolumeError, the archive is incomplete.
+    """
+
+    def __init__(
+        self, name: str, directory: Path, compression: Compression, finish: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._finish = finish
         self._name = name
         self._directory = directory
         self._compression = compression
@@ -187,6 +267,7 @@ class _Pieces(AsyncIterator[bytes]):
             try:
                 with _disk_errors(self._name):
                     await trio.to_thread.run_sync(write_archive, self._directory, write, self._compression)
+                await self._finish()
             except VolumeError as error:
                 self._failure = error
 

@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from consensus.model.volume_data import (
+    ArrivedData,
     Compression,
     StoredBackup,
     VolumeContents,
@@ -38,11 +39,12 @@ COPY_TIMEOUT_S = 7 * 86400.0
 
 
 class BackupRequest(Struct, frozen=True, omit_defaults=True):
-    """`moving`: see `VolumeData.backup`. Older versions ignore it."""
+    """`moving` and `kept`: see `VolumeData.backup`. Older versions ignore them."""
 
     name: str
     compression: Compression
     moving: bool = False
+    kept: str = ""
 
 
 class CopyRequest(Struct, frozen=True):
@@ -66,14 +68,14 @@ class RestoreStoredRequest(Struct, frozen=True):
 
 
 class Fetching(Protocol):
-    async def fetch(self, name: str, node_id: str) -> VolumeContents: ...
+    async def fetch(self, name: str, node_id: str) -> ArrivedData: ...
 
 
 class VolumeGateway:
     """All methods raise VolumeError or its subclasses.
 
-    After `copy`, `move`, `restore` and `restore_stored`, the caller must call `arrived` once the cluster's state says
-    whether the data stays on its node. Until then, the node does not remove the data.
+    After `copy`, `move`, `restore` and `restore_stored`, the caller must have the cluster record the new copy, if there
+    is one, and then call `arrived`. A copy without a record becomes a kept copy.
     """
 
     def __init__(
@@ -96,44 +98,46 @@ class VolumeGateway:
             return await self._local.usage(name)
         return msgspec.convert(await self._ask(node_id, USAGE_SERVICE, name, USAGE_TIMEOUT_S), VolumeContents)
 
-    async def copy(self, node_id: str, source: str, name: str) -> VolumeContents:
+    async def copy(self, node_id: str, source: str, name: str) -> ArrivedData:
         """Replace the contents of `name` with a copy of those of `source`, which is on the same node."""
         if node_id == self._node_id:
             return await self._local.copy(source, name)
         request = msgspec.to_builtins(CopyRequest(source, name))
-        return msgspec.convert(await self._ask(node_id, COPY_SERVICE, request, COPY_TIMEOUT_S), VolumeContents)
+        return msgspec.convert(await self._ask(node_id, COPY_SERVICE, request, COPY_TIMEOUT_S), ArrivedData)
 
-    async def move(self, name: str, *, source: str, target: str) -> VolumeContents:
+    async def move(self, name: str, *, source: str, target: str) -> ArrivedData:
         """Copy the data of a volume from node `source` to node `target`."""
         if target == self._node_id:
             return await self.fetch(name, source)
         request = msgspec.to_builtins(FetchRequest(name, source))
-        return msgspec.convert(await self._ask(target, FETCH_SERVICE, request, COPY_TIMEOUT_S), VolumeContents)
+        return msgspec.convert(await self._ask(target, FETCH_SERVICE, request, COPY_TIMEOUT_S), ArrivedData)
 
-    async def fetch(self, name: str, node_id: str) -> VolumeContents:
+    async def fetch(self, name: str, node_id: str) -> ArrivedData:
         async with self._opened(node_id, BackupRequest(name, "zstd", moving=True)) as pieces:
             return await self._local.restore(name, pieces)
 
     async def arrived(self, node_id: str, name: str) -> None:
-        """Tell a node that the cluster's state now decides whether the data stays there.
-
-        If this fails, the node keeps the data until its daemon restarts.
-        """
-        if node_id == self._node_id:
-            self._local.arrived(name)
-        else:
+        """Tell a node that the cluster's state now says whether the data belongs there. Older versions wait for it."""
+        if node_id != self._node_id:
             await self._ask(node_id, ARRIVED_SERVICE, name, USAGE_TIMEOUT_S)
 
     @asynccontextmanager
-    async def backup(self, node_id: str, name: str, compression: Compression) -> AsyncIterator[AsyncIterator[bytes]]:
-        """An archive of the volume, in pieces. The iterator raises VolumeError if the archive is incomplete."""
-        async with self._opened(node_id, BackupRequest(name, compression)) as pieces:
+    async def backup(
+        self, node_id: str, name: str, compression: Compression, *, kept: str = ""
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """An archive of the volume, or of its copy with the engine's name `kept`, in pieces.
+
+        The iterator raises VolumeError if the archive is incomplete.
+        """
+        async with self._opened(node_id, BackupRequest(name, compression, kept=kept)) as pieces:
             yield pieces
 
     @asynccontextmanager
     async def _opened(self, node_id: str, request: BackupRequest) -> AsyncIterator[AsyncIterator[bytes]]:
         if node_id == self._node_id:
-            async with self._local.backup(request.name, request.compression, moving=request.moving) as pieces:
+            async with self._local.backup(
+                request.name, request.compression, moving=request.moving, kept=request.kept
+            ) as pieces:
                 yield pieces
             return
         try:
@@ -144,14 +148,14 @@ class VolumeGateway:
         except self._peer_failures as error:
             raise _unreachable(node_id, error) from error
 
-    async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> VolumeContents:
+    async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
         """Replace the contents of the volume with those of an archive, once all of `pieces` has been read."""
         if node_id == self._node_id:
             return await self._local.restore(name, pieces)
         try:
             async with self._peers.open_stream(node_id, RESTORE_SERVICE, name) as stream:
                 await _send_until_refused(stream, pieces, self._peer_failures)
-                return msgspec.convert(await _answer(node_id, FrameReader(stream)), VolumeContents)
+                return msgspec.convert(await _answer(node_id, FrameReader(stream)), ArrivedData)
         except self._peer_failures as error:
             raise _unreachable(node_id, error) from error
 
@@ -161,14 +165,12 @@ class VolumeGateway:
             return await self._backups.stored(schedule)
         return msgspec.convert(await self._ask(node_id, STORED_SERVICE, schedule, USAGE_TIMEOUT_S), list[StoredBackup])
 
-    async def restore_stored(self, node_id: str, schedule: str, backup: str, volume: str) -> VolumeContents:
+    async def restore_stored(self, node_id: str, schedule: str, backup: str, volume: str) -> ArrivedData:
         """Restore a scheduled backup, which the node reads from the store itself."""
         if node_id == self._node_id:
             return await self._backups.restore(schedule, backup, volume)
         request = msgspec.to_builtins(RestoreStoredRequest(schedule, backup, volume))
-        return msgspec.convert(
-            await self._ask(node_id, RESTORE_STORED_SERVICE, request, COPY_TIMEOUT_S), VolumeContents
-        )
+        return msgspec.convert(await self._ask(node_id, RESTORE_STORED_SERVICE, request, COPY_TIMEOUT_S), ArrivedData)
 
     async def _ask(self, node_id: str, service: str, body: Any, timeout_s: float) -> Any:
         try:

@@ -1,33 +1,43 @@
-"""Creates the engine's volumes before a container mounts them."""
+"""Finds the engine's volume that a container mounts, and creates it only if the volume has never had data here."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
-from functools import partial
+import os
+import secrets
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 import structlog
+import trio
 
+from consensus.commands import AnyCommand, ClaimCopy, RenewCopy, ReportCopies
+from consensus.errors import ConsensusError
+from consensus.model.mounts import VolumeMount
+from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
+from consensus.model.volume_copy import CopyName, LiveCopy, legacy_name, unique_name
+from consensus.model.volume_data import VolumeBusy, VolumeNotHere
+from consensus.outcomes import Refusal
+from consensus.proposer import Proposer
+from consensus.state import State
+from consensus.volume_copies import live_copy, missing_message, records_copies
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
-from runtime.engine.errors import InvalidSpec
+from runtime.engine.errors import ContainerNotFound, InvalidSpec
+from runtime.volumes.inventory import CREATED, IDENTIFIED, NAMESPACE, is_legacy_data
 from runtime.volumes.mounts import driver_options, is_of_engine
-from runtime.volumes.uses import VolumeUses
+from runtime.volumes.uses import ALIVE, VolumeUses
 
 log = structlog.get_logger()
 
-CREATED = "hivemind.volume-created"
-"""The label of an engine's volume with the time at which the cluster's volume was created, in Unix seconds. It tells a
-deleted volume from a new one of the same name."""
 _NO_QUOTA = "quota"
 """Identifies the engine's error on file systems without quotas ("quota size requested but no quota support")."""
 
 
 class VolumeProvider:
-    """Creates volumes as the cluster's state describes them.
+    """Provides volumes as the cluster's state describes them. Methods that use the engine raise EngineError.
 
     Args:
-        find: returns the cluster's volume of a name.
+        state: returns the present state of this node's replica.
         mounts: returns the names of the volumes that a task mounts.
 
     Attributes:
@@ -40,47 +50,212 @@ class VolumeProvider:
         *,
         cluster_id: str,
         node_id: str,
-        find: Callable[[str], Volume | None],
+        state: Callable[[], State],
+        proposer: Proposer,
         mounts: Callable[[str], Collection[str]],
     ) -> None:
         self._engine = engine
+        self._proposer = proposer
         self._own = labels.own_labels(cluster_id, node_id)
-        self.uses = VolumeUses(engine, self._own, mounts)
-        self._names = partial(labels.volume_name, cluster_id, node_id)
         self._without_quota: set[str] = set()
-        self.find = find
+        self.cluster_id = cluster_id
+        self.node_id = node_id
+        self.state = state
+        self.uses = VolumeUses(engine, self._own, mounts)
 
-    async def provide(self, name: str) -> None:
-        """Make the volume available for a container's mount.
+    def find(self, name: str) -> Volume | None:
+        """The cluster's volume of a name."""
+        return self.state().volumes.get(name)
 
-        Raises:
-            InvalidSpec: the volume's size must be enforced, but cannot be.
-            EngineError: the engine failed.
+    async def provide(self, mounts: Iterable[VolumeMount]) -> dict[str, str]:
+        """Make volumes available for a new container, and return the engine's names of those that have one, by volume.
+
+        Raises as `engine_volume`.
         """
-        volume = self.find(name)
-        if is_of_engine(volume):
-            await self.engine_volume(name)
+        names = dict.fromkeys(mount.name for mount in mounts if is_of_engine(self.find(mount.name)))
+        return {name: (await self.engine_volume(name)).name for name in names}
 
     async def engine_volume(self, name: str) -> VolumeState:
-        """The engine's volume for `name`, which is created if necessary. Raises EngineError."""
+        """The engine's volume that containers mount as `name`.
+
+        Raises:
+            VolumeNotHere: the volume has had data here, which is missing. The message says how to go on.
+            VolumeBusy: the cluster cannot record a new copy now, or a container of another node writes to the data.
+            InvalidSpec: the volume's size must be enforced, but cannot be.
+        """
         volume = self.find(name)
-        options = dict(driver_options(volume))
-        if name in self._without_quota:
-            options.pop("size", None)
+        if not records_copies(self.state()):
+            return await self._provide_legacy(name)
+        if volume is not None and volume.is_remote:
+            return await self._create(name, self._unique_name(name, repr(volume.created_at_s)))
+        return await self._provide_copy(name)
+
+    async def check(self, engine_id: str, mounts: Iterable[VolumeMount]) -> None:
+        """Check before a start that the container mounts the data of its local volumes.
+
+        An engine creates the missing volumes of a container that starts, empty. Raises as `engine_volume`, and
+        ContainerNotFound after it has removed a container that was created for other data.
+        """
+        written = set()
+        for mount in mounts:
+            volume = self.find(mount.name)
+            if volume is None or volume.type == "local":
+                found = await self.engine_volume(mount.name)
+                if not mount.read_only and not (volume is not None and volume.snapshot):
+                    written.add(found.name)
+        if written and not written <= (await self._engine.inspect(engine_id)).writes:
+            await self._engine.remove(engine_id)
+            raise ContainerNotFound("the container was created for other data of its volumes")
+
+    async def existing(self, name: str) -> VolumeState | None:
+        """The engine's volume with the volume's data on this node; None if there is none. Creates nothing."""
+        copy = live_copy(self.state(), name, self.node_id)
+        if copy is not None:
+            return (await self.local_volumes()).get(copy.engine_name)
+        found = await self._legacy(name)
+        if found is None or not records_copies(self.state()) or is_legacy_data(self.state(), found, self.node_id):
+            return found
+        return None
+
+    async def local_volumes(self) -> Mapping[str, VolumeState]:
+        """The engine's volumes with data of local volumes, of any node or cluster, by engine name.
+
+        A volume that the engine has created by itself, or a person with `docker volume create`, lacks the labels.
+        """
+        volumes = [each for each in await self._engine.list_volumes({}) if labels.VOLUME in each.labels]
+        return await trio.to_thread.run_sync(_with_data, volumes) if volumes else {}
+
+    def new_name(self, name: str) -> str:
+        """The engine's name for a copy that is filled before the cluster has a record of it."""
+        return self._unique_name(name, secrets.token_hex(16))
+
+    async def create_copy(self, name: str, engine_name: str, *, like: str) -> VolumeState:
+        """Create the copy that `new_name` has named, with the settings of the volume `like`."""
+        return await self._create(name, engine_name, like=like)
+
+    async def renew(self, name: str, found: VolumeState) -> None:
+        """Have the cluster confirm that the copy is live, before its contents are replaced. Raises VolumeBusy."""
+        await self._propose(name, RenewCopy(name, self.node_id, found.name))
+
+    async def _provide_copy(self, name: str) -> VolumeState:
+        """No container starts before the cluster has recorded the copy. Otherwise the node could be replaced after a
+        container has written, and its successor would create the copy again."""
+        if live_copy(self.state(), name, self.node_id) is None:
+            legacy = await self.existing(name)
+            await self._propose(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
+        copy = self._live(name)
+        if copy.status == "new":
+            found: VolumeState | None = await self._create(name, copy.engine_name)
+        else:
+            found = (await self.local_volumes()).get(copy.engine_name)
+        names = (CopyName(name, copy.engine_name),)
+        if found is None:
+            await self._report_missing(copy, names)
+            raise VolumeNotHere(missing_message(self.state(), self._volume(name), self.node_id))
+        if copy.status != "present":
+            await self._propose(name, ReportCopies(self.node_id, present=names))
+        if not labels.is_own(found.labels, self.cluster_id, self.node_id):
+            await self._refuse_strangers(name, found)
+        if self._live(name).engine_name != found.name:
+            raise _changed(name)
+        return found
+
+    def _live(self, name: str) -> LiveCopy:
+        copy = live_copy(self.state(), name, self.node_id)
+        if copy is None:
+            raise _changed(name)
+        return copy
+
+    def _volume(self, name: str) -> Volume:
+        volume = self.find(name)
+        if volume is None:
+            raise _changed(name)
+        return volume
+
+    async def _report_missing(self, copy: LiveCopy, names: tuple[CopyName, ...]) -> None:
+        if copy.status != "missing":
+            try:
+                await self._propose(copy.volume, ReportCopies(self.node_id, absent=names))
+            except VolumeBusy as error:
+                # The cleaner reports it later. The task's message must name the missing data, not the missing leader.
+                log.warning("missing_volume_not_reported", volume=copy.volume, reason=str(error))
+
+    async def _refuse_strangers(self, name: str, found: VolumeState) -> None:
+        """The containers of this machine's former node or cluster may still run on a copy that was theirs."""
+        for container in await self._engine.list({}):
+            is_own = labels.is_own(container.labels, self.cluster_id, self.node_id)
+            if not is_own and container.status in ALIVE and found.name in container.writes:
+                raise VolumeBusy(
+                    f"waits for volume {name!r}: container {container.name}, which is not one of this node's, still"
+                    f" writes to it; remove that container on node {self.node_id}"
+                )
+
+    async def _propose(self, name: str, command: AnyCommand) -> None:
         try:
-            return await self._create(name, options)
+            outcome = (await self._proposer.propose(command)).outcome
+        except ConsensusError as error:
+            raise VolumeBusy(f"the data of volume {name!r} cannot be recorded now: {error}") from error
+        if isinstance(outcome, Refusal):
+            raise VolumeBusy(f"the data of volume {name!r} cannot be recorded: {outcome.message}")
+
+    async def _legacy(self, name: str) -> VolumeState | None:
+        volumes = await self._engine.list_volumes({**self._own, labels.VOLUME: name})
+        return next((each for each in volumes if IDENTIFIED not in each.labels and not each.on_demand), None)
+
+    async def _provide_legacy(self, name: str) -> VolumeState:
+        """Below feature level 4 the node may return to an older version, which must find the volume by its name."""
+        found = await self._create(name, legacy_name(self.cluster_id, self.node_id, name), legacy=True)
+        if labels.is_own(found.labels, self.cluster_id, self.node_id) and found.labels.get(labels.VOLUME) == name:
+            return found
+        # The name collides with that of another node's volume on this engine.
+        return await self._create(name, self._unique_name(name, ""), legacy=True)
+
+    def _unique_name(self, name: str, seed: str) -> str:
+        return unique_name(self.cluster_id, self.node_id, name, seed)
+
+    async def _create(self, name: str, engine_name: str, *, like: str = "", legacy: bool = False) -> VolumeState:
+        """Create an engine's volume, or return the one of that name."""
+        volume, own = self.find(like or name), {**self._own, labels.VOLUME: name}
+        if (itself := self.find(name)) is not None:
+            own[CREATED] = repr(itself.created_at_s)
+        if not legacy:
+            own |= {IDENTIFIED: "yes", NAMESPACE: split(name)[0] or (DEFAULT if volume is None else volume.namespace)}
+        options = dict(driver_options(volume))
+        try:
+            return await self._engine.create_volume(engine_name, labels=own, options=options)
         except InvalidSpec as error:
             if volume is None or "size" not in options or _NO_QUOTA not in str(error).lower():
                 raise
             if volume.without_quota == "refuse":
                 raise InvalidSpec(f"volume {name}: its size cannot be enforced on this node ({error})") from error
-            log.warning("volume_without_quota", volume=name, size_bytes=volume.size_bytes, reason=str(error))
-        self._without_quota.add(name)
+            if name not in self._without_quota:
+                self._without_quota.add(name)
+                log.warning("volume_without_quota", volume=name, size_bytes=volume.size_bytes, reason=str(error))
         del options["size"]
-        return await self._create(name, options)
+        return await self._engine.create_volume(engine_name, labels=own, options=options)
 
-    async def _create(self, name: str, options: dict[str, str]) -> VolumeState:
-        own, volume = {**self._own, labels.VOLUME: name}, self.find(name)
-        if volume is not None:
-            own[CREATED] = repr(volume.created_at_s)
-        return await self._engine.create_volume(self._names(name), labels=own, options=options)
+
+def _with_data(volumes: Iterable[VolumeState]) -> dict[str, VolumeState]:
+    # The process engine also lists a folder that a person has copied or renamed, but containers never get that one.
+    local = (each for each in volumes if not each.on_demand and not _is_elsewhere(each))
+    return {each.name: each for each in local if not _has_vanished(each.path)}
+
+
+def _is_elsewhere(volume: VolumeState) -> bool:
+    folder = os.path.dirname(volume.path)
+    return os.path.basename(folder) != volume.name and os.path.exists(os.path.join(folder, "volume.json"))
+
+
+def _has_vanished(directory: str) -> bool:
+    """Whether an engine's volume has lost its directory. False where the daemon cannot see the engine's files."""
+    volume_folder = os.path.dirname(directory)
+    all_volumes = os.path.dirname(volume_folder)
+    # Docker lists a volume whose folder was removed until it restarts. Its own index shows that it is on this machine.
+    sees_files = os.access(volume_folder, os.X_OK) or (
+        not os.path.lexists(volume_folder) and os.path.exists(os.path.join(all_volumes, "metadata.db"))
+    )
+    return sees_files and not os.path.lexists(directory)
+
+
+def _changed(name: str) -> VolumeBusy:
+    return VolumeBusy(f"volume {name!r} has got other data meanwhile")

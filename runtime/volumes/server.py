@@ -65,7 +65,7 @@ class VolumeServer:
         return await _answer_of(self._gateway.fetch(request.name, request.node_id))
 
     async def _arrived(self, peer: str, body: Any) -> Any:
-        self._local.arrived(str(body))
+        """Only older versions need this message."""
         return _success(None)
 
     async def _stored(self, peer: str, body: Any) -> Any:
@@ -81,7 +81,9 @@ class VolumeServer:
         with suppress(*self._peer_failures):
             try:
                 request = msgspec.convert(body, BackupRequest)
-                async with self._local.backup(request.name, request.compression, moving=request.moving) as pieces:
+                async with self._local.backup(
+                    request.name, request.compression, moving=request.moving, kept=request.kept
+                ) as pieces:
                     await send_frame(stream, _success(None))
                     has_started = True
                     await send_pieces(stream, pieces)

@@ -27,6 +27,7 @@ class VolumeUses:
         self._mounts = mounts
         self._replaced: set[str] = set()
         self._starting: Counter[str] = Counter()
+        self._sent: dict[str, str] = {}
 
     @contextmanager
     def starting(self, names: Collection[str]) -> Iterator[None]:
@@ -34,6 +35,8 @@ class VolumeUses:
         for name in names:
             if name in self._replaced:
                 raise VolumeBusy(f"waits for volume {name!r}, which is being restored")
+        for name in names:
+            self.note_write(name)
         self._starting.update(names)
         try:
             yield
@@ -51,6 +54,18 @@ class VolumeUses:
             yield
         finally:
             self._replaced.discard(name)
+
+    def note_sent(self, name: str, engine_name: str) -> None:
+        """Note that a move has read the whole copy `engine_name` of a volume. Must be called within `replacing`."""
+        self._sent[name] = engine_name
+
+    def note_write(self, name: str) -> None:
+        """Note that the volume's data on this node may change from now on."""
+        self._sent.pop(name, None)
+
+    def is_unchanged_since_sent(self, name: str, engine_name: str) -> bool:
+        """Whether the copy is still what a move has read. After a restart of the daemon, that is not known."""
+        return self._sent.get(name) == engine_name
 
     async def refuse_users(self, name: str) -> None:
         """Check that no container uses the volume. Must be called within `replacing`.

@@ -177,6 +177,7 @@ def name_of(kind: type[Struct], names: Names) -> str:
 
 
 FILES: Mapping[str, str] = {
+    "kept_copies": "volumes",
     "volume_data": "volumes",
     "cluster_keys": "cluster",
     "upkeep": "cluster",
@@ -196,6 +197,7 @@ FILES: Mapping[str, str] = {
 
 GROUPS: Mapping[str, str] = {
     "priority_classes": "apps",
+    "kept_copies": "volumes",
     "volume_data": "volumes",
     "backup_schedules": "backups",
     "overlay": "nodes",

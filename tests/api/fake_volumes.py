@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from consensus.model.volume_data import StoredBackup, VolumeContents, VolumeNotHere
+from consensus.model.volume_data import ArrivedData, StoredBackup, VolumeContents, VolumeNotHere
 
 
 class FakeVolumes:
@@ -19,6 +19,8 @@ class FakeVolumes:
         self.arrivals: list[tuple[str, str]] = []
         self.fault: Exception | None = None
         self.most_waiting = 0
+        self.engine_name = ""
+        """That of the new copy which data goes to."""
 
     def _get(self, node_id: str, name: str) -> bytes:
         if self.fault is not None:
@@ -29,14 +31,16 @@ class FakeVolumes:
         return VolumeContents(len(self._get(node_id, name)), 1)
 
     @asynccontextmanager
-    async def backup(self, node_id: str, name: str, compression: str) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def backup(
+        self, node_id: str, name: str, compression: str, *, kept: str = ""
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
         send, receive = trio.open_memory_channel[bytes](10)
-        for piece in (compression.encode(), self._get(node_id, name)):
+        for piece in (compression.encode(), self._get(node_id, kept or name)):
             send.send_nowait(piece)
         send.close()
         yield receive
 
-    async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> VolumeContents:
+    async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
         data = b""
         async for piece in pieces:
             self.most_waiting = max(self.most_waiting, len(piece))
@@ -45,27 +49,27 @@ class FakeVolumes:
         if self.fault is not None:
             raise self.fault
         self.held[node_id, name] = data
-        return VolumeContents(len(data), 1)
+        return ArrivedData(len(data), 1, self.engine_name)
 
-    async def copy(self, node_id: str, source: str, name: str) -> VolumeContents:
+    async def copy(self, node_id: str, source: str, name: str) -> ArrivedData:
         self.held[node_id, name] = self._get(node_id, source)
-        return VolumeContents(len(self.held[node_id, name]), 1)
+        return ArrivedData(len(self.held[node_id, name]), 1, self.engine_name)
 
-    async def move(self, name: str, *, source: str, target: str) -> VolumeContents:
+    async def move(self, name: str, *, source: str, target: str) -> ArrivedData:
         self.held[target, name] = self._get(source, name)
-        return VolumeContents(len(self.held[target, name]), 1)
+        return ArrivedData(len(self.held[target, name]), 1, self.engine_name)
 
     async def stored(self, node_id: str, schedule: str) -> list[StoredBackup]:
         if self.fault is not None:
             raise self.fault
         return [StoredBackup(name, len(data)) for name, data in sorted(self.backups.get(schedule, {}).items())[::-1]]
 
-    async def restore_stored(self, node_id: str, schedule: str, backup: str, volume: str) -> VolumeContents:
+    async def restore_stored(self, node_id: str, schedule: str, backup: str, volume: str) -> ArrivedData:
         data = self.backups[schedule].get(backup)
         if data is None:
             raise VolumeNotHere(f"schedule {schedule!r} has no backup {backup!r}")
         self.held[node_id, volume] = data
-        return VolumeContents(len(data), 1)
+        return ArrivedData(len(data), 1, self.engine_name)
 
     async def arrived(self, node_id: str, name: str) -> None:
         self.arrivals.append((node_id, name))

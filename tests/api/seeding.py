@@ -16,6 +16,7 @@ from consensus.model.job import JobSpec
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.volume import Volume
+from consensus.model.volume_copy import CopyName, FoundCopy, copy_id
 from tests.api.conftest import NOW_S
 from tests.hivemind.certificates.making import made
 
@@ -35,6 +36,7 @@ class Seeded:
         self.config_file = f"{namespace}-config"
         self.certificate = f"{namespace}-certificate"
         self.pipeline = f"{namespace}-pipeline"
+        self.kept_copy = copy_id(f"{namespace}-copy")
         self.container = self.run = self.deployment = self.pipeline_run = ""
 
     async def make(self) -> Seeded:
@@ -45,6 +47,7 @@ class Seeded:
         spec = BackupSpec(name=self.schedule, volume=self.key(self.volume), schedule="@yearly", target=target)
         await self._propose(commands.CreateBackupSchedule(spec))
         await self._make_data()
+        await self._make_copies()
         mounts = [{"name": self.volume, "mount_path": "/data"}]
         self.container, _ = await world.deploy(
             self.app, namespace=namespace, service=f"{namespace}-web", volumes=mounts
@@ -72,6 +75,20 @@ class Seeded:
         gone = list(world.machine.state.task_ids_by_app.get(self.key(deleted), ()))
         await self._propose(commands.ReportTasks("node-1", [], gone))
         return self
+
+    async def _make_copies(self) -> None:
+        """A kept copy; others that are restored, deleted and lost; and missing data that is reset."""
+        namespace, volume = self.namespace, f"{self.namespace}-passing-volume"
+        names = [f"{namespace}-copy{ending}" for ending in ("", "-restored", "-deleted", "-lost")]
+        found = (FoundCopy(volume=volume, namespace=namespace, engine_name=name, reason="unknown") for name in names)
+        await self._propose(commands.ReportCopies("node-1", found=tuple(found)))
+        await self._propose(commands.RestoreKeptCopy(copy_id(names[1]), volume))
+        await self._propose(commands.DeleteKeptCopy(copy_id(names[2])))
+        key = f"{namespace}/{volume}"
+        await self._propose(commands.ReportCopies("node-1", absent=(CopyName(key, names[1]), CopyName(key, names[3]))))
+        if key in self.world.machine.state.volumes:
+            await self._propose(commands.ResetVolume(key))
+            await self._propose(commands.DeleteVolume(key))
 
     async def _make_data(self) -> None:
         """A secret and a config file with two versions each, and others that are deleted."""
@@ -135,6 +152,7 @@ class Seeded:
             "name": self.schedule if route.path.startswith("/backup-schedules") else self.job,
             "id": {"alerts": self.alert, "cicd": self.pipeline}.get(route.path.split("/")[1], self.deployment),
             "node_id": "node-1",
+            "copy_id": self.kept_copy,
         }
         return str(route.path.format_map(_Keys(keys)))
 

@@ -53,6 +53,7 @@ async def answer(client: Client, method: str, path: str, body: Any, names: Seede
     text = str(await got.get_data(as_text=True))
     for field in ("container", "run", "deployment", "pipeline_run", "app", "job", "volume", "service", "alert"):
         text = text.replace(getattr(names, field), field)
+    text = text.replace(names.kept_copy, "kept_copy")
     return int(got.status_code), text.replace("hidden-", "").replace("absent-", "")
 
 

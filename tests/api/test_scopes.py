@@ -89,7 +89,7 @@ async def test_objects_outside_namespaces_need_an_unscoped_permission(world: Any
         assert (await client.request("GET", path))[0] == 403
     hot = commands.RaiseAlert(_alert("hot", "node/node-1"))
     await world.propose(hot)
-    assert (await client.get("/alerts"))["total"] == 1
+    assert (await client.get("/alerts"))["total"] == 2, "that of its app, and that of its kept copy"
     status, error = await client.send("GET", "/alerts/hot")
     assert (status, error["message"]) == (404, "there is no alert 'hot'")
 

@@ -42,6 +42,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Defaults, Quotas, Tenant
 from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
+from consensus.model.volume_copy import CopyName, FoundCopy, copy_id
 from consensus.state import State
 from tests.consensus.making import ADMIN, CLUSTER, facts, spec
 
@@ -49,6 +50,7 @@ _NODES = ("n1", "n2", "n3", "n4")
 _APPS = ("web", "api", "db")
 _JOBS = ("backup", "report", "db")
 _VOLUMES = ("v1", "v2")
+_COPIES = ("copy-1", "copy-2")
 _DATA = ("password", "token")
 _CERTIFICATES = ("a.example", "own")
 _SCHEDULES = ["nightly", "hourly"]
@@ -114,6 +116,16 @@ def _job(rng: random.Random) -> JobSpec:
         history=KeptRuns(succeeded=1, failed=1),
         suspended=rng.random() < 0.2,
     )
+
+
+def _report_copies(rng: random.Random, state: State) -> c.ReportCopies:
+    node_id = rng.choice(_NODES)
+    live = [CopyName(copy.volume, copy.engine_name) for _, copy in sorted(state.live_copies.items())]
+    found = FoundCopy(
+        volume=rng.choice(_VOLUMES), namespace="default", engine_name=rng.choice(_COPIES), reason="unknown"
+    )
+    present, absent = (tuple(name for name in live if rng.random() < 0.5) for _ in range(2))
+    return c.ReportCopies(node_id, present, absent, (found,))
 
 
 def _backup(rng: random.Random) -> BackupSpec:
@@ -412,6 +424,12 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.BeginBackup(rng.choice(_SCHEDULES), rng.randint(1, 3), rng.choice([None, 1020.0])),
     lambda rng, _: c.EndBackup(rng.choice(_SCHEDULES), rng.randint(1, 3), rng.choice(["", "no room"])),
     lambda rng, _: c.DeleteVolume(rng.choice(_VOLUMES), force=rng.random() < 0.5),
+    lambda rng, _: c.ResetVolume(rng.choice(_VOLUMES)),
+    lambda rng, _: c.ClaimCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(["", *_COPIES])),
+    lambda rng, _: c.RenewCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(_COPIES)),
+    lambda rng, _: c.RestoreKeptCopy(copy_id(rng.choice(_COPIES)), rng.choice(_VOLUMES)),
+    lambda rng, _: c.DeleteKeptCopy(copy_id(rng.choice(_COPIES))),
+    _report_copies,
     lambda rng, _: c.CreateUser(_user(rng)),
     lambda rng, _: c.UpdateUser(rng.choice(_USERS), password_hash="h2", role=rng.choice([None, *Role])),
     lambda rng, _: c.DeleteUser(rng.choice(_USERS)),

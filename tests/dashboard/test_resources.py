@@ -66,6 +66,34 @@ def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_pa
     expect(page.get_by_text("files is restored")).to_be_visible()
 
 
+def test_missing_data_is_reset_and_its_copy_is_restored(open_page: Any, cluster: Any, tmp_path: Any) -> None:
+    def wait_for(status: str) -> None:
+        wait_until(lambda: client.get("/api/volumes/rows").json()["data"]["status"] == status, 60)
+
+    app = {"name": "rows", "image": "busybox", "command": ["sleep", "1000"]}
+    with cluster.client(1) as client:
+        client.post("/api/deploy", json=app | {"volumes": [{"name": "rows", "mount_path": "/data"}]}).raise_for_status()
+        wait_for("present")
+        (folder,) = cluster.data_dir.glob("*/engine/volumes/*-rows-*")
+        folder.rename(tmp_path / "disk")
+        client.post("/api/restart", json={"name": "rows"}).raise_for_status()
+        page = open_page("volumes/rows")
+        expect(page.get_by_role("alert")).to_contain_text("the data of volume rows is missing")
+        (tmp_path / "disk/data/row").touch()
+        page.get_by_role("button", name="Start empty").click()
+        page.get_by_role("dialog").get_by_role("button", name="Start empty").click()
+        wait_for("present")
+        (tmp_path / "disk").rename(folder)
+        # The node looks at its volumes after each change of one.
+        client.post("/api/volumes/create", json={"name": "other"}).raise_for_status()
+        page.get_by_role("table", name="kept copies").get_by_role("button", name="Restore").click()
+        page.get_by_role("dialog").get_by_label("Volume").fill("old-rows")
+        page.get_by_role("dialog").get_by_role("button", name="Restore").click()
+        expect(page.get_by_text("old-rows has the data of the copy")).to_be_visible()
+        assert client.get("/api/volumes/old-rows/usage").json()["data"]["files"] == 1
+    expect(open_page("kept-copies").get_by_text("No kept copies.")).to_be_visible()
+
+
 def test_secrets_are_replaced_without_being_shown(open_page: Any) -> None:
     page = open_page("secrets")
     act(page, "New secret", {"Name": "door", "Value": "open-sesame"})

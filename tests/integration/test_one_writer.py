@@ -34,7 +34,7 @@ def body(name: str) -> dict[str, Any]:
 
 def test_containers_do_not_overlap(three: Cluster) -> None:
     def lines() -> list[list[str]]:
-        logs = Path(three.data_dir).glob("*/engine/volumes/*-ledger/data/log")
+        logs = Path(three.data_dir).glob("*/engine/volumes/*-ledger-*/data/log")
         return [line.split() for log in logs for line in log.read_text().splitlines()]
 
     def begun(count: int) -> None:

@@ -44,7 +44,7 @@ def cli(cluster: Cluster, number: int, *arguments: str) -> Any:
 
 def directory_of(cluster: Cluster, name: str) -> Path:
     """The directory of a volume in the process engine, on the only node that has it."""
-    found = list(cluster.data_dir.glob(f"*/engine/volumes/*-{name}/data"))
+    found = list(cluster.data_dir.glob(f"*/engine/volumes/*-{name}-{'?' * 16}/data"))
     assert len(found) == 1, found
     return found[0]
 
@@ -76,7 +76,9 @@ def leader_beside(cluster: Cluster, home: str) -> Node:
 
 def numbers_in(folder: Path) -> list[int]:
     """The numbers of the backups with the name of a complete file."""
-    found = [re.fullmatch(r"\S+Z-(\d+)\.tar\.(zst|gz)(\.sealed)?", path.name) for path in folder.iterdir()]
+    found = [
+        re.fullmatch(r"\S+Z-(\d+)\.[0-9a-f]{10}\.tar\.(zst|gz)(\.sealed)?", path.name) for path in folder.iterdir()
+    ]
     return sorted(int(match[1]) for match in found if match is not None)
 
 
@@ -218,7 +220,7 @@ def test_copies_and_moves(three: Cluster) -> None:
     assert cli(three, 1, "volume", "move", "travels", target.name)["node_id"] == target.name
 
     def only_there() -> bool:
-        found = list(three.data_dir.glob("*/engine/volumes/*-travels/data"))
+        found = list(three.data_dir.glob("*/engine/volumes/*-travels-*/data"))
         return [path.relative_to(three.data_dir).parts[0] for path in found] == [target.name]
 
     wait_until(only_there, 20, "the old node has removed it")

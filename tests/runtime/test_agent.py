@@ -25,6 +25,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.restart import RestartPolicy
 from consensus.model.task import Health, TaskState
+from consensus.model.volume_copy import legacy_name
 from runtime import labels
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
@@ -383,7 +384,7 @@ async def test_health_follows_the_probes_and_only_changes_are_reported(
 async def test_volumes_are_made_on_first_use_and_removed_with_their_name(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
-    name = labels.volume_name(CLUSTER, NODE, "data")
+    name = legacy_name(CLUSTER, NODE, "data")
     await engine.create_volume("of-somebody-else", labels={labels.VOLUME: "data"})
     async with running(cluster.agent(engine)):
         await cluster.deploy(

@@ -52,6 +52,10 @@ class AsyncVolumeMethods(AsyncOperations):
         body = given({"schedule": schedule, "backup": backup, "node": node})
         return typed(await self.post(f"/volumes/{path_part(name)}/restore", body), models.VolumeData)
 
+    async def reset_volume(self, name: str) -> models.Done:
+        """Go on with an empty volume, because its data is missing or its node is away. No data is deleted."""
+        return typed(await self.post(f"/volumes/{path_part(name)}/reset"), models.Done)
+
     async def clone_volume(self, name: str, new_name: str, *, labels: Mapping[str, str] = {}) -> models.VolumeData:
         """Copy a volume to a new one on the same node."""
         body = {"name": new_name, "labels": labels}
@@ -75,3 +79,20 @@ class AsyncVolumeMethods(AsyncOperations):
     async def move_volume(self, name: str, node: str) -> models.VolumeData:
         """Move a volume that no container mounts to another node."""
         return typed(await self.post(f"/volumes/{path_part(name)}/move", {"node": node}), models.VolumeData)
+
+    async def kept_copies(self, **query: Scalar) -> Page[models.KeptCopy]:
+        """List the kept copies of volumes, oldest first."""
+        return await self.list_of("/kept-copies", "kept_copies", models.KeptCopy, query)
+
+    async def kept_copy(self, copy_id: str) -> models.KeptCopy:
+        """Get a kept copy."""
+        return typed(await self.get(f"/kept-copies/{path_part(copy_id)}"), models.KeptCopy)
+
+    async def restore_kept_copy(self, copy_id: str, *, volume: str | None = None) -> models.Done:
+        """Make a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept copy."""
+        body = given({"volume": volume})
+        return typed(await self.post(f"/kept-copies/{path_part(copy_id)}/restore", body), models.Done)
+
+    async def delete_kept_copy(self, copy_id: str) -> models.Done:
+        """Delete a kept copy. If its node is away, the data is removed when the node returns."""
+        return typed(await self.delete(f"/kept-copies/{path_part(copy_id)}"), models.Done)

@@ -40,6 +40,15 @@ class SyncArchiveMethods(SyncOperations):
         """
         return self.download(f"/volumes/{path_part(name)}/backup", compression=compression)
 
+    def backup_kept_copy(
+        self,
+        copy_id: str,
+        *,
+        compression: str = "zstd",
+    ) -> AbstractContextManager[Iterator[bytes]]:
+        """Read a kept copy of a volume, as `backup_volume` reads the volume."""
+        return self.download(f"/kept-copies/{path_part(copy_id)}/backup", compression=compression)
+
     def build_image(
         self,
         image: str,

@@ -52,6 +52,10 @@ class SyncVolumeMethods(SyncOperations):
         body = given({"schedule": schedule, "backup": backup, "node": node})
         return typed(self.post(f"/volumes/{path_part(name)}/restore", body), models.VolumeData)
 
+    def reset_volume(self, name: str) -> models.Done:
+        """Go on with an empty volume, because its data is missing or its node is away. No data is deleted."""
+        return typed(self.post(f"/volumes/{path_part(name)}/reset"), models.Done)
+
     def clone_volume(self, name: str, new_name: str, *, labels: Mapping[str, str] = {}) -> models.VolumeData:
         """Copy a volume to a new one on the same node."""
         body = {"name": new_name, "labels": labels}
@@ -73,3 +77,20 @@ class SyncVolumeMethods(SyncOperations):
     def move_volume(self, name: str, node: str) -> models.VolumeData:
         """Move a volume that no container mounts to another node."""
         return typed(self.post(f"/volumes/{path_part(name)}/move", {"node": node}), models.VolumeData)
+
+    def kept_copies(self, **query: Scalar) -> Page[models.KeptCopy]:
+        """List the kept copies of volumes, oldest first."""
+        return self.list_of("/kept-copies", "kept_copies", models.KeptCopy, query)
+
+    def kept_copy(self, copy_id: str) -> models.KeptCopy:
+        """Get a kept copy."""
+        return typed(self.get(f"/kept-copies/{path_part(copy_id)}"), models.KeptCopy)
+
+    def restore_kept_copy(self, copy_id: str, *, volume: str | None = None) -> models.Done:
+        """Make a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept copy."""
+        body = given({"volume": volume})
+        return typed(self.post(f"/kept-copies/{path_part(copy_id)}/restore", body), models.Done)
+
+    def delete_kept_copy(self, copy_id: str) -> models.Done:
+        """Delete a kept copy. If its node is away, the data is removed when the node returns."""
+        return typed(self.delete(f"/kept-copies/{path_part(copy_id)}"), models.Done)

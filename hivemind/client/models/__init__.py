@@ -28,6 +28,7 @@ secrets        secrets
 security       scans of images, and security policies
 stacks         stacks
 tenants        tenants
+volumes        volumes
 """
 
 from __future__ import annotations
@@ -243,6 +244,9 @@ from hivemind.client.models.tenants import (
     TenantNamespace,
     TenantUsage,
 )
+from hivemind.client.models.volumes import (
+    KeptCopy,
+)
 
 __all__ = [
     "Alert",
@@ -321,6 +325,7 @@ __all__ = [
     "JobAnswer",
     "JobDetail",
     "JoinToken",
+    "KeptCopy",
     "LeaderChanged",
     "Logging",
     "LoggingExport",

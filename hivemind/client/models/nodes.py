@@ -75,6 +75,9 @@ class Volume(Struct, frozen=True, kw_only=True):
 
     Attributes:
         used_by: the containers that mount it.
+        status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
+            `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
+        message: how to go on if the data is missing, or what happens to it if its node is away.
     """
 
     name: str
@@ -92,6 +95,8 @@ class Volume(Struct, frozen=True, kw_only=True):
     without_quota: str = "warn"
     cloned_from: str | None = None
     snapshot: bool = False
+    status: str | None = None
+    message: str = ""
 
 
 class VolumeUsage(Struct, frozen=True, kw_only=True):

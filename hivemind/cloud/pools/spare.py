@@ -34,7 +34,10 @@ def data_on(state: State, node_id: str, leaving: Collection[str] = ()) -> str:
 def volumes_on(state: State, node_id: str) -> str:
     """The part of `data_on` that a node cannot hand over to others when it leaves."""
     volumes = sorted(name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id)
-    return f"it has the data of volume {', '.join(volumes[:3])}" if volumes else ""
+    if volumes:
+        return f"it has the data of volume {', '.join(volumes[:3])}"
+    kept = sorted(key for key, copy in state.kept_copies.items() if copy.node_id == node_id)
+    return f"it has kept copy {', '.join(kept[:3])}" if kept else ""
 
 
 def why_kept(state: State, node: Node, leaving: Collection[str]) -> str:

@@ -18,7 +18,7 @@ import { Settings } from "./pages/settings.js";
 import { Stacks } from "./pages/stacks.js";
 import { Tenants } from "./pages/tenants.js";
 import { Users } from "./pages/users.js";
-import { Backups, Volumes } from "./pages/volumes.js";
+import { Backups, Kept, Volumes } from "./pages/volumes.js";
 
 /**
  * @typedef {object} Entry
@@ -53,6 +53,7 @@ export const SECTIONS = [
       { path: "machines", name: "Cloud", icon: "machines", needs: "GET /cloud/instances", page: Machines },
       { path: "volumes", name: "Volumes", icon: "volumes", needs: "GET /volumes", page: Volumes },
       { path: "backups", name: "Backups", icon: "", needs: "GET /backup-schedules", page: Backups, under: "volumes" },
+      { path: "kept-copies", name: "Kept copies", icon: "", needs: "GET /kept-copies", page: Kept, under: "volumes" },
       { path: "images", name: "Images", icon: "images", needs: "GET /images/held", page: Images },
       { path: "network", name: "Network", icon: "network", needs: "GET /services", page: Network },
       { path: "domains", name: "Domains", icon: "domains", needs: "GET /domains", page: Domains },

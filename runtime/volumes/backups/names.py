@@ -12,23 +12,33 @@ from consensus.model.backup import Retention
 from consensus.model.namespace import word
 
 _STAMP = "%Y%m%dT%H%M%SZ"
-_NAME = re.compile(r"(?P<volume>.+)-(?P<stamp>\d{8}T\d{6}Z)-(?P<number>\d+)\.tar\.(?:zst|gz)(?P<sealed>\.sealed)?")
+_NAME = re.compile(
+    r"(?P<volume>.+)-(?P<stamp>\d{8}T\d{6}Z)-(?P<number>\d+)(?:\.(?P<line>[0-9a-f]{10}))?"
+    r"\.tar\.(?:zst|gz)(?P<sealed>\.sealed)?"
+)
 _SUFFIXES = {"zstd": "zst", "gzip": "gz"}
 
 
 class BackupName(Struct, frozen=True, kw_only=True):
-    """The parts of a backup's name. `began_s` is in Unix seconds, without fractions."""
+    """The parts of a backup's name.
+
+    Attributes:
+        began_s: in Unix seconds, without fractions.
+        line: the line of the data (`LiveCopy.line`). Backups of older versions have "".
+    """
 
     text: str
     volume: str
     began_s: float
     number: int
+    line: str
     sealed: bool
 
 
-def backup_name(volume: str, *, began_s: float, number: int, compression: str, sealed: bool) -> str:
+def backup_name(volume: str, *, began_s: float, number: int, compression: str, sealed: bool, line: str = "") -> str:
     stamp = datetime.fromtimestamp(began_s, UTC).strftime(_STAMP)
-    return f"{word(volume)}-{stamp}-{number}.tar.{_SUFFIXES[compression]}{'.sealed' if sealed else ''}"
+    parts = f"{word(volume)}-{stamp}-{number}", line, "tar", _SUFFIXES[compression], "sealed" if sealed else ""
+    return ".".join(filter(None, parts))
 
 
 def parse_name(text: str) -> BackupName | None:
@@ -45,6 +55,7 @@ def parse_name(text: str) -> BackupName | None:
         volume=match["volume"],
         began_s=began.timestamp(),
         number=int(match["number"]),
+        line=match["line"] or "",
         sealed=match["sealed"] is not None,
     )
 
@@ -56,9 +67,14 @@ def backups_of(volume: str, names: Iterable[str]) -> list[BackupName]:
 
 
 def expired(newest_first: list[BackupName], keep: Retention, now_s: float) -> list[BackupName]:
-    """The backups that the retention `keep` allows to delete. The newest backup never expires."""
+    """The backups that the retention `keep` allows to delete.
+
+    The newest backup of each line never expires: later backups are of other data, and cannot take its place.
+    """
+    newest = {name.line: name for name in reversed(newest_first)}
     return [
         name
         for place, name in enumerate(newest_first)
-        if place and ((keep.count is not None and place >= keep.count) or now_s - name.began_s > keep.age_s)
+        if name is not newest[name.line]
+        and ((keep.count is not None and place >= keep.count) or now_s - name.began_s > keep.age_s)
     ]

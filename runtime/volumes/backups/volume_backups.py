@@ -13,7 +13,14 @@ from nacl.exceptions import CryptoError
 
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
 from consensus.model.namespace import word
-from consensus.model.volume_data import ArchiveRefused, BackupMissing, BackupStoreFailed, StoredBackup, VolumeContents
+from consensus.model.volume_data import (
+    ArchiveRefused,
+    ArrivedData,
+    BackupMissing,
+    BackupStoreFailed,
+    StoredBackup,
+    VolumeBusy,
+)
 from consensus.state import State
 from runtime.volumes import sealing
 from runtime.volumes.backups.directory_store import DirectoryStore
@@ -60,6 +67,7 @@ class VolumeBackups:
         spec = schedule.spec
         store = self._store(spec, await self._expected_bytes(spec))
         passphrase = self._passphrase(spec)
+        line = self._data.line(spec.volume)
 
         def name_for(run: BackupRun | BackupResult) -> str:
             return backup_name(
@@ -68,12 +76,15 @@ class VolumeBackups:
                 number=run.number,
                 compression=spec.compression,
                 sealed=passphrase is not None,
+                line=line,
             )
 
         name = name_for(run)
         # If the daemon was killed during this run, or during the last one, remains of that write may exist.
         await store.clear([name] if schedule.last is None else [name, name_for(schedule.last)])
         async with self._data.backup(spec.volume, spec.compression) as pieces:
+            if self._data.line(spec.volume) != line:
+                raise VolumeBusy(f"volume {spec.volume!r} has got other data meanwhile")
             if passphrase is None:
                 size_bytes = await store.write(name, pieces)
             else:
@@ -102,7 +113,7 @@ class VolumeBackups:
             raise BackupStoreFailed(str(error)) from error
         return [sizes[name.text] for name in backups_of(spec.volume, sizes)]
 
-    async def restore(self, schedule: str, name: str, volume: str) -> VolumeContents:
+    async def restore(self, schedule: str, name: str, volume: str) -> ArrivedData:
         """Replace the contents of `volume` on this node with backup `name`, or change nothing if that fails."""
         spec, known = self._spec(schedule), parse_name(name)
         if known is None or name not in [stored.name for stored in await self.stored(schedule)]:

@@ -31,7 +31,7 @@ class Server:
         self._answer = answer
 
     @asynccontextmanager
-    async def backup_volume(self, name: str, *, compression: str) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def backup_volume(self) -> AsyncIterator[AsyncIterator[bytes]]:
         async def pieces() -> AsyncIterator[bytes]:
             for start in range(0, len(self._answer), 1000):
                 yield self._answer[start : start + 1000]
@@ -45,10 +45,10 @@ async def test_only_a_whole_archive_replaces_a_backup(tmp_path: Path, compressio
         (tmp_path / name).mkdir()
     (tmp_path / "volume/rows").write_bytes(os.urandom(5000))
     archive, file = packed(tmp_path / "volume", compression), tmp_path / "backups/data"
-    assert await write_backup(Server(archive), "data", file, compression, None) == len(archive)
+    assert await write_backup(Server(archive).backup_volume(), file, None) == len(archive)
     for answer in (b"", archive[:2000], archive[:-1], b"<html>Please log in</html>"):
         with pytest.raises(click.ClickException, match="was not written"):
-            await write_backup(Server(answer), "data", file, compression, None)
+            await write_backup(Server(answer).backup_volume(), file, None)
         assert [path.read_bytes() for path in file.parent.iterdir()] == [archive]
     assert read_archive(tmp_path / "restored", io.BytesIO(file.read_bytes())).size_bytes == 5000
 

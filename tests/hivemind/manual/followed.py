@@ -53,6 +53,7 @@ ELSEWHERE = {
     "cloud": "tests/integration/test_cloud.py",
     "extending": "tests/hivemind/manual/test_generated.py",
     "image-scanning": "tests/integration/test_image_scans.py",
+    "lost-data": "tests/integration/test_lost_data.py",
     "tls": "tests/integration/test_tls.py",
 }
 """In the tests of their subjects, which have what they need."""

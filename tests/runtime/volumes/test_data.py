@@ -16,12 +16,15 @@ import trio
 import trio.testing
 from immutables import Map
 
+from consensus.commands import CreateVolume, DeleteVolume
 from consensus.model.backup import BackupSchedule, BackupSpec, DirectoryTarget
 from consensus.model.volume import Volume
 from consensus.model.volume_data import (
     ArchiveRefused,
+    ArrivedData,
     BackupMissing,
     VolumeBusy,
+    VolumeContents,
     VolumeError,
     VolumeNotHere,
     VolumeStorageFull,
@@ -29,33 +32,23 @@ from consensus.model.volume_data import (
     VolumeUnsupported,
 )
 from consensus.state import State
-from runtime.engine.process.engine import ProcessEngine
 from runtime.volumes import data as data_module
 from runtime.volumes.archive import ArchiveError
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.data import VolumeData
 from runtime.volumes.gateway import VolumeGateway
-from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.server import VolumeServer
 from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.volumes.hosts import World
 from tests.support.deep_tree import nest
 from tests.support.waiting import wait_until_async
 
-CLUSTER = "c1"
 FAILURES = (FakePeerError,)
 
 
 class Node:
-    def __init__(self, name: str, folder: Path, net: PeerNet) -> None:
-        self.engine = ProcessEngine(folder / name, address="127.0.0.1")
-        self.volumes: dict[str, Volume] = {}
-        provider = VolumeProvider(
-            self.engine, cluster_id=CLUSTER, node_id=name, find=self.volumes.get, mounts=lambda task_id: ["v"]
-        )
-        self.cleaner = VolumeCleaner(self.engine, cluster_id=CLUSTER, node_id=name)
-        self.provider = provider
-        self.data = VolumeData(self.engine, provider, self.cleaner, cluster_id=CLUSTER, node_id=name)
+    def __init__(self, name: str, world: World, net: PeerNet) -> None:
+        self.world, self.host = world, world.join(name)
+        self.provider, self.cleaner, self.data = self.host.provider, self.host.cleaner, self.host.data
         channel = net.channel(name)
         self.schedules: dict[str, BackupSchedule] = {}
         backups = VolumeBackups(
@@ -72,8 +65,15 @@ class Node:
 
 @pytest.fixture
 async def nodes(nursery: trio.Nursery, tmp_path: Path) -> tuple[Node, Node]:
-    net = PeerNet(nursery)
-    return Node("n1", tmp_path, net), Node("n2", tmp_path, net)
+    """Two nodes. The first has the volume `v`."""
+    net, world = PeerNet(nursery), World(tmp_path)
+    one, two = Node("n1", world, net), Node("n2", world, net)
+    world.feed.accepted(CreateVolume(Volume(name="v", created_at_s=1.0, node_id="n1")))
+    return one, two
+
+
+def arrived_file(node: Node, done: ArrivedData) -> bytes:
+    return (node.host.disk / "volumes" / done.engine_name / "data/file").read_bytes()
 
 
 async def filled(node: Node, name: str = "v") -> bytes:
@@ -117,7 +117,7 @@ async def test_backup_and_restore_through_another_node(nodes: tuple[Node, Node],
     directory = await one.directory("v")
     assert (directory / "file").read_bytes() == held
     assert not (directory / "more").exists()
-    assert await two.gateway.usage("n1", "v") == await one.gateway.usage("n1", "v") == found
+    assert await two.gateway.usage("n1", "v") == await one.gateway.usage("n1", "v") == VolumeContents(900_000, 1)
 
 
 @pytest.mark.parametrize("through", [0, 1])
@@ -192,11 +192,9 @@ async def test_a_tree_deeper_than_python_recurses(nodes: tuple[Node, Node]) -> N
 async def test_a_copy_and_a_move(nodes: tuple[Node, Node]) -> None:
     one, two = nodes
     held = await filled(one)
-    await two.gateway.copy("n1", "v", "w")
-    assert (await one.directory("w") / "file").read_bytes() == held
+    assert arrived_file(one, await two.gateway.copy("n1", "v", "w")) == held
     for gateway in (one.gateway, two.gateway):
-        await gateway.move("v", source="n1", target="n2")
-        assert (await two.directory("v") / "file").read_bytes() == held
+        assert arrived_file(two, await gateway.move("v", source="n1", target="n2")) == held
 
 
 async def test_no_container_starts_on_the_old_node_during_a_move(
@@ -213,8 +211,7 @@ async def test_no_container_starts_on_the_old_node_during_a_move(
         return await restore(name, pieces)
 
     monkeypatch.setattr(two.data, "restore", checked)
-    await one.gateway.move("v", source="n1", target="n2")
-    assert (await two.directory("v") / "file").read_bytes() == held
+    assert arrived_file(two, await one.gateway.move("v", source="n1", target="n2")) == held
     await at_rest(one)
     with one.provider.uses.starting(["v"]):
         pass
@@ -283,34 +280,8 @@ async def test_the_remains_of_a_killed_daemon_are_removed(nodes: tuple[Node, Nod
     left = (await one.directory("v")).parent / ".hivemind-new-dead"
     left.mkdir()
     (left / "half").touch()
-    state = State(volumes=Map({"v": Volume(name="v", created_at_s=1.0, node_id="n1")}))
-    assert await one.cleaner.clean(lambda: state) == 0
+    await one.cleaner.clean()
     assert not left.exists()
-
-
-async def test_a_new_volume_does_not_get_the_data_of_a_deleted_one(nodes: tuple[Node, Node]) -> None:
-    """A race: a volume is deleted and created again before the node looks, such as while it is away."""
-    one = nodes[0]
-    one.volumes["v"] = Volume(name="v", created_at_s=1.5, node_id="n1")
-    await filled(one)
-
-    async def files_of(volume: Volume) -> int:
-        one.volumes["v"] = volume
-        await one.cleaner.clean(lambda: State(volumes=Map(one.volumes)))
-        return len(list((await one.directory("v")).iterdir()))
-
-    assert await files_of(Volume(name="v", created_at_s=1.5, node_id="n1", labels={"changed": "yes"})) == 1
-    assert await files_of(Volume(name="v", created_at_s=2.5, node_id="n1")) == 1, "it may have data by now"
-    assert await files_of(Volume(name="v", created_at_s=2.5)) == 0
-
-
-async def test_arriving_data_is_protected_until_the_cluster_knows_of_it(nodes: tuple[Node, Node]) -> None:
-    one, two = nodes
-    await filled(one)
-    await one.gateway.move("v", source="n1", target="n2")
-    assert two.cleaner.protected == {"v"}
-    await one.gateway.arrived("n2", "v")
-    assert two.cleaner.protected == set()
 
 
 async def test_operations_on_a_volume_exclude_each_other(nodes: tuple[Node, Node]) -> None:
@@ -328,14 +299,22 @@ async def test_several_backups_at_a_time_and_a_deleted_volume(nodes: tuple[Node,
         first = await anext(slow)
         assert await backed_up(one.gateway, "n1")
         await one.gateway.copy("n1", "v", "w")
-        one.cleaner.arrived("w", None)
-        assert await one.cleaner.clean(State) == 2, "the cluster has neither, but both stay for now"
+        one.world.feed.accepted(DeleteVolume("v"))
+        await one.cleaner.clean()
+        assert len(one.host.copies()) == 2, "it stays until the end of the backup"
         archive = [first, *[piece async for piece in slow]]
-    assert await one.cleaner.clean(State) == 1
+    await one.cleaner.clean()
+    assert len(one.host.copies()) == 1
     with pytest.raises(VolumeNotHere):
         await one.gateway.usage("n1", "v")
-    await one.gateway.restore("n1", "v", pieces_of(archive))
-    assert (await one.directory("v") / "file").read_bytes() == held
+    assert arrived_file(one, await one.gateway.restore("n1", "v", pieces_of(archive))) == held
+
+
+async def test_a_failed_restore_on_another_node_leaves_no_copy(nodes: tuple[Node, Node]) -> None:
+    one, two = nodes
+    with pytest.raises(ArchiveRefused):
+        await one.gateway.restore("n2", "v", pieces_of([b"no archive"]))
+    assert two.host.copies() == {}
 
 
 async def test_missing_volumes_and_unreachable_nodes(nodes: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -357,12 +336,12 @@ class TestQuota:
 
     async def test_by_default_a_missing_quota_is_logged_and_ignored(self, nodes: tuple[Node, Node]) -> None:
         one = nodes[0]
-        one.volumes["v"] = Volume(name="v", size="1M", created_at_s=0)
-        await one.provider.provide("v")
-        assert (await one.directory("v")).is_dir()
+        one.world.feed.accepted(CreateVolume(Volume(name="w", size="1M", node_id="n1", created_at_s=0)))
+        assert (await one.directory("w")).is_dir()
 
     async def test_a_required_quota_prevents_the_volume(self, nodes: tuple[Node, Node]) -> None:
         one = nodes[0]
-        one.volumes["v"] = Volume(name="v", size="1M", without_quota="refuse", created_at_s=0)
+        volume = Volume(name="w", size="1M", without_quota="refuse", node_id="n1", created_at_s=0)
+        one.world.feed.accepted(CreateVolume(volume))
         with pytest.raises(Exception, match="its size cannot be enforced on this node"):
-            await one.provider.provide("v")
+            await one.directory("w")

@@ -13,13 +13,15 @@ import { useFields } from "../parts/form.js";
 import { Page } from "../parts/page.js";
 import { Empty, Status } from "../parts/state.js";
 import { Table } from "../parts/table.js";
+import { KeptCopies } from "./volumes/kept.js";
 import { Schedules } from "./volumes/schedules.js";
-import { Volume, sizeOf } from "./volumes/volume.js";
+import { DataStatus, Volume, sizeOf } from "./volumes/volume.js";
 
 /** @type {import("../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Volume", value: (volume) => volume.name, width: "24%" },
   { title: "Used by", value: (volume) => appsOf(volume.used_by).join(", "), show: (volume) => (volume.used_by.length ? html`<${AppLinks} names=${appsOf(volume.used_by)} namespace=${volume.namespace} />` : html`<${Status} of="unused" tone="quiet" />`) },
+  { title: "Data", value: (volume) => volume.status, show: (volume) => html`<${DataStatus} volume=${volume} />` },
   { title: "Size", value: (volume) => volume.size, show: sizeOf, number: true },
   { title: "Type", value: (volume) => volume.type },
   NODE,
@@ -27,19 +29,23 @@ const COLUMNS = [
   since("Created", "created_at"),
 ];
 
-const tabs = (/** @type {boolean} */ backups) => [
-  { name: "Volumes", href: "volumes", here: !backups },
-  ...(may("GET /backup-schedules") ? [{ name: "Scheduled backups", href: "backups", here: backups }] : []),
-];
+const tabs = (/** @type {string} */ here) =>
+  [
+    { name: "Volumes", href: "volumes" },
+    ...(may("GET /backup-schedules") ? [{ name: "Scheduled backups", href: "backups" }] : []),
+    { name: "Kept copies", href: "kept-copies" },
+  ].map((tab) => ({ ...tab, here: tab.href === here }));
 
 /** @param {{path: string[]}} props */
 export const Volumes = ({ path: [name] }) => (name ? html`<${Volume} key=${name} name=${name} />` : html`<${List} />`);
 
-export const Backups = () => html`<${Page} title="Volumes" tabs=${tabs(true)} command=${["volume", "backup-schedule", "ls"]}><${Schedules} /><//>`;
+export const Backups = () => html`<${Page} title="Volumes" tabs=${tabs("backups")} command=${["volume", "backup-schedule", "ls"]}><${Schedules} /><//>`;
+
+export const Kept = () => html`<${Page} title="Volumes" tabs=${tabs("kept-copies")} command=${["volume", "kept", "ls"]}><${KeptCopies} /><//>`;
 
 function List() {
   const { rows, error } = useRows("/volumes");
-  return html`<${Page} title="Volumes" tabs=${tabs(false)} actions=${html`<${NewVolume} />`} command=${["volume", "ls"]}>
+  return html`<${Page} title="Volumes" tabs=${tabs("volumes")} actions=${html`<${NewVolume} />`} command=${["volume", "ls"]}>
     <${Table} sorted label="volumes" rows=${rows?.filter((one) => !one.snapshot)} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ volume) => `${volume.namespace}/${volume.name}`}
       href=${(/** @type {any} */ volume) => to("volumes", volume.name, "", volume.namespace)}
       filters=${{ Node: (/** @type {any} */ volume) => volume.node_id, Namespace: (/** @type {any} */ volume) => volume.namespace, Type: (/** @type {any} */ volume) => volume.type }}

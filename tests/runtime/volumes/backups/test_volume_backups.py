@@ -18,6 +18,8 @@ import trio
 from msgspec.structs import replace
 from nacl.pwhash import argon2id
 
+from consensus.commands import CreateVolume, ResetVolume
+from consensus.features import LEVEL
 from consensus.model.backup import (
     BackupResult,
     BackupRun,
@@ -27,19 +29,17 @@ from consensus.model.backup import (
     Retention,
     S3Target,
 )
-from consensus.model.volume_data import ArchiveRefused, BackupMissing, BackupStoreFailed
+from consensus.model.volume import Volume
+from consensus.model.volume_data import ArchiveRefused, BackupMissing, BackupStoreFailed, VolumeNotHere
 from consensus.state import State
-from runtime.engine.process.engine import ProcessEngine
 from runtime.volumes import sealing
 from runtime.volumes.backups import s3_store
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.data import VolumeData
-from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.sealing import MAGIC, SealBroken, Sealer, opened
 from tests.runtime.volumes.backups.strict_store import StrictStore
+from tests.runtime.volumes.hosts import World
 from tests.support.addresses import refusing_server
 
 HELD = random.Random("held").randbytes(900_000)
@@ -52,13 +52,12 @@ def quick_keys(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Node:
-    def __init__(self, folder: Path) -> None:
-        self.engine = ProcessEngine(folder / "n1", address="127.0.0.1")
-        self.provider = VolumeProvider(
-            self.engine, cluster_id="c1", node_id="n1", find=lambda name: None, mounts=lambda task_id: ()
-        )
-        cleaner = VolumeCleaner(self.engine, cluster_id="c1", node_id="n1")
-        self.data = VolumeData(self.engine, self.provider, cleaner, cluster_id="c1", node_id="n1")
+    def __init__(self, folder: Path, level: int = 3) -> None:
+        # Below feature level 4, the names of backups have no line. See `test_the_last_backup_of_earlier_data_stays`.
+        self.world = World(folder, level=level)
+        self.host = self.world.join("n1")
+        self.world.feed.accepted(CreateVolume(Volume(name="v", created_at_s=1.0, node_id="n1")))
+        self.provider, self.data = self.host.provider, self.host.data
         self.state = State()
         self.backups = VolumeBackups(self.data, state=lambda: self.state, unseal=lambda sealed: sealed[::-1])
 
@@ -87,6 +86,27 @@ async def spoil_and_restore(node: Node, name: str) -> None:
     (await node.directory() / "file").write_bytes(b"spoilt")
     found = await node.backups.restore("nightly", name, "v")
     assert (found.size_bytes, (await node.directory() / "file").read_bytes()) == (len(HELD), HELD)
+
+
+async def test_the_last_backup_of_earlier_data_stays(tmp_path: Path) -> None:
+    node, numbers = Node(tmp_path, LEVEL), iter(range(1, 100))
+    schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), keep=Retention(count=1, age="1s"))
+
+    async def last_of_three() -> str:
+        return [await node.backups.make(schedule, run(next(numbers))) for _ in range(3)][-1].stored
+
+    (await node.directory() / "file").write_bytes(HELD)
+    good = await last_of_three()
+    node.host.prune()
+    with pytest.raises(VolumeNotHere):
+        await last_of_three()
+    await node.host.clean()
+    node.world.feed.accepted(ResetVolume("v"))
+    await node.directory()
+    empty = await last_of_three()
+    await spoil_and_restore(node, good)
+    restored = await last_of_three()
+    assert [each.name for each in await node.backups.stored("nightly")] == [restored, empty, good]
 
 
 async def test_to_a_directory_and_back(node: Node, tmp_path: Path) -> None:

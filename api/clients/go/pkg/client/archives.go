@@ -21,6 +21,16 @@ func (c *Client) BackupVolume(ctx context.Context, name, compression string) (io
 	return body, err
 }
 
+// BackupKeptCopy reads a kept copy of a volume, as BackupVolume reads the volume.
+func (c *Client) BackupKeptCopy(ctx context.Context, copyID, compression string) (io.ReadCloser, error) {
+	query := url.Values{}
+	if compression != "" {
+		query.Set("compression", compression)
+	}
+	_, body, err := c.open(ctx, c.server(), "/kept-copies/"+part(copyID)+"/backup", query)
+	return body, err
+}
+
 // RestoreVolume replaces the data of a volume by that of an archive, or changes nothing. A failed request is not
 // repeated, because archive can be read only once.
 func (c *Client) RestoreVolume(ctx context.Context, name string, archive io.Reader) (*types.VolumeData, error) {

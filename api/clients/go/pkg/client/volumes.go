@@ -44,6 +44,11 @@ func (c *Client) RestoreVolumeFrom(
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/restore", from)
 }
 
+// ResetVolume gos on with an empty volume, because its data is missing or its node is away. No data is deleted.
+func (c *Client) ResetVolume(ctx context.Context, name string) (*types.Done, error) {
+	return one[types.Done](ctx, c, post, "/volumes/"+part(name)+"/reset", nil)
+}
+
 // CloneVolume copies a volume to a new one on the same node.
 func (c *Client) CloneVolume(ctx context.Context, name, newName string) (*types.VolumeData, error) {
 	body := struct {
@@ -79,4 +84,28 @@ func (c *Client) MoveVolume(ctx context.Context, name, node string) (*types.Volu
 		Node string `json:"node"`
 	}{node}
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/move", body)
+}
+
+// KeptCopies lists the kept copies of volumes, oldest first.
+func (c *Client) KeptCopies(ctx context.Context, query Query) (*Page[types.KeptCopy], error) {
+	return list[types.KeptCopy](ctx, c, "/kept-copies", "kept_copies", query)
+}
+
+// KeptCopy gets a kept copy.
+func (c *Client) KeptCopy(ctx context.Context, copyID string) (*types.KeptCopy, error) {
+	return one[types.KeptCopy](ctx, c, get, "/kept-copies/"+part(copyID), nil)
+}
+
+// RestoreKeptCopy makes a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept
+// copy.
+func (c *Client) RestoreKeptCopy(ctx context.Context, copyID, volume string) (*types.Done, error) {
+	body := struct {
+		Volume string `json:"volume,omitempty"`
+	}{volume}
+	return one[types.Done](ctx, c, post, "/kept-copies/"+part(copyID)+"/restore", body)
+}
+
+// DeleteKeptCopy deletes a kept copy. If its node is away, the data is removed when the node returns.
+func (c *Client) DeleteKeptCopy(ctx context.Context, copyID string) (*types.Done, error) {
+	return one[types.Done](ctx, c, remove, "/kept-copies/"+part(copyID), nil)
 }

@@ -3,13 +3,13 @@
 import { get, part, post, put } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
-import { useRows } from "../../core/live.js";
+import { useLive, useRows } from "../../core/live.js";
 import { to } from "../../core/router.js";
 import { actions, code, since } from "../../parts/columns.js";
 import { inNamespace } from "../../parts/command.js";
 import { Action, Delete } from "../../parts/dialog.js";
 import { Field, useFields } from "../../parts/form.js";
-import { Empty, Loading, Problem, Status } from "../../parts/state.js";
+import { Empty, Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 
 /** @type {import("../../parts/table.js").Column[]} */
@@ -34,6 +34,15 @@ export function Schedules({ volume }) {
   return html`<${Table} plain=${Boolean(volume)} label="schedules" rows=${shown} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`} empty=${empty} />`;
 }
 
+/** What happens to the data on a node that is away, after a space; "" if the node is not. @param {any} volume */
+export const restoreNote = (volume) => (volume?.status === "unreachable" ? ` ${volume.message}` : "");
+
+/** @param {{path: string}} props the path of the volume */
+function RestoreNote({ path }) {
+  const text = restoreNote(useLive(path).data).trim();
+  return text && html`<p>${prose(text)}</p>`;
+}
+
 /** @param {{schedule: any}} props */
 function RowActions({ schedule }) {
   const { name, namespace } = schedule;
@@ -50,6 +59,7 @@ function RowActions({ schedule }) {
     <${Action} needs="POST /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${schedule.volume}?`} command=${["volume", "backup-schedule", "restore", name, ...(backup ? [backup] : []), ...where]}
       about="All files in the volume are replaced by those of the backup. Stop the app that uses it first." opened=${() => setBackup("")}
       run=${() => post(`/volumes/${part(schedule.volume)}/restore${query}`, { schedule: name, ...(backup && { backup }) })} done=${`${schedule.volume} is restored`}>
+      <${RestoreNote} path=${`/volumes/${part(schedule.volume)}${query}`} />
       <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
     <//>
     <${Action} needs="PUT /backup-schedules/{name}" namespace=${namespace} label=${schedule.suspended ? "Resume" : "Suspend"} run=${suspend} />

@@ -12,12 +12,16 @@ import { inNamespace } from "../../parts/command.js";
 import { Action, Delete } from "../../parts/dialog.js";
 import { Check, Field } from "../../parts/form.js";
 import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
-import { Ago, Problem } from "../../parts/state.js";
+import { Ago, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
-import { NewSchedule, Schedules } from "./schedules.js";
+import { KeptCopiesOf } from "./kept.js";
+import { NewSchedule, Schedules, restoreNote } from "./schedules.js";
 
 /** @param {any} volume */
 export const sizeOf = (volume) => (volume.size === null ? "no limit" : bytes(volume.size));
+
+/** @param {{volume: any}} props */
+export const DataStatus = ({ volume: { status } }) => status && html`<${Status} of=${status} tone=${{ present: "good", missing: "bad", unreachable: "bad" }[/** @type {string} */ (status)] ?? "quiet"} />`;
 
 /** @param {{name: string}} props */
 export function Volume({ name }) {
@@ -29,9 +33,11 @@ export function Volume({ name }) {
   const labels = Object.entries(volume.labels).map(([label, value]) => `${label}=${value}`);
   return html`<${Page} title=${name} up=${up} actions=${html`<${Actions} volume=${volume} />`} command=${["volume", "info", name, ...inNamespace(namespace)]}>
     <${Problem} error=${error} />
+    ${volume.message && html`<p class="problem" role="alert">${prose(volume.message)}</p>`}
     <${Panel} title="General">
       <${Facts} rows=${[
-        ["Data", volume.type === "local" && volume.node_id && may("GET /volumes/{volume_name}/usage", namespace) && html`<${Used} path=${`/volumes/${part(name)}/usage${query}`} />`],
+        ["Status", volume.status && html`<${DataStatus} volume=${volume} />`],
+        ["Data", volume.type === "local" && volume.node_id && !volume.message && may("GET /volumes/{volume_name}/usage", namespace) && html`<${Used} path=${`/volumes/${part(name)}/usage${query}`} />`],
         ["Size", sizeOf(volume)],
         ["Type", volume.type],
         ["Node", volume.node_id ? html`<a href=${to("nodes", volume.node_id)}>${volume.node_id}</a>` : volume.type === "local" && "that of the first app that uses it"],
@@ -46,7 +52,8 @@ export function Volume({ name }) {
       ]} />
     <//>
     ${volume.type === "local" &&
-    html`${may("GET /backup-schedules", namespace) && html`<${Panel} title="Scheduled backups" actions=${html`<${NewSchedule} volume=${volume} />`}><${Schedules} volume=${volume} /><//>`}
+    html`<${KeptCopiesOf} volume=${volume} />
+      ${may("GET /backup-schedules", namespace) && html`<${Panel} title="Scheduled backups" actions=${html`<${NewSchedule} volume=${volume} />`}><${Schedules} volume=${volume} /><//>`}
       ${may("GET /volumes/{volume_name}/snapshots", namespace) && html`<${Snapshots} volume=${volume} />`}`}
   <//>`;
 }
@@ -86,13 +93,16 @@ function Actions({ volume }) {
     html`<${Action} needs="GET /volumes/{volume_name}/backup" namespace=${namespace} label="Download" title=${`Download ${name}`} command=${["volume", "backup", name, `${name}.backup`, ...where]}
         about="A compressed tar archive of its files, also while an app uses it. Databases may need a dump in its place." run=${() => download(`${path}/backup${query}`, `${name}.backup`)} done=${`${name} is saved as a file`} />
       <${Action} needs="PUT /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${name} from a file?`} command=${["volume", "restore", name, file?.name ?? "FILE", ...where]}
-        about=${used || "All files in the volume are replaced by those of the backup."} opened=${() => setFile(null)}
+        about=${prose(`${(volume.status !== "missing" && used) || "All files in the volume are replaced by those of the backup."}${restoreNote(volume)}`)} opened=${() => setFile(null)}
         run=${async () => {
           if (!file) throw new Error("Choose a file.");
           await sendFile("PUT", `${path}/restore${query}`, file);
         }} done=${`${name} is restored`}>
         <div class="field"><label for="backup-file">Backup</label><input id="backup-file" type="file" onChange=${(/** @type {any} */ event) => setFile(event.target.files[0] ?? null)} /></div>
       <//>
+      ${["missing", "unreachable"].includes(volume.status) &&
+      html`<${Action} needs="POST /volumes/{volume_name}/reset" namespace=${namespace} label="Start empty" kind="danger quiet" title=${`Start ${name} empty?`} command=${["volume", "reset", name, ...where]}
+        about=${prose(`Its apps start without their data. Nothing is deleted.${restoreNote(volume)}`)} run=${() => post(`${path}/reset${query}`)} done=${`${name} starts empty`} />`}
       <${Action} needs="POST /volumes/{volume_name}/clone" namespace=${namespace} label="Copy" title=${`Copy ${name}`} command=${["volume", "clone", name, text || "NEW_NAME", ...where]} about=${used} opened=${() => setText("")}
         run=${() => goAfter(post(`${path}/clone${query}`, { name: text.trim() }), to("volumes", text.trim(), "", namespace))}>
         <${Field} label="Name of the copy" value=${text} set=${setText} required more=${{ autofocus: true }} />
@@ -103,7 +113,7 @@ function Actions({ volume }) {
         <${Field} label="Node" type="choice" options=${nodes.map((node) => node.id).filter((id) => id !== volume.node_id)} value=${text} set=${setText} />
       <//>`}`}
     <${Delete} needs="DELETE /volumes/{volume_name}" namespace=${namespace} name=${name} command=${["volume", "delete", name, ...(force ? ["--force"] : []), ...where]}
-      about=${html`All its data is lost.${used && ` ${used}`}`} opened=${() => setForce(false)}
+      about=${prose(`${restoreNote(volume).trim() || "All its data is lost."}${used ? ` ${used}` : ""}`)} opened=${() => setForce(false)}
       path=${path + query} parameters=${{ force: force || undefined }} back="volumes">
       ${used && html`<${Check} label="Delete it although containers use it" value=${force} set=${setForce} />`}
     <//>

@@ -22,6 +22,11 @@ type StoredVolume struct {
 	WithoutQuota string   `json:"without_quota"`
 	ClonedFrom   string   `json:"cloned_from"`
 	Snapshot     bool     `json:"snapshot"`
+	// Status: of a local volume's data: empty before it has any, present, missing if its node does not find it,
+	// unreachable while its node is away, or unknown if its node has not reported it. Null for other types.
+	Status string `json:"status"`
+	// Message: how to go on if the data is missing, or what happens to it if its node is away.
+	Message string `json:"message"`
 }
 
 // NewVolume is a new volume.
@@ -65,4 +70,23 @@ type StoredSource struct {
 	// Backup: the name of a stored backup, by default the newest.
 	Backup string `json:"backup,omitempty"`
 	Node   string `json:"node,omitempty"`
+}
+
+// KeptCopy is a copy of a volume's data that is not in use, and that stays until a user restores or deletes it.
+type KeptCopy struct {
+	ID string `json:"id"`
+	// Volume: the volume that had the data. It may no longer exist.
+	Volume    string `json:"volume"`
+	Namespace string `json:"namespace"`
+	NodeID    string `json:"node_id"`
+	// Status: present, or unreachable while the node is away or has not reported the copy.
+	Status string `json:"status"`
+	// Reason: why the copy is not in use.
+	Reason string `json:"reason"`
+	// Bytes: the size of its files; null until the node has measured it.
+	Bytes *int `json:"bytes"`
+	Files *int `json:"files"`
+	// ChangedAt: the time of the newest change in it.
+	ChangedAt *time.Time `json:"changed_at"`
+	KeptAt    time.Time  `json:"kept_at"`
 }

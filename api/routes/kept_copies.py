@@ -1,0 +1,140 @@
+"""Kept copies of volumes' data: list, read, restore, delete."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from api.access import Access
+from api.answer import Answer, Message, Stream
+from api.byte_body import Archive
+from api.call import Call
+from api.errors import Conflict
+from api.listing import Listing
+from api.noun import Noun
+from api.route import Route
+from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, read_compression
+from api.subject import Subject
+from api.views.volume import KeptCopyItem, kept_copy_item
+from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
+from consensus.model.namespace import Name, short
+from consensus.model.volume_copy import KeptCopy
+from consensus.volume_copies import is_away
+
+
+class RestoreCopyBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The volume that gets a kept copy.
+
+    Attributes:
+        volume: a name in the copy's namespace, by default that of the volume which had the data. A volume that does not
+            exist is created.
+    """
+
+    volume: Name | None = None
+
+
+KEPT_COPY = Noun(
+    name="KeptCopy",
+    plural="kept_copies",
+    permission="volumes:read",
+    table="kept_copies",
+    order=lambda state: sorted(state.kept_copies, key=lambda key: (state.kept_copies[key].kept_at_s, key)),
+    item=lambda context, key: kept_copy_item(context.state, context.state.kept_copies[key]),
+    listing=Listing("kept_copies", KeptCopyItem),
+)
+
+
+def _find(call: Call) -> KeptCopy:
+    """Raises NotFound."""
+    return call.named(call.state.kept_copies, "copy_id", "kept copy")
+
+
+async def list_kept_copies(call: Call) -> Answer:
+    """List the kept copies of volumes, oldest first."""
+    return await call.list_of(KEPT_COPY)
+
+
+async def get_kept_copy(call: Call) -> Answer:
+    """Get a kept copy."""
+    return call.details_of(KEPT_COPY)
+
+
+async def backup(call: Call) -> Stream:
+    """Read a kept copy as a compressed tar archive."""
+    copy, compression = _find(call), read_compression(call)
+    if is_away(call.state, copy.node_id):
+        raise Conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away")
+    pieces = call.deps.volumes.backup(copy.node_id, copy.volume, compression, kept=copy.engine_name)
+    return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
+
+
+async def restore(call: Call) -> Answer:
+    """Make a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept copy."""
+    copy = _find(call)
+    body = await call.body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
+    name, before = body.volume or short(copy.volume), call.state.kept_copies
+    await call.propose(RestoreKeptCopy(copy.id, name))
+    message = f"Volume {name} has the data of the copy, on node {copy.node_id}"
+    for key, other in sorted(call.state.kept_copies.items()):
+        if key not in before and (other.namespace, short(other.volume)) == (copy.namespace, name):
+            message += f". Its previous data is kept as copy {key} on node {other.node_id}"
+    return Answer(Message(name=name, message=message))
+
+
+async def delete(call: Call) -> Answer:
+    """Delete a kept copy. If its node is away, the data is removed when the node returns."""
+    copy = _find(call)
+    await call.propose(DeleteKeptCopy(copy.id))
+    return Answer(Message(name=copy.id, message="Kept copy deleted successfully"))
+
+
+_COPY = Subject("kept_copies", "copy_id")
+ROUTES = (
+    Route(
+        method="GET",
+        path="/kept-copies",
+        access=Access.VIEW,
+        permission="volumes:read",
+        handler=list_kept_copies,
+        listing=KEPT_COPY.listing,
+    ),
+    Route(
+        method="GET",
+        path="/kept-copies/{copy_id}",
+        access=Access.VIEW,
+        permission="volumes:read",
+        handler=get_kept_copy,
+        answer=KeptCopyItem,
+        subject=_COPY,
+    ),
+    Route(
+        method="GET",
+        path="/kept-copies/{copy_id}/backup",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=backup,
+        owner=_COPY,
+        parameters=(COMPRESSION,),
+        media_type=MEDIA_TYPES["zstd"],
+        batchable=False,
+    ),
+    Route(
+        method="POST",
+        path="/kept-copies/{copy_id}/restore",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=restore,
+        body=RestoreCopyBody,
+        answer=Message,
+        subject=_COPY,
+    ),
+    Route(
+        method="DELETE",
+        path="/kept-copies/{copy_id}",
+        access=Access.OPERATE,
+        permission="volumes:delete",
+        handler=delete,
+        answer=Message,
+        subject=_COPY,
+    ),
+)
+NOUNS = (KEPT_COPY,)

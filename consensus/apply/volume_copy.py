@@ -1,0 +1,287 @@
+"""The records of volumes' copies, and the alerts about them.
+
+Only `discard` lets a node remove data. Its callers are a user's deletion of a volume or a kept copy, and a move.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec.structs import replace
+
+from consensus.apply import alert
+from consensus.commands import DeleteKeptCopy, RaiseAlert, RenewCopy, ReportCopies, ResolveAlert
+from consensus.draft import Draft
+from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.event import EventType
+from consensus.model.namespace import short
+from consensus.model.volume import Volume
+from consensus.model.volume_copy import (
+    CopyName,
+    DiscardedCopy,
+    FoundCopy,
+    KeptCopy,
+    KeptReason,
+    LiveCopy,
+    copy_id,
+    legacy_name,
+    live_id,
+    unique_name,
+)
+from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.volume_copies import (
+    is_away,
+    is_member,
+    kept_message,
+    live_copies,
+    live_copy,
+    missing_message,
+    records_copies,
+)
+
+# -- live copies
+
+
+def allow_new(draft: Draft, volume: str, node_id: str) -> None:
+    """Let the node create an empty copy of the volume, once."""
+    if records_copies(draft.state):
+        line = draft.mint()
+        _put_live(draft, volume, node_id, unique_name(_cluster_id(draft), node_id, volume, line), line, "new")
+
+
+def make_live(draft: Draft, volume: str, node_id: str, engine_name: str, *, line: str) -> None:
+    """Record that an existing copy is the volume's data on the node."""
+    _forget_unused(draft, copy_id(engine_name))
+    _put_live(draft, volume, node_id, engine_name, line, "present")
+
+
+def expect_legacy(draft: Draft, volume: str, node_id: str) -> None:
+    """Record that the node lacks the data which the volume may have had there before feature level 4."""
+    _put_live(draft, volume, node_id, legacy_name(_cluster_id(draft), node_id, volume), "", "missing")
+
+
+def disown(draft: Draft, copy: LiveCopy) -> None:
+    """Record that no volume of an engine is this live copy any more."""
+    _put_live(draft, copy.volume, copy.node_id, "", copy.line, "missing")
+
+
+def retire(draft: Draft, volume: Volume, node_id: str, reason: KeptReason) -> None:
+    """End the volume's live copy on the node, if it has one, and keep its data."""
+    copy = live_copy(draft.state, volume.name, node_id)
+    if copy is None:
+        return
+    _delete_live(draft, copy)
+    # A copy that is new or missing is reported like any unknown one, should it turn up.
+    if copy.status == "present" and copy_id(copy.engine_name) not in draft.state.kept_copies:
+        found = FoundCopy(volume=volume.name, namespace=volume.namespace, engine_name=copy.engine_name, reason=reason)
+        _keep(draft, node_id, found)
+
+
+def discard(draft: Draft, volume: Volume, copy: LiveCopy, *, moved: bool = False) -> None:
+    """End a live copy, and let its node remove the data."""
+    _delete_live(draft, copy)
+    draft.put(
+        DiscardedCopy(
+            id=copy_id(copy.engine_name),
+            volume=volume.name,
+            namespace=volume.namespace,
+            node_id=copy.node_id,
+            engine_name=copy.engine_name,
+            moved=moved,
+        )
+    )
+
+
+def delete_data(draft: Draft, volume: Volume) -> None:
+    """Discard the data of a volume that a user deletes.
+
+    Data that is out of reach is kept: users delete such a volume to get its app running again, not to lose the data.
+    """
+    for copy in live_copies(draft.state, volume.name):
+        if copy.status == "missing" or is_away(draft.state, copy.node_id):
+            retire(draft, volume, copy.node_id, "deleted")
+        else:
+            discard(draft, volume, copy)
+
+
+def renew(draft: Draft, command: RenewCopy) -> AnyOutcome:
+    copy = live_copy(draft.state, command.volume, command.node_id)
+    if copy is None or copy.engine_name != command.engine_name:
+        return conflict(f"volume {command.volume!r} has got other data meanwhile")
+    draft.put(replace(copy, line=draft.mint()))
+    return Done()
+
+
+def forget_cluster(draft: Draft, former_id: str) -> None:
+    """Prepare the state of a backup for a new cluster, whose nodes are other ones whatever their names.
+
+    The backup may be older than a restore or a move, and the old cluster may still run. So no copy is used or removed
+    on its word: nodes report what they find as kept copies, and users choose.
+    """
+    state = draft.state
+    if state.cluster is not None:
+        draft.put_cluster(replace(state.cluster, earlier_ids=(*state.cluster.earlier_ids, former_id)))
+    for key in sorted((*state.kept_copies, *state.discarded_copies)):
+        _forget_unused(draft, key)
+    for _, copy in sorted(state.live_copies.items()):
+        disown(draft, copy)
+    for name, volume in sorted(state.volumes.items()):
+        if volume.type == "local" and volume.node_id is not None and live_copy(state, name, volume.node_id) is None:
+            _put_live(draft, name, volume.node_id, "", "", "missing")
+
+
+def _put_live(
+    draft: Draft, volume: str, node_id: str, engine_name: str, line: str, status: Literal["new", "present", "missing"]
+) -> None:
+    before = live_copy(draft.state, volume, node_id)
+    key = live_id(volume, node_id)
+    draft.put(LiveCopy(id=key, volume=volume, node_id=node_id, engine_name=engine_name, line=line, status=status))
+    was_missing = before is not None and before.status == "missing"
+    if status == "missing" and not was_missing:
+        resources = [f"volume/{volume}", f"node/{node_id}"]
+        draft.emit(EventType.VOLUME_DATA_MISSING, resources, volume=volume, node_id=node_id)
+    if status == "missing" or was_missing:
+        _update_missing_alert(draft, volume)
+
+
+def _delete_live(draft: Draft, copy: LiveCopy) -> None:
+    draft.delete(LiveCopy, copy.id)
+    if copy.status == "missing":
+        _update_missing_alert(draft, copy.volume)
+
+
+def _cluster_id(draft: Draft) -> str:
+    return "" if draft.state.cluster is None else draft.state.cluster.id
+
+
+# -- kept copies
+
+
+def delete_kept(draft: Draft, command: DeleteKeptCopy) -> AnyOutcome:
+    copy = draft.state.kept_copies.get(command.copy_id)
+    if copy is None:
+        return not_found("kept copy", command.copy_id)
+    emit(draft, EventType.KEPT_COPY_DELETED, copy)
+    _forget_unused(draft, copy.id)
+    draft.put(
+        DiscardedCopy(
+            id=copy.id, volume=copy.volume, namespace=copy.namespace, node_id=copy.node_id, engine_name=copy.engine_name
+        )
+    )
+    return Done()
+
+
+def _keep(draft: Draft, node_id: str, found: FoundCopy) -> KeptCopy:
+    copy = KeptCopy(
+        id=copy_id(found.engine_name),
+        volume=found.volume,
+        namespace=found.namespace,
+        node_id=node_id,
+        engine_name=found.engine_name,
+        reason=found.reason,
+        kept_at_s=draft.time_s,
+    )
+    draft.put(copy)
+    emit(draft, EventType.KEPT_COPY_CREATED, copy)
+    return copy
+
+
+def _forget_unused(draft: Draft, key: str) -> None:
+    """Delete the record of a kept or discarded copy, if there is one."""
+    if key in draft.state.discarded_copies:
+        draft.delete(DiscardedCopy, key)
+    copy = draft.state.kept_copies.get(key)
+    if copy is not None:
+        _resolve(draft, AlertKind.COPY_KEPT, key)
+        draft.delete(KeptCopy, key)
+        _update_missing_alert(draft, copy.volume)
+
+
+def emit(draft: Draft, event_type: EventType, copy: KeptCopy, **data: str) -> None:
+    resources = [f"kept-copy/{copy.id}", f"volume/{copy.volume}", f"node/{copy.node_id}"]
+    about = {"id": copy.id, "volume": short(copy.volume), "node_id": copy.node_id, "reason": copy.reason}
+    draft.emit(event_type, resources, **about, **data)
+
+
+# -- reports
+
+
+def report(draft: Draft, command: ReportCopies) -> AnyOutcome:
+    """Each item counts only if the records still name its copy: the report may be older than a restore."""
+    node_id = command.node_id
+    if not is_member(draft.state, node_id):
+        return not_found("node", node_id)
+    for name in command.present:
+        copy = live_copy(draft.state, name.volume, node_id)
+        if copy is not None and copy.engine_name == name.engine_name:
+            make_live(draft, copy.volume, node_id, copy.engine_name, line=copy.line)
+    for name in command.absent:
+        _note_absent(draft, node_id, name)
+    if command.found:
+        copies = draft.state.live_copies.values()
+        used = {
+            copy.engine_name for copy in copies if copy.status != "missing" and is_member(draft.state, copy.node_id)
+        }
+        for found in command.found:
+            if found.engine_name not in used:
+                _note_found(draft, node_id, found)
+    return Done()
+
+
+def _note_absent(draft: Draft, node_id: str, name: CopyName) -> None:
+    state, key = draft.state, copy_id(name.engine_name)
+    live, kept = live_copy(state, name.volume, node_id), state.kept_copies.get(key)
+    if live is not None and live.engine_name == name.engine_name and live.status == "present":
+        _put_live(draft, live.volume, node_id, live.engine_name, live.line, "missing")
+    unused = kept or state.discarded_copies.get(key)
+    if unused is not None and unused.node_id == node_id:
+        if kept is not None:
+            emit(draft, EventType.KEPT_COPY_LOST, kept)
+        _forget_unused(draft, key)
+
+
+def _note_found(draft: Draft, node_id: str, found: FoundCopy) -> None:
+    state, key = draft.state, copy_id(found.engine_name)
+    copy, order = state.kept_copies.get(key), state.discarded_copies.get(key)
+    known = copy or order
+    if known is not None and known.node_id != node_id and is_member(state, known.node_id):
+        return  # The nodes share an engine, and the other one answers for the copy.
+    if order is not None:
+        if order.node_id == node_id and not order.moved:
+            return  # A user has deleted it since the node looked.
+        draft.delete(DiscardedCopy, key)
+    copy = replace(copy or _keep(draft, node_id, found), node_id=node_id, found=True, size=found.size)
+    draft.put(copy)
+    _raise(draft, AlertKind.COPY_KEPT, key, Severity.WARNING, f"kept-copy/{key}", kept_message(copy))
+    _update_missing_alert(draft, copy.volume)
+
+
+# -- alerts
+
+
+def _update_missing_alert(draft: Draft, name: str) -> None:
+    volume = draft.state.volumes.get(name)
+    missing = [copy.node_id for copy in live_copies(draft.state, name) if copy.status == "missing"]
+    if volume is None or not missing:
+        _resolve(draft, AlertKind.VOLUME_MISSING, name)
+        return
+    message = missing_message(draft.state, volume, volume.node_id if volume.node_id in missing else missing[0])
+    _raise(draft, AlertKind.VOLUME_MISSING, name, Severity.CRITICAL, f"volume/{name}", message)
+
+
+def _raise(draft: Draft, kind: AlertKind, subject: str, severity: Severity, resource: str, message: str) -> None:
+    raised = Alert(
+        id=kind.id_of(subject),
+        severity=severity,
+        resource=resource,
+        message=message,
+        created_at_s=draft.time_s,
+        kind=kind,
+        subject=subject,
+    )
+    alert.raise_alert(draft, RaiseAlert(raised))
+
+
+def _resolve(draft: Draft, kind: AlertKind, subject: str) -> None:
+    if kind.id_of(subject) in draft.state.alerts:
+        alert.resolve(draft, ResolveAlert(kind.id_of(subject)))

@@ -1,0 +1,129 @@
+"""The copies of local volumes' data. A copy is one volume of one node's engine.
+
+live        containers on its node mount it. A volume has one, and one more for each further node of a global app.
+kept        nothing mounts it any more, and no user has deleted it. It stays until a user restores or deletes it.
+discarded   its node may remove it: a user has deleted it, or its data has moved to another node.
+
+The engine's name of a copy is its identity. A name is given once, so a copy that has vanished is never mistaken for a
+new one. Versions before feature level 4 derived the name from cluster, node and volume alone; such copies keep it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Literal
+
+from msgspec import Struct
+
+from consensus.model.namespace import word
+
+_LONGEST_STEM = 110
+"""The process engine takes names of up to 128 characters."""
+
+KeptReason = Literal["replaced", "deleted", "moved", "unknown", "former_node", "former_cluster"]
+REASONS: dict[KeptReason, str] = {
+    "replaced": "the volume got other data",
+    "deleted": "the volume was deleted while the node was away",
+    "moved": "the volume was moved, but this copy may have changed since",
+    "unknown": "the cluster has no record of it",
+    "former_node": "the machine had it as another node",
+    "former_cluster": "the machine had it before the cluster was restored from a backup",
+}
+
+
+def legacy_name(cluster_id: str, node_id: str, volume: str) -> str:
+    """The engine's name for a volume below feature level 4. Node `a-b` with `c` and node `a` with `b-c` collide."""
+    return f"hivemind-{cluster_id[:12]}-{node_id}-{word(volume)}"
+
+
+def unique_name(cluster_id: str, node_id: str, volume: str, seed: str) -> str:
+    """The engine's name for a new copy. It differs if any argument differs, also where case is ignored."""
+    digest = hashlib.sha256("\0".join((cluster_id, node_id, volume, seed)).encode()).hexdigest()[:16]
+    return f"{legacy_name(cluster_id, node_id, volume)[:_LONGEST_STEM]}-{digest}"
+
+
+def live_id(volume: str, node_id: str) -> str:
+    return f"{volume}@{node_id}"
+
+
+def copy_id(engine_name: str) -> str:
+    """The id of a kept or discarded copy. Nodes that share an engine arrive at the same one."""
+    return hashlib.sha256(engine_name.encode()).hexdigest()[:12]
+
+
+class LiveCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The data that containers on `node_id` get when they mount `volume`.
+
+    Attributes:
+        engine_name: "" if no volume of the engine can be this copy.
+        line: names the history of the data, which a move continues, and a restore or a reset begins anew. Backups
+            carry it. It is "" for data from before feature level 4.
+        status: `new` until the node has created the copy; only then may it do so. Containers start only on a copy that
+            is `present`. It is `missing` while the node does not find it.
+    """
+
+    id: str
+    volume: str
+    node_id: str
+    engine_name: str
+    line: str = ""
+    status: Literal["new", "present", "missing"]
+
+
+class CopySize(Struct, frozen=True):
+    """The contents of a copy. `changed_at_s` is the newest modification in it, in Unix seconds."""
+
+    size_bytes: int
+    files: int
+    changed_at_s: float
+
+
+class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Data that was once that of `volume`, which may no longer exist.
+
+    Attributes:
+        found: whether the node has reported the copy. Until then the cluster only expects it there.
+        size: None until it is found, and if the daemon cannot read the engine's files.
+    """
+
+    id: str
+    volume: str
+    namespace: str
+    node_id: str
+    engine_name: str
+    reason: KeptReason
+    kept_at_s: float
+    found: bool = False
+    size: CopySize | None = None
+
+
+class DiscardedCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The order to remove a copy. The row stays until the node reports that the copy is gone.
+
+    `moved`: no user gave the order, so the node follows it only if it has sent the whole copy and knows that nothing
+    has written to it since.
+    """
+
+    id: str
+    volume: str
+    namespace: str
+    node_id: str
+    engine_name: str
+    moved: bool = False
+
+
+class CopyName(Struct, frozen=True):
+    """A copy of `volume` in a node's report."""
+
+    volume: str
+    engine_name: str
+
+
+class FoundCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A copy that a node has, and that is neither live nor to be removed."""
+
+    volume: str
+    namespace: str
+    engine_name: str
+    reason: KeptReason
+    size: CopySize | None = None

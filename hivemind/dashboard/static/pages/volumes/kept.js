@@ -1,0 +1,62 @@
+// Kept copies, of all volumes or of one.
+
+import { download, part, post } from "../../core/api.js";
+import { bytes } from "../../core/format.js";
+import { html, useState } from "../../core/html.js";
+import { useRows } from "../../core/live.js";
+import { NAMESPACE, NODE, actions, code, since } from "../../parts/columns.js";
+import { inNamespace } from "../../parts/command.js";
+import { Action, Delete } from "../../parts/dialog.js";
+import { Field } from "../../parts/form.js";
+import { Panel } from "../../parts/page.js";
+import { Empty, Status } from "../../parts/state.js";
+import { Table } from "../../parts/table.js";
+
+/** @type {import("../../parts/table.js").Column[]} */
+const COLUMNS = [
+  code("Copy", "id"),
+  { title: "Volume", value: (copy) => copy.volume },
+  { title: "Status", value: (copy) => copy.status, show: (copy) => html`<${Status} of=${copy.status} tone=${copy.status === "present" ? "quiet" : "bad"} why=${copy.reason} />` },
+  NODE,
+  { title: "Size", value: (copy) => copy.bytes, show: (copy) => (copy.bytes === null ? "" : bytes(copy.bytes)), number: true },
+  since("Changed", "changed_at"),
+  since("Kept", "kept_at"),
+];
+const ACTIONS = actions((copy) => html`<${RowActions} copy=${copy} />`);
+const idOf = (/** @type {any} */ copy) => copy.id;
+
+export function KeptCopies() {
+  const { rows, error } = useRows("/kept-copies");
+  return html`<${Table} label="kept copies" rows=${rows} error=${error} columns=${[...COLUMNS, NAMESPACE, ACTIONS]} id=${idOf}
+    empty=${html`<${Empty} title="No kept copies."><p>Data that a volume no longer uses is listed here until you restore or delete it, such as that on a machine which returns after a restore.</p><//>`} />`;
+}
+
+/** The panel of a volume's page; nothing if the volume has no kept copies. @param {{volume: any}} props */
+export function KeptCopiesOf({ volume }) {
+  const rows = useRows("/kept-copies").rows?.filter((copy) => copy.volume === volume.name && copy.namespace === volume.namespace);
+  if (!rows?.length) return null;
+  return html`<${Panel} title="Kept copies"><${Table} plain label="kept copies" rows=${rows} columns=${[COLUMNS[0], ...COLUMNS.slice(2), ACTIONS]} id=${idOf} /><//>`;
+}
+
+/** @param {{copy: any}} props */
+function RowActions({ copy }) {
+  const { id, namespace } = copy;
+  const where = inNamespace(namespace);
+  const path = `/kept-copies/${part(id)}`;
+  const file = `${copy.volume}-${id}.backup`;
+  const away = copy.status !== "present";
+  const [volume, setVolume] = useState("");
+  const name = volume.trim();
+  return html`
+    <${Action} needs="GET /kept-copies/{copy_id}/backup" namespace=${namespace} label="Download" title=${`Download copy ${id}`} disabled=${away} command=${["volume", "kept", "backup", id, file, ...where]}
+      about="A compressed tar archive of its files." run=${() => download(`${path}/backup`, file)} done="The copy is saved as a file" />
+    <${Action} needs="POST /kept-copies/{copy_id}/restore" namespace=${namespace} label="Restore" title=${`Restore copy ${id}?`} disabled=${away}
+      command=${["volume", "kept", "restore", id, ...(name === copy.volume ? [] : ["--volume", name || "NAME"]), ...where]} opened=${() => setVolume(copy.volume)}
+      about=${`The volume gets the data of this copy, on node ${copy.node_id}. The data that it has now is not deleted: it becomes a kept copy. Stop the app that uses it first.`}
+      run=${() => post(`${path}/restore`, { volume: name })} done=${`${name} has the data of the copy`}>
+      <${Field} label="Volume" value=${volume} set=${setVolume} required hint="A new name creates a volume, and leaves the others as they are." />
+    <//>
+    <${Delete} needs="DELETE /kept-copies/{copy_id}" namespace=${namespace} what="copy" name=${id} command=${["volume", "kept", "delete", id, ...where]}
+      about=${`Its data on node ${copy.node_id} is lost. It may be the only copy of some changes to ${copy.volume}.`} path=${path} />
+  `;
+}

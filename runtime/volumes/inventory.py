@@ -1,0 +1,128 @@
+"""Compares the volumes of this node's engine with the cluster's records of copies. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from msgspec import Struct
+
+from consensus.commands import ClaimCopy
+from consensus.model.namespace import DEFAULT, split
+from consensus.model.volume import Volume
+from consensus.model.volume_copy import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
+from consensus.state import State
+from consensus.volume_copies import is_member, live_copy
+from runtime import labels
+from runtime.engine.base import VolumeState
+
+CREATED = "hivemind.volume-created"
+"""The label of an engine's volume with the time at which the cluster's volume was created, in Unix seconds."""
+NAMESPACE = "hivemind.volume-namespace"
+"""The label with the namespace of the volume. Copies from before feature level 4 lack it."""
+IDENTIFIED = "hivemind.volume-identified"
+"""The value is always ``yes``, on copies that were created for a record. No others can have their names."""
+
+
+class Findings(Struct, kw_only=True):
+    """What the node has to do, and to tell the cluster.
+
+    Attributes:
+        claims: for copies from before feature level 4 that are in use.
+        present, absent: as in ReportCopies.
+        kept: all copies that this node keeps, without their sizes.
+        discarded: the orders to remove copies that still exist.
+    """
+
+    claims: list[ClaimCopy] = []
+    present: list[CopyName] = []
+    absent: list[CopyName] = []
+    kept: list[FoundCopy] = []
+    discarded: list[DiscardedCopy] = []
+
+
+def compare(
+    state: State, volumes: Mapping[str, VolumeState], *, cluster_id: str, node_id: str, inherited: Collection[str]
+) -> Findings:
+    """Compare the records with the engine.
+
+    Args:
+        state: must not be newer than `volumes`, or a copy that was created in between would count as absent.
+        volumes: by engine name, those that have data of local volumes of any node or cluster.
+        inherited: the names of the volumes that the engine had when the daemon started.
+    """
+    findings = Findings()
+    used = set()
+    for live in state.live_copies.values():
+        name, exists = CopyName(live.volume, live.engine_name), live.engine_name in volumes
+        if live.node_id == node_id:
+            used.add(live.engine_name)
+            if exists and live.status != "present":
+                findings.present.append(name)
+            elif not exists and live.status == "present":
+                findings.absent.append(name)
+        elif live.status != "missing" and is_member(state, live.node_id):
+            used.add(live.engine_name)
+    for unused in (*state.kept_copies.values(), *state.discarded_copies.values()):
+        if unused.node_id == node_id and unused.engine_name not in volumes:
+            findings.absent.append(CopyName(unused.volume, unused.engine_name))
+    for engine_name in sorted(volumes.keys() - used):
+        found, key = volumes[engine_name], copy_id(engine_name)
+        known = state.kept_copies.get(key) or state.discarded_copies.get(key)
+        if known is None or not is_member(state, known.node_id):
+            if labels.is_own(found.labels, cluster_id, node_id) and is_legacy_data(state, found, node_id):
+                findings.claims.append(ClaimCopy(found.labels[labels.VOLUME], node_id, engine_name))
+            elif reason := _reason(state, found, cluster_id, node_id, engine_name in inherited):
+                findings.kept.append(_found(state, found, reason))
+        elif known.node_id != node_id:
+            continue
+        elif isinstance(known, DiscardedCopy):
+            findings.discarded.append(known)
+        else:
+            findings.kept.append(report_of(known, known.reason))
+    return findings
+
+
+def report_of(copy: KeptCopy | DiscardedCopy, reason: KeptReason) -> FoundCopy:
+    """Says that the node keeps a copy which the cluster has a record of."""
+    return FoundCopy(volume=copy.volume, namespace=copy.namespace, engine_name=copy.engine_name, reason=reason)
+
+
+def is_legacy_data(state: State, found: VolumeState, node_id: str) -> bool:
+    """Whether `found`, a volume of the node, is what its containers have mounted before feature level 4."""
+    volume = state.volumes.get(found.labels[labels.VOLUME])
+    if volume is None or volume.type != "local" or IDENTIFIED in found.labels:
+        return False
+    if live_copy(state, volume.name, node_id) is not None:
+        return False
+    return volume.node_id == node_id or (not is_former(volume, found) and _is_on_each_node(state, volume.name))
+
+
+def is_former(volume: Volume, found: VolumeState) -> bool:
+    """Whether `found` was made for an earlier volume with the name of `volume`."""
+    return found.labels.get(CREATED, repr(volume.created_at_s)) != repr(volume.created_at_s)
+
+
+def _is_on_each_node(state: State, name: str) -> bool:
+    specs = (app.spec for app in state.apps.values() if app.spec.is_global)
+    return any(mount.may_mean(name) for spec in specs for mount in spec.all_volumes)
+
+
+def _reason(state: State, found: VolumeState, cluster_id: str, node_id: str, inherited: bool) -> KeptReason | None:
+    """Why this node keeps a copy that has no record; None if another daemon on the engine may answer for it."""
+    cluster, owner = found.labels.get(labels.CLUSTER), found.labels.get(labels.NODE, "")
+    if cluster != cluster_id:
+        return "former_cluster" if state.cluster is not None and cluster in state.cluster.earlier_ids else None
+    if owner == node_id:
+        return "unknown"
+    if not is_member(state, owner):
+        return "former_node"
+    # Either a new machine has taken this machine's former name, or the member shares the engine. In the second case
+    # its copies lack a record only while it fills or claims them.
+    return "former_node" if inherited and not is_legacy_data(state, found, owner) else None
+
+
+def _found(state: State, found: VolumeState, reason: KeptReason) -> FoundCopy:
+    name = found.labels[labels.VOLUME]
+    volume = state.volumes.get(name)
+    namespace = found.labels.get(NAMESPACE) or split(name)[0] or (DEFAULT if volume is None else volume.namespace)
+    return FoundCopy(volume=name, namespace=namespace, engine_name=found.name, reason=reason)

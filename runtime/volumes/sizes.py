@@ -1,0 +1,29 @@
+"""Measures a kept copy. The function blocks, so call it in a worker thread."""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from consensus.model.volume_copy import CopySize
+from runtime.volumes.archive import contents
+
+
+def measure(root: Path) -> CopySize | None:
+    """The contents of `root` and their newest modification; None if the daemon cannot read them."""
+    try:
+        counted, changed_at_s = contents(root), root.stat().st_mtime
+        folders = [str(root)]
+        while folders:
+            with suppress(FileNotFoundError, NotADirectoryError), os.scandir(folders.pop()) as entries:
+                for entry in entries:
+                    with suppress(FileNotFoundError):
+                        changed_at_s = max(changed_at_s, entry.stat(follow_symlinks=False).st_mtime)
+                    if entry.is_dir(follow_symlinks=False):
+                        folders.append(entry.path)
+    except OSError:
+        return None
+    # Programs may give their files any time, also one that no calendar has.
+    return CopySize(counted.size_bytes, counted.files, max(0.0, min(changed_at_s, time.time())))

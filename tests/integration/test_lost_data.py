@@ -1,0 +1,73 @@
+"""The manual's page on failed machines, typed on real daemons."""
+
+from __future__ import annotations
+
+import shutil
+import tarfile
+from pathlib import Path
+from typing import Any
+
+from tests.hivemind.manual.followed import pages
+from tests.hivemind.manual.reader import Reader
+from tests.support.cluster import Cluster
+from tests.support.waiting import wait_until
+
+GIVEN = """
+hivemind volume create data --node node-3 -n shop
+hivemind run --name db -n shop -v data:/data hivemind/whoami
+"""
+
+
+def test_the_machine_with_the_database_dies_and_returns(tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    home.mkdir()
+    (page,) = pages(["lost-data"])
+    _, died, returned, missing, _ = page.read_text().split("\n## ")
+    words: dict[str, str] = {}
+
+    with Cluster(data_dir=tmp_path / "cluster") as cluster:
+        reader, third = Reader(cluster, home, words), cluster.node(3)
+
+        def follow(text: str, given: str = "") -> None:
+            (tmp_path / page.name).write_text(text)
+            reader.follow(tmp_path / page.name, given)
+
+        def get(path: str) -> Any:
+            with cluster.client(1) as client:
+                return client.get(f"/api{path}", params={"namespace": "shop"}).json()["data"]
+
+        def directory(node_id: str) -> Path:
+            (found,) = cluster.data_dir.glob(f"*/engine/volumes/*-{node_id}-data-*/data")
+            return found
+
+        def container(status: str) -> Any:
+            return next((each for each in get("/containers")["containers"] if each["status"] == status), None)
+
+        follow("", GIVEN)
+        (directory(third.name) / "yesterday").touch()
+        follow("", "hivemind volume backup data data.backup -n shop")
+        (directory(third.name) / "today").touch()
+        third.kill9()
+        wait_until(lambda: get("/volumes/data")["status"] == "unreachable", 60, "the loss of the node")
+        follow(died)
+        other = wait_until(lambda: container("running"), 60, "the database on another node")["node_id"]
+        assert [path.name for path in directory(other).iterdir()] == ["yesterday"]
+
+        third.start()
+        wait_until(lambda: get("/kept-copies")["kept_copies"][0]["files"] == 2, 60, "the report of the kept copy")
+        words["3f9a1c07be42"] = get("/kept-copies")["kept_copies"][0]["id"]
+        follow(returned.replace("today.backup", "today.backup --compression gzip"))
+        with tarfile.open(home / "today.backup") as archive:
+            assert {Path(name).name for name in archive.getnames()} >= {"today", "yesterday"}
+        assert wait_until(lambda: container("running"), 60, "the database at home")["node_id"] == third.name
+        assert [copy["node_id"] for copy in get("/kept-copies")["kept_copies"]] == [other]
+
+        follow("", "hivemind stop db -n shop")
+        shutil.rmtree(directory(third.name).parent)
+        with cluster.client(1) as client:
+            client.post("/api/scale", json={"name": "shop/db", "replicas": 1}).raise_for_status()
+        waiting = wait_until(lambda: container("failed"), 60, "the replica's message")
+        assert "`hivemind volume reset data -n shop`" in waiting["message"]
+        follow(missing)
+        wait_until(lambda: container("running"), 60, "the start on an empty volume")
+        assert not list(directory(third.name).iterdir())
