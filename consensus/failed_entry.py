@@ -19,7 +19,7 @@ class FailedEntry(Struct, frozen=True, kw_only=True):
     """An entry whose application raised an error.
 
     Attributes:
-        command_id: None if the entry cannot be decoded.
+        command_id: None if not even that can be decoded.
         command: the command's type, with the name of its object and the user who gave it, as far as it has them.
         error: the error's type and the place in the program that raised it.
         is_newer: whether a newer version wrote the entry. Then the node needs an upgrade, and the entry is sound.
@@ -35,22 +35,42 @@ class FailedEntry(Struct, frozen=True, kw_only=True):
         return f"cannot apply entry {self.index} ({self.command}): {self.error}"
 
 
-def describe_failure(index: int, entry: Entry | None, error: Exception) -> FailedEntry:
-    """Describe the failure of the entry at `index`. `entry` is None if it could not be decoded."""
-    if entry is None and isinstance(error, msgspec.DecodeError):
+class _Tag(Struct, frozen=True):
+    type: str
+
+
+class _Head(Struct, frozen=True):
+    """What can be read of an entry whose command has a value that its type does not allow."""
+
+    id: CommandId
+    command: _Tag
+
+
+def describe_failure(index: int, entry: Entry | bytes, error: Exception) -> FailedEntry:
+    """Describe the failure of the entry at `index`. `entry` is its encoding if it could not be decoded."""
+    if isinstance(entry, bytes) and isinstance(error, msgspec.DecodeError):
         # These messages name types and fields, and of values only tags and those of enums.
         reason = str(error)
     else:
         place = traceback.extract_tb(error.__traceback__)[-1]
         file = "/".join(Path(place.filename).parts[-2:])
         reason = f"{type(error).__name__} in {place.name} at {file}:{place.lineno}"
+    command_id, command = _read_head(entry) if isinstance(entry, bytes) else (entry.id, _describe_command(entry))
     return FailedEntry(
         index=index,
-        command_id=None if entry is None else entry.id,
-        command="unknown command" if entry is None else _describe_command(entry),
+        command_id=command_id,
+        command=command,
         error=reason,
         is_newer=isinstance(error, NewerEntry),
     )
+
+
+def _read_head(data: bytes) -> tuple[CommandId | None, str]:
+    try:
+        head = msgspec.msgpack.decode(data, type=_Head)
+    except msgspec.DecodeError:
+        return None, "unknown command"
+    return head.id, head.command.type[:_NAME_LENGTH]
 
 
 def _describe_command(entry: Entry) -> str:

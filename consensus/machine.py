@@ -78,7 +78,8 @@ class Machine:
         self.events = EventLog()
         self.watch = Watch()
         self.failed_entry: FailedEntry | None = None
-        self._applying: Entry | None = None
+        self._applying: Entry | bytes = b""
+        """The entry that is being applied; its encoding until it is decoded."""
         self.fingerprint = Fingerprint()
         self.checkpoints: dict[int, bytes] = {}
         self._sessions: dict[str, _Session] = {}
@@ -145,7 +146,7 @@ class Machine:
         """As `apply`. The state changes in the last step; no other entry may be applied in between."""
         if self.fault is not None:
             return conflict(self.fault)
-        before, self._applying = self.state, None
+        before, self._applying = self.state, data[1:]
         try:
             outcome = yield from self._apply(index, data)
         except Exception as error:
@@ -166,6 +167,7 @@ class Machine:
                 self.index = index
                 self._fingerprint(previous, data, None, self.fingerprint.rows)
                 return Done()
+            self._applying = whole
             item = decode_entry(whole)
         self._applying, before, written = item, self.state, self._written
         written.clear()

@@ -11,6 +11,7 @@ from consensus.draft import Draft
 from consensus.entry import CommandId
 from consensus.events import History
 from consensus.fingerprint import Fingerprint, rows_of
+from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.cluster import Cluster
 from consensus.model.join_token import JoinToken
 from consensus.model.node import RemovedNode
@@ -54,6 +55,9 @@ def restored(image: Image, cluster: Cluster, *, admin: User | None, time_s: floa
     # A new node may get the name of an old one, and would count as a holder.
     for held in image.state.cluster_images.values():
         draft.put(replace(held, versions=[replace(version, holders=[]) for version in held.versions]))
+    # Only the old node could have ended these, and until then no container would mount the volume.
+    for volume in image.state.volume_adoptions:
+        draft.delete(VolumeAdoption, volume)
     volume_copy.forget_cluster(draft, before.id)
     if admin is not None:
         known = draft.state.users.get(admin.id)

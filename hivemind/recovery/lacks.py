@@ -58,7 +58,8 @@ def _describe_volume(state: State, volume: Volume) -> Lack:
         words: tuple[str, ...] = ("volume backup-schedule restore", names[0], "--node", "NODE")
     else:
         words = ("volume restore", name, "FILE", "--node", "NODE")
-    return Lack(what, _command(*words, namespace=volume.namespace))
+    kept = _command("volume kept", "ls", namespace=volume.namespace)
+    return Lack(what, f"{_command(*words, namespace=volume.namespace)}    # or, if its machine joins again: {kept}")
 
 
 def list_lost_with_identity(state: State) -> Iterator[Lack]:

@@ -108,6 +108,16 @@ def test_a_skipped_entry_takes_its_repetitions_and_nothing_else(tmp_path: Path) 
     assert (apps_of(replayed.machine), replayed.failed) == (["after", "before", "between"], [])
 
 
+def test_an_entry_that_cannot_be_decoded_is_named_and_skipped(tmp_path: Path) -> None:
+    """Released versions wrote such entries for some requests."""
+    broken = logged(3, c.AssignNamespace(tenant_id="shop", namespace="No Name"))
+    node = make_node(tmp_path, [*HEALTHY, *broken, *broken, *deployed(4, "after")])
+    assert "cannot apply entry 4 (AssignNamespace): Expected `str` matching" in run("inspect", node).stderr
+    assert run("skip-entry", 4, "--from", node).exit_code == 0
+    replayed = replay_entries(*raft_files.read(node / "raft"))
+    assert (apps_of(replayed.machine), replayed.failed) == (["after", "before"], [])
+
+
 def test_an_entry_in_several_parts_is_skipped(tmp_path: Path) -> None:
     parts = deployed(3, "poison", **{f"V{number}": "x" * 10_000 for number in range(30)})
     node = make_node(tmp_path, [*HEALTHY, *parts, *deployed(4, "after")])

@@ -12,11 +12,12 @@ from immutables import Map
 from msgspec.structs import fields, replace
 
 from consensus import commands as c
+from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.backup import BackupResult
 from consensus.model.cluster import Cluster
 from consensus.model.node import Taint
 from consensus.raft.snapshot import SnapshotHeader, write_snapshot
-from consensus.restoring import RENEWED
+from consensus.restoring import RENEWED, restored
 from consensus.snapshot import KEYED_TABLES
 from consensus.state import State
 from hivemind.cli.main import cli
@@ -46,18 +47,27 @@ def test_an_interrupted_restore_is_repeated(tmp_path: Path, monkeypatch: pytest.
         restore(backup, data_dir, node_id="n1")
 
 
-OF_THE_BACKUP = {"network"}
-"""The fields of the cluster's row that are settings."""
+OF_THE_BACKUP = {"network", "earlier_ids"}
+"""The fields of the cluster's row that a restore carries over."""
 KEPT = {
-    *("apps", "services", "volumes", "users", "api_keys", "revoked_tokens", "roles", "groups", "alerts", "audit"),
+    *("apps", "services", "volumes", "users", "api_keys", "revoked_tokens", "roles", "groups", "audit"),
     *("once", "deployments", "priority_classes", "network_policies", "settings", "jobs", "runs", "backup_schedules"),
     *("secrets", "secret_versions", "secret_accesses", "data_keys", "config_files", "config_versions", "specs"),
     *("image_policies", "image_scans", "tenants", "pipelines", "pipeline_runs", "pipeline_notices", "silences"),
     *("alert_receivers", "sent_alerts", "cloud_providers", "cloud_machines", "node_pools", "pool_reports"),
-    "acme_accounts",
+    *("acme_accounts", "app_volumes"),
 }
-EMPTIED = {"nodes", "removed_nodes", "moves", "join_tokens"}
-CHANGED = {"tasks", "certificates", "cluster_images"}
+EMPTIED = {
+    "nodes",
+    "removed_nodes",
+    "moves",
+    "join_tokens",
+    "task_volumes",
+    "volume_adoptions",
+    "kept_copies",
+    "discarded_copies",
+}
+CHANGED = {"tasks", "certificates", "cluster_images", "live_copies", "alerts"}
 
 
 def restore_stored(folder: Path, *, with_key: bool = True) -> tuple[Restoration, State]:
@@ -72,7 +82,7 @@ def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
     before, after = stored.read_backup(stored.NEWEST).state.cluster, restore_stored(tmp_path)[1].cluster
     assert before is not None
     assert after is not None
-    assert after.network == before.network
+    assert (after.network, after.earlier_ids) == (before.network, (before.id,))
     assert (after.network.encryption, after.network.service_range) == ("wireguard", "10.98.0.0/16")
     assert after.network.ranges == ("10.99.0.0/16", "10.97.0.0/16")
     for field in fields(Cluster):
@@ -91,6 +101,10 @@ def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
     for name, row in after.certificates.items():
         assert row.issued == (None if row.source == "cluster" else before.certificates[name].issued)
     assert [version.holders for row in after.cluster_images.values() for version in row.versions] == [[]]
+    assert {(row.volume, row.status) for row in after.live_copies.values()} == {
+        (name, "missing") for name in before.volumes
+    }
+    assert set(after.alerts) > set(before.alerts), "the missing volumes are announced"
 
     def slots(state: State) -> set[tuple[str, int]]:
         return {(task.app, task.slot) for task in state.tasks.values() if task.wanted and not task.run}
@@ -99,10 +113,16 @@ def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
     assert {task.node_id for task in after.tasks.values()} == {None}
 
 
+def test_no_volume_waits_for_an_adoption_by_an_old_node() -> None:
+    image = stored.read_backup(stored.NEWEST)
+    state = replace(image.state, volume_adoptions=Map(data=VolumeAdoption("data", "old-1", "0123abcd")))
+    assert not restored(replace(image, state=state), CLUSTER, admin=None, time_s=1.0).state.volume_adoptions
+
+
 def test_a_restore_lists_what_the_cluster_lacks_with_commands_that_exist(tmp_path: Path) -> None:
     assert restore_stored(tmp_path / "with-key")[0].unreadable == []
     done, _ = restore_stored(tmp_path, with_key=False)
-    commands = {lack.command for lack in (*done.lacks, *done.unreadable)}
+    commands = {lack.command.partition("    #")[0] for lack in (*done.lacks, *done.unreadable)}
     assert commands >= {
         "hivemind volume restore data-volume FILE --node NODE",
         "hivemind volume restore shop-data FILE --node NODE -n shop",
@@ -125,7 +145,7 @@ def test_a_recovery_lists_only_what_other_nodes_had() -> None:
     schedule = state.backup_schedules["nightly"]
     good = replace(schedule, last_good=BackupResult(number=1, node_id="old-1", started_at_s=1, ended_at_s=2))
     state = replace(state, nodes=state.nodes.set("old-1", node), backup_schedules=Map(nightly=good))
-    commands = {lack.command for lack in list_lost_with_nodes(state, ["other"])}
+    commands = {lack.command.partition("    #")[0] for lack in list_lost_with_nodes(state, ["other"])}
     assert commands >= {
         "hivemind node label NODE 'disk=fast ssd'",
         "hivemind node taint NODE gpu:NoSchedule",
