@@ -98,6 +98,28 @@ def test_a_stack_keeps_its_data(cluster: LabCluster, tmp_path: Path) -> None:
     wait_until(lambda: not any(map(_volumes, cluster.lab.hosts)), 120, "engines without volumes")
 
 
+def test_a_lost_node_keeps_the_data_that_its_replica_left(cluster: LabCluster) -> None:
+    run = command_line(cluster, 1)
+    app = ("--name", "cache", "--image", "redis:local", "--node-affinity", f"node.id != {cluster.node(1).name}")
+    assert "anonymous volume" in run("deploy", *app).output
+
+    def redis(*command: str, on: list[int] | None = None) -> str:
+        (container,) = cluster.wait_running(1, "cache", 1, on=on)
+        return cluster.cli(1, "container", "exec", container["id"], "--", "redis-cli", *command).stdout.strip()
+
+    assert (redis("set", "order", "42"), redis("save")) == ("OK", "OK")
+    (volume,) = cluster.get(1, "/volumes")["volumes"]
+    lost = cluster.number_of(volume["node_id"])
+    cluster.node(lost).host.kill_host()
+    assert redis("exists", "order", on=[5 - lost]) == "0"
+    wait_until(lambda: f"{volume['name']} on {volume['node_id']}" in str(cluster.get(1, "/alerts")), 60, "the alert")
+    cluster.restart_host(lost)
+    cluster.wait_ready(cluster.numbers)
+    named = run("app", "update", "cache", "-v", f"{volume['name']}:/data")
+    assert named.exit_code == 0, named.output
+    assert redis("get", "order", on=[lost]) == "42"
+
+
 def _volumes(host: Any) -> list[str]:
     return [volume["Name"] for volume in host.engine.call("GET", "/volumes")["Volumes"] or ()]
 
