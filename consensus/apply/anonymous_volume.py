@@ -30,6 +30,7 @@ from consensus.model.volume import Volume
 from consensus.names import new_key
 from consensus.namespaces import homes
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
+from consensus.volume_copies import live_copy
 from consensus.writers import is_of_app
 
 _LONGEST_PREFIX = 44
@@ -89,7 +90,9 @@ def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
     for path, source in sorted(command.sources.items()):
         if (command.container, path) not in known:
             mounts.append(_create(draft, task, command.container, path))
-            draft.put(VolumeAdoption(mounts[-1].volume, command.node_id, source))
+            copy = live_copy(draft.state, mounts[-1].volume, command.node_id)
+            assert copy is not None
+            draft.put(VolumeAdoption(copy.volume, command.node_id, source, copy.line))
     _put_task_mounts(draft, task, mounts)
     app = draft.state.apps.get(task.app)
     if not mounts or app is None or not is_of_app(app, task):

@@ -76,11 +76,14 @@ class VolumeAdoption(Struct, frozen=True):
 
     Containers of versions before feature level 4 have such volumes. The node copies the data when the container is
     gone, and then deletes this row. Until then, no new container mounts `volume`.
+
+    `line` is that of the volume's empty `LiveCopy`. If it has changed, a user has given the volume other data.
     """
 
     volume: str
     node_id: str
     source: str
+    line: str
 
 
 def slot_key(task: Task) -> str:

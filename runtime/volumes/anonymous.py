@@ -32,6 +32,7 @@ from consensus.model.volume_data import VolumeBusy, VolumeError
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import Refusal
 from consensus.proposer import Proposer
+from consensus.volume_copies import live_copy
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeNotFound
@@ -237,8 +238,12 @@ class AnonymousVolumes:
             raise VolumeBusy("a container still has it")
         # If the volume does not exist, a user has deleted it, and with it the data.
         if name in self._machine.state.volumes:
-            source = await self._source(adoption)
+            source = await self._source(adoption) if self._is_unchanged(adoption) else None
             with self._volumes.uses.starting([name]):
+                if source is None or not self._is_unchanged(adoption):
+                    log.warning("engine_volumes_left", volume=name, source=adoption.source, reason="it got other data")
+                    await self._propose(EndVolumeAdoption(self._node_id, name))
+                    return
                 target = await self._volumes.engine_volume(name)
                 await copy_volume(self._engine, source, target, self._own)
             # `docker volume prune` may have removed the source during the copy.
@@ -247,6 +252,11 @@ class AnonymousVolumes:
         with suppress(VolumeNotFound):
             await self._engine.remove_volume(adoption.source)
         log.info("volume_adopted", volume=name, source=adoption.source)
+
+    def _is_unchanged(self, adoption: VolumeAdoption) -> bool:
+        """Whether no user has restored, reset or moved the volume since its adoption."""
+        copy = live_copy(self._machine.state, adoption.volume, self._node_id)
+        return copy is not None and copy.line == adoption.line
 
     async def _source(self, adoption: VolumeAdoption) -> VolumeState:
         for volume in await self._engine.list_volumes({}):

@@ -6,6 +6,7 @@ has had, and two must never write to one volume. A failure prints its seed.
 
 from __future__ import annotations
 
+import errno
 import os
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -29,6 +30,7 @@ from consensus.model.node import NodeStatus, Taint
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Recorded, Refusal
+from runtime.volumes import engine_copy
 from tests.consensus.making import ADMIN, CLUSTER
 from tests.sim.data_world import DATA, DataWorld
 
@@ -298,6 +300,34 @@ async def test_containers_of_released_versions_keep_their_data(
         state = world.machine.state
         assert not state.volume_adoptions
         assert sum(len(node.engine.volumes) for node in world.nodes.values()) == len(state.volumes)
+
+
+@pytest.mark.parametrize("restored", [False, True])
+async def test_a_copy_that_fails_starts_nothing_and_deletes_nothing(
+    restored: bool, tmp_path: Path, autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If a user restores the volume meanwhile, the late copy must not overwrite it."""
+
+    def full_disk(source: Path, target: Path) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    async with running(tmp_path, SHAPES["one replica"], level=ANONYMOUS_VOLUMES - 1) as world:
+        await _upgrade(world)
+        await trio.sleep(1)
+        with monkeypatch.context() as patch:
+            patch.setattr(engine_copy, "copy_contents", full_disk)
+            await restart(world)
+            await trio.sleep(120)
+            (task,) = world.machine.state.tasks.values()
+            assert "No space left on device" in task.message
+            assert (len(world.starts), world.stored_rows()) == (1, {"row-0"})
+            if restored:
+                (copy,) = world.machine.state.live_copies.values()
+                await accept(world, c.RenewCopy(copy.volume, copy.node_id, copy.engine_name))
+                Path(home(world).engine.volumes[copy.engine_name].path, "rows").write_text("restored")
+        await world.settle()
+        assert world.starts[-1].found == ["restored" if restored else "row-0"]
+        assert "row-0" in world.stored_rows()
 
 
 @pytest.mark.parametrize("seed", range(4))

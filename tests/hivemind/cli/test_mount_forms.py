@@ -1,4 +1,4 @@
-"""The short forms of anonymous volumes in flags and app files."""
+"""Anonymous volumes in flags and app files, and the warning about them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,11 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from consensus.commands import ClaimAnonymousVolumes
 from hivemind.cli.mount_forms import MOUNT_OPTIONS, add_mounts, expand_mounts
+from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
+
+__all__ = ["bridge", "hivemind", "world"]
 
 
 def with_flags(body: dict[str, Any], *flags: str) -> dict[str, Any]:
@@ -37,3 +41,10 @@ def test_an_app_file_has_both_forms() -> None:
     body = {"volumes": ["/data"], "anonymous_volumes": ["/logs"]}
     expand_mounts(body)
     assert body == {"volumes": [], "anonymous_volumes": ["/logs", "/data"]}
+
+
+async def test_a_wait_warns_of_volumes_that_only_the_node_has_found(world: Any, hivemind: Hivemind) -> None:
+    (task_id,) = await world.deploy("db", replicas=1, image="postgres")
+    assert "warning" not in (await hivemind("wait", "db")).output
+    await world.propose(ClaimAnonymousVolumes("node-1", task_id, "", ["/rows"]))
+    assert (await hivemind("wait", "db")).output.count("warning: app 'db' has its data at /rows") == 1
