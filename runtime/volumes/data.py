@@ -31,7 +31,7 @@ from runtime.engine.errors import EngineError
 from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.directories import copy_contents, replace_contents
-from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.provider import VolumeProvider, made_whole
 from runtime.volumes.thread_streams import ThreadReader
 
 log = structlog.get_logger()
@@ -138,7 +138,7 @@ class VolumeData:
             else:
                 found = await self._provider.existing(name)
         if found is not None:
-            return found
+            return await made_whole(name, found)
         state = self._provider.state()
         volume, copy = state.volumes.get(name), live_copy(state, name, self._node_id)
         if engine_name or volume is None or copy is None or copy.status == "new":

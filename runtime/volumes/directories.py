@@ -1,17 +1,20 @@
 """Replaces a volume's directory atomically. The functions block, so call them in a worker thread.
 
 The new directory is filled beside the old one, and then exchanged with it (renameat2(2), RENAME_EXCHANGE). So a crash
-leaves the volume with either its old or its new contents, never a mixture.
+leaves the volume with either its old or its new contents, never a mixture. A directory with a quota of its own cannot
+be exchanged. It is overwritten after its contents were copied aside, and `undo_interrupted` returns them after a crash.
 """
 
 from __future__ import annotations
 
 import ctypes
 import errno
+import fcntl
 import os
 import secrets
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
 
@@ -22,7 +25,10 @@ from runtime.volumes.attributes import attributes, set_attributes
 
 T = TypeVar("T")
 _PREFIX = ".hivemind-new-"
+_UNDO = ".hivemind-undo"
+"""A complete copy of the old contents. While it exists, the directory may be a mixture."""
 _BEFORE = ".hivemind-before-"
+"""Such copies of earlier versions, which may be incomplete. They stay until the directory is replaced again."""
 _AT_FDCWD = -100
 _RENAME_EXCHANGE = 2
 _COPIED_BYTES = 1 << 30
@@ -35,8 +41,8 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
     If `fill` raises, `directory` is unchanged. Raises OSError.
     """
     remove_left_over(directory)
-    new = directory.parent / f"{_PREFIX}{secrets.token_hex(4)}"
-    new.mkdir(mode=0o700)
+    undo_interrupted(directory)
+    new = _new_beside(directory)
     try:
         # Archives that others made may have no entry for the directory itself.
         _describe(str(new), directory.stat(), {})
@@ -48,6 +54,22 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
     finally:
         remove_tree(new)
     return result
+
+
+def is_interrupted(directory: Path) -> bool:
+    """Whether `directory` may be a mixture of old and new contents. Quick enough for the event loop."""
+    return os.path.exists(directory.parent / _UNDO)
+
+
+def undo_interrupted(directory: Path) -> None:
+    """Bring the old contents back if a daemon was killed while it copied new ones over them. Raises OSError.
+
+    Call it before anything reads or mounts `directory`.
+    """
+    if is_interrupted(directory):
+        with _locked(directory):
+            if is_interrupted(directory):
+                _undo(directory)
 
 
 def remove_left_over(directory: Path) -> None:
@@ -144,29 +166,63 @@ def _take_place(new: Path, directory: Path) -> None:
 
 
 def _copy_over(new: Path, directory: Path) -> None:
-    """Replace the contents of `directory` by copies. If that fails, such as for a full quota, the old ones return.
-
-    This is not atomic: after a crash, the old contents are beside `directory`, until it is replaced again.
-    """
-    before = directory.parent / f"{_BEFORE}{secrets.token_hex(4)}"
-    before.mkdir(mode=0o700)
+    """Replace the contents of `directory` by copies. If that fails, such as for a full quota, the old ones return."""
+    before = _new_beside(directory)
     try:
         copy_contents(directory, before)
         os.sync()
-    except BaseException:
+        with _locked(directory):
+            before.rename(directory.parent / _UNDO)
+            durable.sync_directory(directory.parent)
+            try:
+                _overwrite(directory, new)
+            except BaseException:
+                _undo(directory)
+                raise
+            _drop_undo(directory)
+    finally:
         remove_tree(before)
-        raise
-    try:
-        _empty(directory)
-        copy_contents(new, directory)
-        os.sync()
-    except BaseException:
-        _empty(directory)
-        copy_contents(before, directory)
-        remove_tree(before)
-        raise
     for old in directory.parent.glob(f"{_BEFORE}*"):
         remove_tree(old)
+
+
+def _overwrite(directory: Path, source: Path) -> None:
+    _empty(directory)
+    copy_contents(source, directory)
+    os.sync()
+
+
+def _undo(directory: Path) -> None:
+    _overwrite(directory, directory.parent / _UNDO)
+    _drop_undo(directory)
+
+
+def _drop_undo(directory: Path) -> None:
+    """Rename it first: half of the old contents must never return."""
+    dropped = (directory.parent / _UNDO).rename(_name_beside(directory))
+    durable.sync_directory(directory.parent)
+    remove_tree(dropped)
+
+
+def _name_beside(directory: Path) -> Path:
+    return directory.parent / f"{_PREFIX}{secrets.token_hex(4)}"
+
+
+def _new_beside(directory: Path) -> Path:
+    new = _name_beside(directory)
+    new.mkdir(mode=0o700)
+    return new
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    """Keep other threads from undoing a replacement that is under way, or that is being undone."""
+    descriptor = os.open(directory.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def _empty(directory: Path) -> None:

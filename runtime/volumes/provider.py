@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import Callable, Collection, Iterable, Mapping
+from pathlib import Path
 
 import structlog
 import trio
@@ -23,6 +24,7 @@ from consensus.volume_copies import live_copy, missing_message, records_copies
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, InvalidSpec
+from runtime.volumes.directories import is_interrupted, undo_interrupted
 from runtime.volumes.inventory import CREATED, IDENTIFIED, NAMESPACE, is_legacy_data
 from runtime.volumes.mounts import driver_options, is_of_engine
 from runtime.volumes.uses import ALIVE, VolumeUses
@@ -85,10 +87,10 @@ class VolumeProvider:
         """
         volume = self.find(name)
         if not records_copies(self.state()):
-            return await self._provide_legacy(name)
+            return await made_whole(name, await self._provide_legacy(name))
         if volume is not None and volume.is_remote:
             return await self._create(name, self._unique_name(name, repr(volume.created_at_s)))
-        return await self._provide_copy(name)
+        return await made_whole(name, await self._provide_copy(name))
 
     async def check(self, engine_id: str, mounts: Iterable[VolumeMount]) -> None:
         """Check before a start that the container mounts the data of its local volumes.
@@ -233,6 +235,17 @@ class VolumeProvider:
                 log.warning("volume_without_quota", volume=name, size_bytes=volume.size_bytes, reason=str(error))
         del options["size"]
         return await self._engine.create_volume(engine_name, labels=own, options=options)
+
+
+async def made_whole(name: str, found: VolumeState) -> VolumeState:
+    """Return `found` after undoing a restore that a crash has left half done. Raises VolumeBusy if that fails."""
+    directory = Path(found.path)
+    if is_interrupted(directory):
+        try:
+            await trio.to_thread.run_sync(undo_interrupted, directory)
+        except OSError as error:
+            raise VolumeBusy(f"volume {name!r}: an interrupted restore cannot be undone: {error}") from error
+    return found
 
 
 def _with_data(volumes: Iterable[VolumeState]) -> dict[str, VolumeState]:

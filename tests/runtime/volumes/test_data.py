@@ -345,3 +345,15 @@ class TestQuota:
         one.world.feed.accepted(CreateVolume(volume))
         with pytest.raises(Exception, match="its size cannot be enforced on this node"):
             await one.directory("w")
+
+
+@pytest.mark.parametrize("user", ["container", "reader"])
+async def test_nothing_sees_the_mixture_of_an_interrupted_restore(nodes: tuple[Node, Node], user: str) -> None:
+    """The volume has a quota, so the killed daemon was copying over it. See test_directories.py."""
+    one, _ = nodes
+    directory = await one.directory("v")
+    (directory / "half").write_text("of the new contents")
+    (directory.parent / ".hivemind-undo").mkdir()
+    (directory.parent / ".hivemind-undo/rows").write_text("old")
+    await (one.directory("v") if user == "container" else one.data.usage("v"))
+    assert os.listdir(directory) == ["rows"]

@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 import socket
 import stat
+import sys
+from collections.abc import Callable
 from pathlib import Path
+from types import FrameType
+from typing import Any
 
 import pytest
 
@@ -87,6 +92,62 @@ def test_a_full_quota_leaves_the_old_contents(volume: Path, monkeypatch: pytest.
     with pytest.raises(OSError, match="quota exceeded"):
         replace_contents(volume, fill)
     assert (names(volume), names(volume.parent)) == (["old"], ["_data"])
+
+
+def tree(folder: Path) -> dict[str, str]:
+    return {str(path.relative_to(folder)): path.read_text() if path.is_file() else "" for path in folder.rglob("*")}
+
+
+def after_kills(volume: Path, work: Callable[[Path], object], folder: Path) -> list[Path]:
+    """Copies of the volume with what is beside it, for each state in which a kill could leave `work`."""
+    states: list[dict[str, str]] = []
+
+    def look(frame: FrameType, event: str, argument: object) -> Any:
+        if frame.f_code.co_filename not in (directories.__file__, shutil.__file__):
+            return None
+        if (state := tree(volume.parent)) not in states:
+            shutil.copytree(volume.parent, folder / str(len(states)))
+            states.append(state)
+        return look
+
+    before = sys.gettrace()
+    sys.settrace(look)
+    try:
+        work(volume)
+    finally:
+        sys.settrace(before)
+    return [folder / str(number) / volume.name for number in range(len(states))]
+
+
+@pytest.mark.parametrize("has_quota", [False, True])
+def test_a_kill_at_any_step_leaves_the_old_or_the_new_contents(
+    volume: Path, tmp_path: Path, has_quota: bool, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also if the next daemon is killed while it undoes the restore."""
+
+    def remove_stepwise(path: Path) -> None:
+        shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)
+
+    if has_quota:
+        request.getfixturevalue("own_quota")
+    monkeypatch.setattr(os, "sync", lambda: None)
+    monkeypatch.setattr(directories, "remove_tree", remove_stepwise)
+    (volume / "older").write_text("older")
+    old, new = tree(volume), {"new": "new", "sub": ""}
+    killed = after_kills(volume, lambda directory: replace_contents(directory, fill), tmp_path / "first")
+    mixed = [each for each in killed if tree(each) not in (old, new)]
+    assert bool(mixed) is has_quota
+    if mixed:
+        killed += after_kills(mixed[-1], directories.undo_interrupted, tmp_path / "second")
+    results = []
+    for each in killed:
+        directories.remove_left_over(each)
+        directories.undo_interrupted(each)
+        assert names(each.parent) == ["_data"]
+        results.append(tree(each))
+    assert [each for each in results if each not in (old, new)] == []
+    assert old in results
+    assert new in results
 
 
 def test_copies_keep_modes_links_and_times(tmp_path: Path) -> None:
