@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import BinaryIO
@@ -40,15 +40,16 @@ class DirectoryStore:
                 if entry.is_file(follow_symlinks=False) and not entry.name.endswith(_UNFINISHED)
             ]
 
-    async def clear(self, names: Sequence[str]) -> None:
+    async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         with self._store_errors():
-            await trio.to_thread.run_sync(self._clear)
+            await trio.to_thread.run_sync(self._clear, is_own)
 
-    def _clear(self) -> None:
+    def _clear(self, is_own: Callable[[str], bool]) -> None:
         self._check_root()
         self._folder.mkdir(mode=0o700, exist_ok=True)
         for left_over in self._folder.glob(f".*{_UNFINISHED}"):
-            left_over.unlink()
+            if is_own(left_over.name[1:].removesuffix(_UNFINISHED)):
+                left_over.unlink()
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
         unfinished = self._folder / f".{name}{_UNFINISHED}"

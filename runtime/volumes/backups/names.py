@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
 
 from msgspec import Struct
 
-from consensus.model.backup import Retention
+from consensus.model.backup import BackupSchedule, Retention
 from consensus.model.namespace import word
 
 _STAMP = "%Y%m%dT%H%M%SZ"
 _NAME = re.compile(
-    r"(?P<volume>.+)-(?P<stamp>\d{8}T\d{6}Z)-(?P<number>\d+)(?:\.(?P<line>[0-9a-f]{10}))?"
-    r"\.tar\.(?:zst|gz)(?P<sealed>\.sealed)?"
+    r"(?P<volume>.+)-(?P<stamp>\d{8}T\d{6}Z)-(?P<number>\d+)"
+    r"(?:\.(?P<owner>[0-9a-f]{6}))?(?:\.(?P<line>[0-9a-f]{10}))?\.tar\.(?:zst|gz)(?P<sealed>\.sealed)?"
 )
 _SUFFIXES = {"zstd": "zst", "gzip": "gz"}
 
@@ -24,6 +25,7 @@ class BackupName(Struct, frozen=True, kw_only=True):
 
     Attributes:
         began_s: in Unix seconds, without fractions.
+        owner: the result of `owner_mark` for the schedule that made it. Backups of older versions have "".
         line: the line of the data (`LiveCopy.line`). Backups of older versions have "".
     """
 
@@ -31,13 +33,25 @@ class BackupName(Struct, frozen=True, kw_only=True):
     volume: str
     began_s: float
     number: int
+    owner: str
     line: str
     sealed: bool
 
+    def may_be_of(self, owner: str) -> bool:
+        """Whether the schedule with the mark `owner` has made the backup, or an older version that left no mark."""
+        return self.owner in ("", owner)
 
-def backup_name(volume: str, *, began_s: float, number: int, compression: str, sealed: bool, line: str = "") -> str:
+
+def owner_mark(cluster_id: str, schedule: BackupSchedule) -> str:
+    """Tells a schedule's backups from those of other clusters and of earlier schedules that have the same target."""
+    return hashlib.sha256(f"{cluster_id} {schedule.created_at_s!r}".encode()).hexdigest()[:6]
+
+
+def backup_name(
+    volume: str, *, began_s: float, number: int, compression: str, sealed: bool, owner: str = "", line: str = ""
+) -> str:
     stamp = datetime.fromtimestamp(began_s, UTC).strftime(_STAMP)
-    parts = f"{word(volume)}-{stamp}-{number}", line, "tar", _SUFFIXES[compression], "sealed" if sealed else ""
+    parts = f"{word(volume)}-{stamp}-{number}", owner, line, "tar", _SUFFIXES[compression], "sealed" if sealed else ""
     return ".".join(filter(None, parts))
 
 
@@ -55,6 +69,7 @@ def parse_name(text: str) -> BackupName | None:
         volume=match["volume"],
         began_s=began.timestamp(),
         number=int(match["number"]),
+        owner=match["owner"] or "",
         line=match["line"] or "",
         sealed=match["sealed"] is not None,
     )

@@ -92,11 +92,11 @@ class S3Store:
             for item in page.get("Contents", ())
         ]
 
-    async def clear(self, names: Sequence[str]) -> None:
+    async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         """Abort incomplete uploads. Without permission to list or abort them, leave that to a lifecycle rule."""
-        await self._in_thread(self._clear, names)
+        await self._in_thread(self._clear, names, is_own)
 
-    def _clear(self, names: Sequence[str]) -> None:
+    def _clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         from botocore.exceptions import ClientError
 
         listing = self._client().get_paginator("list_multipart_uploads")
@@ -105,7 +105,8 @@ class S3Store:
             try:
                 for page in listing.paginate(Bucket=self._target.bucket, Prefix=prefix):
                     for upload in page.get("Uploads", ()):
-                        self._abort(upload["Key"], upload["UploadId"])
+                        if is_own(upload["Key"].removeprefix(self._prefix)):
+                            self._abort(upload["Key"], upload["UploadId"])
             except ClientError as error:
                 if error.response["Error"]["Code"] not in _CANNOT_ABORT:
                     raise

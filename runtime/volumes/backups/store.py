@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
@@ -20,8 +20,11 @@ class BackupStore(Protocol):
         """All backups, in any order."""
         ...
 
-    async def clear(self, names: Sequence[str]) -> None:
-        """Remove the remains of interrupted writes, as far as permissions allow. `names` are those last written."""
+    async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
+        """Remove the remains of interrupted writes, as far as permissions allow.
+
+        `names` are those last written. Writes whose names fail `is_own` may be those of others, and stay.
+        """
         ...
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:

@@ -22,9 +22,10 @@ from consensus.model.volume_data import (
     VolumeBusy,
 )
 from consensus.state import State
+from consensus.volume_copies import records_copies
 from runtime.volumes import sealing
 from runtime.volumes.backups.directory_store import DirectoryStore
-from runtime.volumes.backups.names import backup_name, backups_of, expired, parse_name
+from runtime.volumes.backups.names import backup_name, backups_of, expired, owner_mark, parse_name
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.data import VolumeData
@@ -67,7 +68,7 @@ class VolumeBackups:
         spec = schedule.spec
         store = self._store(spec, await self._expected_bytes(spec))
         passphrase = self._passphrase(spec)
-        line = self._data.line(spec.volume)
+        owner, line = self._owner(schedule), self._data.line(spec.volume)
 
         def name_for(run: BackupRun | BackupResult) -> str:
             return backup_name(
@@ -76,12 +77,17 @@ class VolumeBackups:
                 number=run.number,
                 compression=spec.compression,
                 sealed=passphrase is not None,
+                owner=owner,
                 line=line,
             )
 
+        def is_own(text: str) -> bool:
+            parsed = parse_name(text)
+            return parsed is not None and "/" not in text and parsed.may_be_of(owner)
+
         name = name_for(run)
         # If the daemon was killed during this run, or during the last one, remains of that write may exist.
-        await store.clear([name] if schedule.last is None else [name, name_for(schedule.last)])
+        await store.clear([name] if schedule.last is None else [name, name_for(schedule.last)], is_own)
         async with self._data.backup(spec.volume, spec.compression) as pieces:
             if self._data.line(spec.volume) != line:
                 raise VolumeBusy(f"volume {spec.volume!r} has got other data meanwhile")
@@ -92,7 +98,7 @@ class VolumeBackups:
                 size_bytes = await store.write(name, _SealedPieces(pieces, sealer))
         deleted, warning = 0, ""
         try:
-            known = backups_of(spec.volume, [stored.name for stored in await store.stored()])
+            known = backups_of(spec.volume, [stored.name for stored in await store.stored() if is_own(stored.name)])
             # The cluster's time, as in the names: by this node's clock, if it is wrong, all old backups may be expired.
             for old in expired(known, spec.keep, run.started_at_s):
                 # Backups of a time when the clock was ahead look newer than this one.
@@ -105,13 +111,19 @@ class VolumeBackups:
         return FinishedBackup(stored=name, size_bytes=size_bytes, deleted=deleted, warning=warning)
 
     async def stored(self, schedule: str) -> list[StoredBackup]:
-        """The stored backups of the schedule's volume, newest first."""
+        """The stored backups of the schedule's volume, newest first.
+
+        The first one is restored by default. So it is the schedule's own newest one, if it has made any.
+        """
         spec = self._spec(schedule)
+        owner = self._owner(self._state().backup_schedules[schedule])
         try:
             sizes = {stored.name: stored for stored in await self._store(spec).stored()}
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
-        return [sizes[name.text] for name in backups_of(spec.volume, sizes)]
+        names = backups_of(spec.volume, sizes)
+        own = next((name for name in names if owner and name.owner == owner), None)
+        return [sizes[name.text] for name in sorted(names, key=lambda name: name is not own)]
 
     async def restore(self, schedule: str, name: str, volume: str) -> ArrivedData:
         """Replace the contents of `volume` on this node with backup `name`, or change nothing if that fails."""
@@ -131,6 +143,11 @@ class VolumeBackups:
                     return await self._data.restore(volume, plain)
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
+
+    def _owner(self, schedule: BackupSchedule) -> str:
+        """Below feature level 4 names have no mark, because older nodes must find the backups."""
+        state = self._state()
+        return owner_mark(state.cluster.id, schedule) if state.cluster is not None and records_copies(state) else ""
 
     def _spec(self, schedule: str) -> BackupSpec:
         known = self._state().backup_schedules.get(schedule)

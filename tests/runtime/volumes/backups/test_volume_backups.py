@@ -151,7 +151,7 @@ async def test_an_interrupted_backup_leaves_no_file(
     schedule = node.scheduled(DirectoryTarget(path=str(root)), keep=Retention(count=1))
     first = await node.backups.make(schedule, run(1))
     folder = root / "nightly"
-    (folder / f".{first.stored}x.unfinished").write_bytes(b"of a daemon that was killed")
+    (folder / f".{first.stored}.unfinished").write_bytes(b"of a daemon that was killed")
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "fsync", _full)
@@ -227,7 +227,7 @@ async def test_to_an_s3_store_and_back(node: Node, s3: str, monkeypatch: pytest.
     await trio.to_thread.run_sync(lambda: client.create_bucket(Bucket="nightly-backups"))
     monkeypatch.setattr(s3_store, "MIN_PART_BYTES", 5 << 20)
     left = S3Store(target, "secret", "nightly")
-    await left._in_thread(left._begin, "here/nightly/left")
+    await left._in_thread(left._begin, "here/nightly/v-20270101T000000Z-1.tar.zst")
 
     made = [await node.backups.make(schedule, run(number)) for number in (1, 2)]
     (await node.directory() / "large").write_bytes(random.Random(1).randbytes(6 << 20))
@@ -247,6 +247,46 @@ async def test_to_an_s3_store_and_back(node: Node, s3: str, monkeypatch: pytest.
         await left.write("broken", breaks_off())
     assert await _uploads(left) == []
     assert "broken" not in [each.name for each in await left.stored()]
+
+
+async def _clusters(folder: Path, target: Any) -> list[tuple[Node, BackupSchedule]]:
+    """Two clusters with the same names and target, as a production and a copy of it for a drill."""
+    found = []
+    for name, count in (("production", 5), ("drill", 1)):
+        (folder / name).mkdir()
+        node = Node(folder / name, LEVEL)
+        (await node.directory() / "file").write_text(name)
+        schedule = node.scheduled(target, keep=Retention(count=count))
+        node.state = replace(node.state, cluster=replace(node.world.feed.state.cluster, id=name))
+        found.append((node, schedule))
+    return found
+
+
+async def test_clusters_that_share_a_directory_leave_each_others_backups(tmp_path: Path) -> None:
+    """They also begin in the same second, with the same numbers."""
+    (production, its), (drill, other) = await _clusters(tmp_path, DirectoryTarget(path=str(tmp_path)))
+    made = [(await production.backups.make(its, run(number))).stored for number in (1, 2, 3, 4)]
+    being_written = (tmp_path / "nightly" / made.pop()).rename(tmp_path / "nightly/tmp")
+    unfinished = [f".{made[-1].replace('Z-3', 'Z-4')}.unfinished", ".by-hand.unfinished"]
+    for name in unfinished:
+        (tmp_path / "nightly" / name).write_bytes(being_written.read_bytes())
+    drilled = [(await drill.backups.make(other, run(number))).stored for number in (3, 4, 5)]
+    assert set(os.listdir(tmp_path / "nightly")) == {*made, drilled[-1], *unfinished, "tmp"}
+    (default, *_) = await production.backups.stored("nightly")
+    await production.backups.restore("nightly", default.name, "v")
+    assert (await production.directory() / "file").read_text() == "production"
+
+
+async def test_only_own_uploads_are_aborted(node: Node, s3: str) -> None:
+    """Other programs write to the folder, and the prefix of another schedule may be below it."""
+    target = S3Target(bucket="shared-backups", endpoint=s3, access_key_id="id", secret_key_sealed=b"terces")
+    store = S3Store(target, "secret", "nightly")
+    await store._in_thread(lambda: store._client().create_bucket(Bucket="shared-backups"))
+    others = ["nightly/dump.sql", "nightly/shop/v-20270101T000000Z-1.tar.zst"]
+    for key in others:
+        await store._in_thread(store._begin, key)
+    await node.backups.make(node.scheduled(target), run(1))
+    assert sorted(await _uploads(store)) == others
 
 
 async def _uploads(store: S3Store) -> list[str]:
