@@ -33,7 +33,10 @@ def data_on(state: State, node_id: str, leaving: Collection[str] = ()) -> str:
 
 def volumes_on(state: State, node_id: str) -> str:
     """The part of `data_on` that a node cannot hand over to others when it leaves."""
-    volumes = sorted(name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id)
+    bound = {name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id}
+    # The volume of a global app has data on each node.
+    copies = (copy for copy in state.live_copies.values() if copy.node_id == node_id and copy.status == "present")
+    volumes = sorted(bound | {copy.volume for copy in copies})
     if volumes:
         return f"it has the data of volume {', '.join(volumes[:3])}"
     kept = sorted(key for key, copy in state.kept_copies.items() if copy.node_id == node_id)

@@ -20,9 +20,11 @@ from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
+from consensus.model.volume_copy import LiveCopy
 from consensus.proposer import Committed
 from hivemind.cloud.driver import Order
 from hivemind.cloud.machines import CloudMachines
+from hivemind.cloud.pools.spare import data_on
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
 from tests.sim.orchestrator_world import Leadership
 
@@ -284,3 +286,13 @@ async def test_a_machine_with_data_is_deleted_only_by_force(
     world.feed.accepted(c.DeleteCloudMachine(name="m1", force=True))
     await world.lead(60)
     assert list(world.deleted) == ["i-0"]
+
+
+async def test_a_machine_with_the_volume_of_a_global_app_stays(autojump_clock: trio.testing.MockClock) -> None:
+    """Each node has its own data in such a volume, and the volume's row names only one of them."""
+    world = World()
+    await _joined(world)
+    world.feed.accepted(c.CreateVolume(Volume(name="spool", created_at_s=0.0, node_id="n1")))
+    copy = LiveCopy(id="spool@n9", volume="spool", node_id="n9", engine_name="spool-9", status="present")
+    state = replace(world.feed.state, live_copies=world.feed.state.live_copies.set(copy.id, copy))
+    assert data_on(state, "n9") == "it has the data of volume spool"
