@@ -89,8 +89,8 @@ def _existing(paths: list[str]) -> dict[str, bool]:
 def _exists(path: str) -> bool:
     try:
         os.stat(path)
-    except FileNotFoundError:
-        return False
+    except (FileNotFoundError, ValueError):
+        return False  # ValueError: earlier versions have stored paths with NUL.
     except OSError:
         return True  # The engine may have the permission that the daemon lacks.
     return True

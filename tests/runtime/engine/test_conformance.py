@@ -263,6 +263,7 @@ async def test_exec(bench: Any) -> None:
     many = await bench.engine.exec(engine_id, ["sh", "-c", "yes | head -c 1000000"], timeout_s=_PATIENCE_S)
     assert (many.exit_code, len(many.output)) == (0, 64 * 1024)
     assert (await bench.engine.exec(engine_id, ["no-such-program"], timeout_s=_PATIENCE_S)).exit_code in (126, 127)
+    assert (await bench.engine.exec(engine_id, ["echo", "a\0b"], timeout_s=_PATIENCE_S)).exit_code != 0
     with pytest.raises(TimeoutError):
         await bench.engine.exec(engine_id, ["sleep", "100"], timeout_s=0.3)
 
