@@ -1,0 +1,626 @@
+"""A valid request for each write, with the objects that it needs and the requests that make the daemon use it.
+
+An operation that is not in `recipes` gets the example of the OpenAPI document. If the daemon refuses that, the sweep
+fails until the operation has a recipe.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+
+import yaml
+
+from api.stacks.compose import ComposeProject
+from consensus.model.image_build import BuildOptions
+from tests.support.certificates import self_signed
+from tests.support.waiting import wait_until
+from tests.sweep import documents
+from tests.sweep.daemon import BACKUPS, PASSWORD, PATIENCE_S
+from tests.sweep.fields import Path
+from tests.sweep.samples import SERVER, Samples
+from tests.sweep.scene import Scene, served_app
+from tests.sweep.sealed_host import IMAGE
+from tests.sweep.stand_ins import DOCKERFILE, LOGIN, archive, chart
+
+Request = tuple[str, str] | tuple[str, str, Any]
+"""Method, path and body."""
+
+
+@dataclass(frozen=True)
+class Write:
+    """
+    Attributes:
+        body: a JSON value, or bytes.
+        variables: those of the path, in its order.
+        query: valid parameters. Those that are not texts are sent as JSON.
+        then: the requests that follow if the write was accepted. They may be refused. ``{id}`` in a path is the id
+            in the write's answer.
+        undo: the requests that take it back at once, because no new app could start otherwise.
+        types: of parts of the body or the query that the OpenAPI document leaves open, by path.
+        encode: makes the request's body of `body`, for documents that are sent as text.
+        status: of the valid request, if it cannot succeed in a cluster of one node without a way out.
+        closes_domains: whether it is an order that changes how all domains are reached.
+    """
+
+    body: Any = None
+    variables: Sequence[str] = ()
+    query: Mapping[str, Any] = field(default_factory=dict)
+    headers: Mapping[str, str] = field(default_factory=dict)
+    then: Sequence[Request] = ()
+    undo: Sequence[Request] = ()
+    types: Mapping[Path, Any] = field(default_factory=dict)
+    encode: Callable[[Any], Any] = lambda body: body
+    status: int | None = None
+    closes_domains: bool = False
+
+
+Recipe = Callable[[str], Write]
+"""Takes an unused name, and creates the objects that the write needs."""
+
+
+def recipes(scene: Scene) -> dict[str, list[Recipe]]:
+    """By operation, such as ``POST /deploy``."""
+    found: dict[str, Recipe | list[Recipe]] = {}
+    for group in (_apps, _documents, _jobs, _pipelines, _volumes, _contents, _network, _outside, _cluster, _access):
+        found |= group(scene)
+    return {operation: each if isinstance(each, list) else [each] for operation, each in found.items()}
+
+
+def _noun(
+    scene: Scene,
+    path: str,
+    variable: str,
+    body: Callable[[str], dict[str, Any]],
+    *,
+    creation: str = "",
+    change: Callable[[str], Any] | None = None,
+    then: Callable[[str], Sequence[Request]] = lambda name: (),
+    actions: Sequence[str] = (),
+) -> dict[str, Recipe]:
+    """The recipes that create, replace and delete an object, and post `actions` without a body.
+
+    `change`: the body of the replacement, by default that of the creation. Unknown operations are ignored.
+    """
+
+    def existing(name: str, new: Any = None) -> Write:
+        scene.daemon.data("POST", creation or path, body(name))
+        return Write(new, [name], then=then(name))
+
+    one = f"{path}/{{{variable}}}"
+    return {
+        f"POST {creation or path}": lambda name: Write(body(name), then=then(name)),
+        f"PUT {one}": lambda name: existing(name, (change or body)(name)),
+        f"DELETE {one}": existing,
+        **{f"POST {one}/{action}": existing for action in actions},
+    }
+
+
+def _after(scene: Scene, request: Callable[[str], Request], write: Callable[[str, Any], Write]) -> Recipe:
+    """`write` gets the name and the answer to `request`."""
+    return lambda name: write(name, scene.daemon.data(*request(name)))
+
+
+def _idle_app(name: str, **more: Any) -> dict[str, Any]:
+    return {"name": name, "image": IMAGE, "resolve_image": False, "command": SERVER, "replicas": 0, **more}
+
+
+def _apps(scene: Scene) -> dict[str, Any]:
+    make = scene.daemon.data
+
+    def app(name: str) -> dict[str, Any]:
+        return served_app(name, scene.port(), f"{name}.test")
+
+    def with_sidecar(name: str) -> Write:
+        sidecar = {"name": "helper", "image": IMAGE, "command": ["sleep", "9999"], "stop_signal": "SIGKILL"}
+        resources = {"resources": {"cpu": 0.01, "cpu_limit": 1.0, "memory": "8M", "memory_limit": "64M"}}
+        return Write({**app(name), **resources, "sidecars": [sidecar | resources]})
+
+    def of_app(write: Callable[[str], Write], **more: Any) -> Recipe:
+        return _after(scene, lambda name: ("POST", "/deploy", _idle_app(name, **more)), lambda name, _: write(name))
+
+    def change(name: str, **more: Any) -> dict[str, Any]:
+        return {"app_name": name, "environment": {"A": "b"}, **more}
+
+    def deployment(name: str, *, executed: bool = False, **more: Any) -> Write:
+        made = make("POST", "/deployments", change(name, **more))
+        if executed:
+            make("POST", f"/deployments/{made['id']}/execute")
+        return Write(None, [made["id"]])
+
+    def promotion(name: str) -> Write:
+        write = deployment(name, executed=True, strategy={"type": "canary", "promotion": "manual"})
+        path = f"/deployments/{write.variables[0]}"
+        wait_until(lambda: "promot" in json.dumps(make("GET", f"{path}/status")), PATIENCE_S, "a canary", poll_s=0.3)
+        return replace(write, body={})
+
+    def revert(name: str) -> Write:
+        make("PUT", f"/apps/{name}", _idle_app(name, env={"A": "b"}))
+        path = f"/apps/{name}/history"
+        wait_until(lambda: make("GET", path)["total"] > 1, PATIENCE_S, "an update", poll_s=0.3)
+        return Write({}, [name])
+
+    def files(name: str) -> Write:
+        (container,) = make("GET", "/containers?app=web&namespace=bystander")["containers"]
+        return Write(archive({name: "text"}), [container["id"]], {"path": "/tmp"})
+
+    def batch(name: str) -> Write:
+        operation = {"method": "POST", "path": "/deploy?dry_run=false", "body": _idle_app(name, env={"A": "b"})}
+        return Write({"operations": [operation], "atomic": True})
+
+    query = "query Apps($name: String!) { app(id: $name) { name } }"
+    return {
+        "POST /deploy": [lambda name: Write(app(name)), with_sidecar],
+        "PUT /apps/{app_name}": of_app(lambda name: Write(app(name), [name]), replicas=1),
+        "DELETE /apps/{app_name}": of_app(lambda name: Write(None, [name])),
+        "POST /scale": of_app(lambda name: Write({"name": name, "replicas": 1})),
+        "POST /restart": of_app(lambda name: Write({"name": name})),
+        "POST /deployments": of_app(
+            lambda name: Write(change(name), then=[("POST", "/deployments/{id}/execute")]), replicas=1
+        ),
+        "POST /deployments/{id}/execute": of_app(deployment),
+        "POST /deployments/{id}/rollback": of_app(partial(deployment, executed=True)),
+        "POST /deployments/{id}/promote": of_app(promotion, replicas=1),
+        "POST /apps/{app_name}/rollback": of_app(revert),
+        "PUT /containers/{container_id}/files": files,
+        "POST /batch": batch,
+        "POST /graphql": lambda name: Write({"query": query, "variables": {"name": name}, "operationName": "Apps"}),
+    }
+
+
+def _documents(scene: Scene) -> dict[str, Any]:
+    def stack(name: str) -> Write:
+        body = {"compose": documents.compose_project(name, scene.port())}
+        return Write(body, [name], types=documents.compose_types(("compose",)))
+
+    def as_yaml(body: dict[str, Any]) -> dict[str, Any]:
+        return {**body, "file": yaml.safe_dump(body["file"])}
+
+    def compose_file(name: str) -> Write:
+        project = documents.compose_project(name, scene.port())
+        project["services"]["web"] |= {"ports": ["127.0.0.1:8080-8081:80-81/tcp"], "volumes": ["data:/data:ro"]}
+        project["services"]["web"] |= {"command": "sleep ${A:-1}", "env_file": "a.env", "mem_limit": "1G", "cpus": 0.5}
+        body = {"file": project, "variables": "A=1", "files": {"a.env": {"content": "B=2"}}}
+        types = {("file",): ComposeProject}
+        return Write(body, [name], types=types, encode=as_yaml)
+
+    def manifests(name: str) -> Write:
+        body = {"objects": documents.manifests(name, scene.port())}
+        return Write(body, types=documents.manifest_types(("objects",)))
+
+    def release(name: str, /, **more: Any) -> dict[str, Any]:
+        page = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"page": "a"}}
+        job = documents.manifests(name, 0)[1]
+        test = {"apiVersion": "v1", "kind": "Pod", "spec": job["spec"]["jobTemplate"]["spec"]["template"]["spec"]}
+        test["metadata"] = {"name": f"{name}-test", "annotations": {"helm.sh/hook": "test", "helm.sh/hook-weight": "1"}}
+        return {"chart": "charts/shop", "values": {"objects": [page, job, test], "n": 1.5}, **more}
+
+    def of_release(body: Callable[[str], Any]) -> Recipe:
+        def install(name: str) -> Request:
+            return "POST", "/helm/releases", release(name, name=name)
+
+        return _after(scene, install, lambda name, _: Write(body(name), [name]))
+
+    upload = {"chart": "shop", "archive": base64.b64encode(chart()).decode()}
+    return {
+        "PUT /stacks/{stack_name}": stack,
+        "DELETE /stacks/{stack_name}": _after(
+            scene, lambda name: ("PUT", f"/stacks/{name}", stack(name).body), lambda name, _: Write(None, [name])
+        ),
+        "POST /stacks/{stack_name}/compose": compose_file,
+        "POST /manifests": manifests,
+        "POST /manifests/delete": lambda name: Write({"objects": documents.manifests(name, 20000)[:3]}),
+        **_noun(
+            scene, "/helm/repositories", "repository_name", lambda name: {"name": name, "url": scene.stand_ins.http}
+        ),
+        "POST /helm/charts/fetch": lambda name: Write(
+            {"chart": "shop", "repo": scene.stand_ins.http, "version": "^1.0"}
+        ),
+        "POST /helm/templates": lambda name: Write(release(name, name=name, **upload)),
+        "POST /helm/releases": lambda name: Write(release(name, name=name)),
+        "PUT /helm/releases/{release_name}": of_release(release),
+        "DELETE /helm/releases/{release_name}": of_release(lambda name: None),
+        "POST /helm/releases/{release_name}/rollback": of_release(lambda name: {"revision": 1}),
+        "POST /helm/releases/{release_name}/test": of_release(lambda name: {"detach": True}),
+    }
+
+
+def _jobs(scene: Scene) -> dict[str, Any]:
+    def job(name: str) -> dict[str, Any]:
+        return {"name": name, "image": IMAGE, "resolve_image": False, "command": ["true"], "schedule": "0 3 * * *"}
+
+    def run(name: str, *, stopped: bool = False) -> Write:
+        scene.daemon.data("POST", "/jobs", {**job(name), "node_affinity": "disk=none"})
+        run_id = scene.daemon.data("POST", f"/jobs/{name}/trigger")["run_id"]
+        if stopped:
+            scene.daemon.data("POST", f"/jobs/{name}/runs/{run_id}/stop")
+        return Write(None, [name, run_id])
+
+    def trigger(name: str) -> list[Request]:
+        return [("POST", f"/jobs/{name}/trigger")]
+
+    return {
+        **_noun(scene, "/jobs", "name", job, then=trigger, actions=("suspend", "resume", "trigger")),
+        "POST /jobs/{name}/runs/{run_id}/stop": run,
+        "DELETE /jobs/{name}/runs/{run_id}": partial(run, stopped=True),
+    }
+
+
+def _pipelines(scene: Scene) -> dict[str, Any]:
+    make, path = scene.daemon.data, "/cicd/pipelines"
+
+    def pipeline(name: str) -> dict[str, Any]:
+        build = {"docker_image": IMAGE, "build_command": "true"}
+        notices = {"webhook_url": f"{scene.stand_ins.http}/runs"}
+        return {"name": name, "repository_url": scene.stand_ins.git, "branch": "main", "build_config": build, **notices}
+
+    def of_pipeline(write: Callable[[str], Write]) -> Recipe:
+        return _after(scene, lambda name: ("POST", path, pipeline(name)), lambda name, _: write(name))
+
+    def run(name: str, *, ended: bool = False) -> Write:
+        run_id = make("POST", f"{path}/{name}/trigger")["run_id"]
+        if ended:
+            make("POST", f"{path}/{name}/runs/{run_id}/cancel")
+        return Write(None, [name, run_id])
+
+    def push(name: str) -> Write:
+        hook = make("POST", f"{path}/{name}/webhook")
+        commit = {"id": scene.stand_ins.commit, "message": "Begin", "author": {"name": "Ann"}, "added": ["a"]}
+        body = {"ref": "refs/heads/main", "after": commit["id"], "commits": [commit]}
+        headers = {"X-Gitlab-Token": hook["secret"], "X-Gitea-Delivery": name}
+        return Write(body, [hook["path"].rpartition("/")[2]], headers=headers)
+
+    def trigger(name: str) -> list[Request]:
+        return [("POST", f"{path}/{name}/trigger")]
+
+    return {
+        **_noun(scene, path, "id", pipeline, then=trigger, actions=["webhook"]),
+        f"POST {path}/{{id}}/trigger": of_pipeline(lambda name: Write({}, [name])),
+        f"POST {path}/{{id}}/runs/{{run_id}}/cancel": of_pipeline(run),
+        f"POST {path}/{{id}}/runs/{{run_id}}/rerun": of_pipeline(partial(run, ended=True)),
+        "POST /cicd/webhooks/{hook_id}": of_pipeline(push),
+    }
+
+
+def _volumes(scene: Scene) -> dict[str, Any]:
+    make = scene.daemon.data
+
+    def volume(name: str, **more: Any) -> dict[str, Any]:
+        return {"name": name, "node": "node-1", **more}
+
+    def mount(name: str) -> list[Request]:
+        return [("POST", "/deploy", _idle_app(name, replicas=1, volumes=[{"name": name, "mount_path": "/data"}]))]
+
+    def of_volume(write: Callable[[str], Write]) -> Recipe:
+        def filled(name: str) -> Write:
+            make("POST", "/volumes/create", volume(name))
+            make("PUT", f"/volumes/{name}/restore", archive({"file": "text"}, compressed=True))
+            return write(name)
+
+        return filled
+
+    def schedule(name: str) -> dict[str, Any]:
+        target = {"type": "directory", "path": BACKUPS}
+        return {"name": name, "volume": "data", "schedule": "0 3 * * *", "target": target}
+
+    def from_backup(name: str) -> Write:
+        make("POST", "/backup-schedules", schedule(name) | {"volume": name})
+        make("POST", f"/backup-schedules/{name}/run")
+        path = f"/backup-schedules/{name}/backups"
+        wait_until(lambda: make("GET", path)["backups"], PATIENCE_S, "a backup", poll_s=0.3)
+        return Write({"schedule": name}, [name])
+
+    def rollback(name: str) -> Write:
+        make("POST", f"/volumes/{name}/snapshots", {"name": f"{name}-copy"})
+        return Write({"snapshot": f"{name}-copy"}, [name])
+
+    def run(name: str) -> list[Request]:
+        return [("POST", f"/backup-schedules/{name}/run")]
+
+    kinds = (
+        {},
+        {"type": "hostpath", "path": "/tmp"},
+        {"type": "nfs", "node": None, "server": "127.0.0.1", "path": "/x"},
+    )
+    one = "/volumes/{volume_name}"
+    return {
+        "POST /volumes/create": [
+            lambda name, more=more: Write(volume(name, **more), then=mount(name)) for more in kinds
+        ],
+        f"DELETE {one}": of_volume(lambda name: Write(None, [name])),
+        "POST /volumes/delete": of_volume(lambda name: Write({"name": name})),
+        f"PUT {one}/restore": of_volume(lambda name: Write(archive({"a": "b"}, compressed=True), [name])),
+        f"POST {one}/restore": of_volume(from_backup),
+        f"POST {one}/clone": of_volume(lambda name: Write({"name": f"{name}-copy"}, [name])),
+        f"POST {one}/snapshots": of_volume(lambda name: Write({"name": f"{name}-copy"}, [name])),
+        f"POST {one}/reset": of_volume(lambda name: Write(None, [name], status=409)),
+        # Only a node that was lost has kept copies.
+        "POST /kept-copies/{copy_id}/restore": lambda name: Write({}, [name], status=404),
+        "DELETE /kept-copies/{copy_id}": lambda name: Write(None, [name], status=404),
+        f"POST {one}/rollback": of_volume(rollback),
+        f"POST {one}/move": of_volume(lambda name: Write({"node": "node-1"}, [name], status=409)),
+        **_noun(scene, "/backup-schedules", "name", schedule, then=run, actions=["run"]),
+    }
+
+
+def _contents(scene: Scene) -> dict[str, Any]:
+    samples = Samples(scene.stand_ins)
+
+    def mount(kind: str, name: str) -> list[Request]:
+        mounts = [{"name": name, "target": "/file"}, {"name": name, "env": "VALUE"}]
+        return [("POST", "/deploy", _idle_app(name, replicas=1, **{kind: mounts}))]
+
+    def tested(kind: str, name: str) -> list[Request]:
+        target = samples.around("AlertReceiver", kind, {})[kind] | {"secret": name}
+        return [("POST", "/alert-receivers", {"name": name, kind: target}), ("POST", f"/alert-receivers/{name}/test")]
+
+    def export(name: str) -> list[Request]:
+        return [("POST", "/observability/logging/configure", {"secret": name}), ("POST", "/observability/logging/test")]
+
+    def guard(name: str) -> list[Request]:
+        routes = [{"domain": f"{name}.test", "basic_auth": name}]
+        return [("POST", "/deploy", _idle_app(name, ports=[{"container_port": 80}], routes=routes))]
+
+    def clone(name: str) -> list[Request]:
+        pipeline = {"name": name, "repository_url": scene.stand_ins.git, "repository_secret": name}
+        pipeline |= {"build_config": {"docker_image": IMAGE, "build_command": "true"}}
+        pipeline |= {"status_config": samples.of_type("CommitStatus") | {"secret": name}}
+        return [("POST", "/cicd/pipelines", pipeline), ("POST", f"/cicd/pipelines/{name}/trigger")]
+
+    def secret(name: str, value: str = LOGIN) -> dict[str, Any]:
+        return {"name": name, "value": value}
+
+    def registry_login(name: str) -> Write:
+        body = {**secret(name), "type": "registry", "host": "registry.test", "username": "ann"}
+        return Write(body, then=[("POST", "/images/pull", {"image": IMAGE})])
+
+    def certificate(name: str) -> dict[str, Any]:
+        bundle = self_signed(f"{name}.test")
+        return {"certificate": bundle.chain, "key": bundle.key}
+
+    def domain(name: str) -> list[Request]:
+        routes = [{"domain": f"{name}.test", "tls": name}]
+        return [("POST", "/deploy", _idle_app(name, ports=[{"container_port": 80}], routes=routes))]
+
+    def renewal(name: str) -> Write:
+        routes = [{"domain": f"{name}.test"}]
+        scene.daemon.data("POST", "/deploy", _idle_app(name, ports=[{"container_port": 80}], routes=routes))
+        path = f"/certificates/{name}.test"
+        wait_until(lambda: scene.daemon.send("GET", path).is_success, PATIENCE_S, "a certificate", poll_s=0.3)
+        return Write(None, [f"{name}.test"])
+
+    uses: list[tuple[str, Callable[[str], list[Request]]]] = [
+        (LOGIN, partial(mount, "secrets")),
+        (LOGIN, partial(tested, "email")),
+        ("t0ken", partial(tested, "webhook")),
+        (scene.stand_ins.http, partial(tested, "slack")),
+        ("t0ken", export),
+        ("ann:$5$salt$" + "a" * 43, guard),
+        ("t0ken", clone),
+        ("t0ken", lambda name: [("POST", "/cloud/providers", scene.provider(name) | {"secret": name})]),
+    ]
+    secrets, creation = "/security/secrets", "/security/secrets/create"
+    return {
+        **_noun(scene, secrets, "secret_name", secret, creation=creation, change=lambda name: {"value": "new"}),
+        f"POST {creation}": [
+            *(lambda name, value=value, use=use: Write(secret(name, value), then=use(name)) for value, use in uses),
+            registry_login,
+        ],
+        **_noun(
+            *(scene, "/config-files", "config_file_name", lambda name: {"name": name, "content": "text"}),
+            change=lambda name: {"content": "new"},
+            then=partial(mount, "configs"),
+        ),
+        **_noun(
+            *(scene, "/certificates", "certificate_name", lambda name: {"name": name, **certificate(name)}),
+            change=certificate,
+            then=domain,
+        ),
+        "POST /certificates/{certificate_name}/renew": renewal,
+    }
+
+
+def _network(scene: Scene) -> dict[str, Any]:
+    def ports() -> dict[str, Any]:
+        return {"ports": [{"port": 80, "host_port": scene.port()}], "endpoints": [{"ip_address": "10.1.0.1"}]}
+
+    def of_app(name: str) -> Write:
+        scene.daemon.data("POST", "/deploy", _idle_app(name, replicas=1, ports=[{"container_port": 80}]))
+        return Write({"session_affinity": "client-ip"}, [name])
+
+    def policy(name: str) -> dict[str, Any]:
+        return {"name": name, "namespace": "default", "selector": {"labels": {"app": name}}, "ingress_rules": [{}]}
+
+    def selected(name: str) -> list[Request]:
+        return [("POST", "/deploy", _idle_app(name, replicas=1))]
+
+    def image_policy(name: str) -> dict[str, Any]:
+        return {"id": name, "namespaces": ["default"], "enforce": False}
+
+    services = _noun(
+        scene, "/services", "service_name", lambda name: {"name": name, **ports()}, change=lambda _: ports()
+    )
+    return {
+        **services,
+        "PUT /services/{service_name}": [services["PUT /services/{service_name}"], of_app],
+        **_noun(scene, "/security/network-policies", "policy_name", policy, then=selected),
+        **_noun(scene, "/security/policies", "policy_id", image_policy, then=selected),
+        "POST /security/scan": lambda name: Write({"image": IMAGE}, status=503),
+        "PUT /overlay": lambda name: Write({"encryption": "off"}, undo=[("PUT", "/overlay", {"encryption": "off"})]),
+        "POST /overlay/ranges": lambda name: Write({"range": f"172.{16 + scene.port() % 8}.{scene.port() % 250}.0/24"}),
+    }
+
+
+def _outside(scene: Scene) -> dict[str, Any]:
+    make, http = scene.daemon.data, scene.stand_ins.http
+
+    def export(kind: str, endpoint: str) -> Recipe:
+        return lambda name: Write({"endpoint": endpoint}, then=[("POST", f"/observability/{kind}/test")])
+
+    def machine(name: str) -> dict[str, Any]:
+        return {"name": name, "provider": "cloud", "instance_type": "cx11", "join": False}
+
+    def of_machine(name: str) -> Write:
+        make("POST", "/cloud/instances", machine(name))
+        return Write(None, [name])
+
+    def pool(name: str) -> dict[str, Any]:
+        return {"name": name, "max": 1, "provider": "cloud", "instance_type": "cx11"}
+
+    def alert(name: str) -> Write:
+        alerts = wait_until(lambda: make("GET", "/alerts")["alerts"], PATIENCE_S, "an alert", poll_s=0.3)
+        return Write(None, [alerts[0]["id"]])
+
+    def build(name: str) -> Write:
+        query = {"image": f"{name}:1", "options": {}}
+        return Write(archive({"Dockerfile": DOCKERFILE}), query=query, types={("?", "options"): BuildOptions})
+
+    def removal(name: str) -> Write:
+        scene.daemon.send("POST", f"/images/build?image={name}:1", archive({"Dockerfile": DOCKERFILE}))
+        return Write({"image": f"{name}:1"})
+
+    def test(name: str) -> list[Request]:
+        return [("POST", f"/alert-receivers/{name}/test")]
+
+    def receiver(name: str) -> dict[str, Any]:
+        return {"name": name, "webhook": {"url": http}}
+
+    logs = (http, f"{http}/loki/api/v1/push", f"{http}/v1/logs", scene.stand_ins.syslog)
+    login = {"host": http.removeprefix("http://"), "username": "ann", "password": "secret"}
+    return {
+        **_noun(scene, "/alert-receivers", "receiver_name", receiver, then=test, actions=["test"]),
+        **_noun(
+            scene, "/silences", "silence_name", lambda name: {"name": name, "subject": name, "until": "2099-01-01"}
+        ),
+        "POST /alerts/{id}/acknowledge": alert,
+        "POST /observability/metrics/configure": lambda name: Write({"port": scene.port()}),
+        "POST /observability/tracing/configure": [export("tracing", f"{http}/{end}") for end in ("api/traces", "")],
+        "POST /observability/logging/configure": [export("logging", endpoint) for endpoint in logs],
+        **{f"POST /observability/{kind}/test": _export_test(scene, kind) for kind in ("logging", "tracing")},
+        **_noun(scene, "/cloud/providers", "provider_name", scene.provider),
+        **_noun(scene, "/cloud/pools", "pool_name", pool),
+        "POST /cloud/instances": lambda name: Write(machine(name)),
+        "DELETE /cloud/instances/{machine_name}": of_machine,
+        "POST /cloud/instances/{machine_name}/start": of_machine,
+        "POST /cloud/instances/{machine_name}/stop": of_machine,
+        "POST /images/pull": lambda name: Write({"image": IMAGE}),
+        "POST /images/check-login": lambda name: Write(login),
+        "POST /images/prune": lambda name: Write({"dry_run": True}),
+        "POST /images/build": build,
+        "POST /images/remove": removal,
+    }
+
+
+def _export_test(scene: Scene, kind: str) -> Recipe:
+    configure = ("POST", f"/observability/{kind}/configure", {"endpoint": scene.stand_ins.http})
+    return _after(scene, lambda name: configure, lambda name, _: Write())
+
+
+def _cluster(scene: Scene) -> dict[str, Any]:
+    make, node = scene.daemon.data, "/nodes/{node_id}"
+    samples = Samples(scene.stand_ins)
+    texts = {"domains.email": "ops@mail.test", "domains.trusted_proxies": "10.0.0.0/8", "metrics.collectors": "node"}
+    texts |= dict.fromkeys(("domains.acme_directory", "domains.dns_hook"), scene.stand_ins.http)
+
+    def setting(key: str, value: Any, name: str) -> Write:
+        valid = texts.get(key) or (
+            value if value != "" else samples.of_field(key.rpartition("_")[2].rpartition(".")[2])
+        )
+        then: list[Request] = []
+        if key.startswith("domains."):
+            routes = [{"domain": f"{name}.test"}]
+            then = [("POST", "/deploy", _idle_app(name, ports=[{"container_port": 80}], routes=routes))]
+        body = {"value": "login" if valid is None else valid}
+        return Write(body, [key], then=then, closes_domains=key in ("domains.http_port", "domains.https_port"))
+
+    def gossip_key(name: str) -> Write:
+        return Write(None, [make("POST", "/cluster/keys")["fingerprint"]])
+
+    def join_token(name: str) -> Write:
+        return Write(None, [make("POST", "/cluster/join-tokens", {})["id"]])
+
+    back = [("POST", "/nodes/node-1/maintenance", {"enable": False})]
+    settings = make("GET", "/config?limit=1000")["settings"]
+    return {
+        f"DELETE {node}": lambda name: Write(None, ["node-2"], status=404),
+        f"POST {node}/leave": lambda name: Write(None, ["node-2"], status=404),
+        f"POST {node}/maintenance": lambda name: Write({"enable": True, "drain": False}, ["node-1"], undo=back),
+        f"PUT {node}/labels": lambda name: Write({"labels": {"zone": "a"}}, ["node-1"]),
+        f"PATCH {node}/labels": lambda name: Write({"labels": {"zone": "a"}}, ["node-1"]),
+        **_noun(scene, "/priority-classes", "name", lambda name: {"name": name, "value": 0}),
+        "PUT /config/{key}": [partial(setting, each["key"], each["value"]) for each in settings],
+        "DELETE /config/{key}": lambda name: Write(None, ["images.prune"]),
+        "POST /cluster/join-tokens": lambda name: Write({}),
+        "DELETE /cluster/join-tokens/{token_id}": join_token,
+        "POST /cluster/transfer-leader": lambda name: Write({}, status=409),
+        "POST /cluster/keys": lambda name: Write({"key": base64.b64encode(name.encode().ljust(32)).decode()}),
+        "POST /cluster/keys/{fingerprint}/use": gossip_key,
+        "DELETE /cluster/keys/{fingerprint}": gossip_key,
+    }
+
+
+def _access(scene: Scene) -> dict[str, Any]:
+    make, tenant = scene.daemon.data, "/tenants/{tenant_id}"
+
+    def user(name: str) -> dict[str, Any]:
+        return {"username": name, "password": PASSWORD}
+
+    def of_user(body: Any) -> Recipe:
+        return _after(scene, lambda name: ("POST", "/users", user(name)), lambda name, _: Write(body, [name]))
+
+    def new_tenant(name: str) -> dict[str, Any]:
+        return {"id": name, "name": name, "namespaces": [name]}
+
+    def inside(name: str) -> list[Request]:
+        resources = {"cpu": 0.01, "cpu_limit": 1, "memory": "8M", "memory_limit": "64M"}
+        app = _idle_app(f"{name}/app", replicas=1, resources=resources)
+        return [("POST", "/deploy", app), ("POST", "/volumes/create", {"name": f"{name}/data"})]
+
+    def of_tenant(write: Callable[[str], Write]) -> Recipe:
+        return _after(scene, lambda name: ("POST", "/tenants", new_tenant(name)), lambda name, _: write(name))
+
+    def second(name: str, kind: str, body: dict[str, Any]) -> Write:
+        make("POST", f"/tenants/{name}/{kind}", body)
+        return Write(None, [name, f"{name}-2"])
+
+    def login(name: str) -> Write:
+        make("POST", "/users", user(name))
+        return Write(user(name))
+
+    def logout(name: str) -> Write:
+        token = make("POST", "/auth/login", {"username": "admin", "password": PASSWORD})["token"]
+        return Write(headers={"Authorization": f"Bearer {token}"})
+
+    def key(name: str) -> Write:
+        return Write(None, [make("POST", "/auth/api-keys", {"name": name})["id"]])
+
+    members = {"roles": ["viewer"], "members": ["admin"]}
+    permissions = {"permissions": [{"verb": "read", "resource": "apps"}]}
+    return {
+        **_noun(
+            *(scene, "/tenants", "tenant_id", new_tenant),
+            change=lambda name: {"name": name},
+            then=inside,
+            actions=("suspend", "resume"),
+        ),
+        f"PUT {tenant}/quotas": of_tenant(lambda name: Write({}, [name], then=inside(name))),
+        f"POST {tenant}/namespaces": of_tenant(lambda name: Write({"namespace": f"{name}-2"}, [name])),
+        f"DELETE {tenant}/namespaces/{{namespace}}": of_tenant(
+            lambda name: second(name, "namespaces", {"namespace": f"{name}-2"})
+        ),
+        f"POST {tenant}/members": of_tenant(lambda name: Write(user(name), [name])),
+        f"DELETE {tenant}/members/{{user_id}}": of_tenant(lambda name: second(name, "members", user(f"{name}-2"))),
+        **_noun(scene, "/users", "user_id", user),
+        "PUT /users/{user_id}/password": of_user({"password": f"{PASSWORD}!"}),
+        "PUT /users/{user_id}/role": of_user({"role": "viewer"}),
+        **_noun(scene, "/groups", "group_name", lambda name: {"name": name, **members}, change=lambda _: members),
+        **_noun(scene, "/roles", "role_name", lambda name: {"name": name, **permissions}, change=lambda _: permissions),
+        "POST /auth/login": login,
+        "POST /auth/logout": logout,
+        "POST /auth/api-keys": lambda name: Write({"name": name}),
+        "DELETE /auth/api-keys/{key_id}": key,
+    }
