@@ -19,6 +19,8 @@ from runtime.supervision.restarts import keep_running
 log = structlog.get_logger()
 
 _RETRY_S = 5.0
+_RETURN_S = 15.0
+"""How long the standby goes on while a new daemon looks for the leader, and reports its node as ready."""
 
 
 class PlanSource(Protocol):
@@ -89,9 +91,7 @@ class NameService:
     async def _take_over(self, overlay: PlanSource, predecessor: Predecessor | None) -> None:
         """Serves at the bridge address. Returns when that has changed, or cannot be bound."""
         if predecessor is not None:
-            # A replica that is still behind would deny names that exist. The log of a restored cluster may be shorter.
-            up_to_date = partial(self._standby.wait_up_to_date, predecessor)
-            await _first_of(up_to_date, self._caught_up, predecessor.wait_ended)
+            await _first_of(partial(self._wait_fit, predecessor), predecessor.wait_ended)
         while (plan := overlay.plan) is None:
             await overlay.next_report()
         if predecessor is None:
@@ -106,6 +106,15 @@ class NameService:
         elif predecessor.sockets.address == (plan.gateway, self._port):
             await predecessor.pause()
             await self._serve(overlay, predecessor.sockets, predecessor)
+
+    async def _wait_fit(self, predecessor: Predecessor) -> None:
+        """Returns when this daemon's answers are no worse than those of the standby."""
+        # A replica that is still behind would deny names that exist. The log of a restored cluster may be shorter.
+        await _first_of(partial(self._standby.wait_up_to_date, predecessor), self._caught_up)
+        # The cluster may have counted this node as lost. Until it knows better, no name leads to the node's replicas.
+        with trio.move_on_after(_RETURN_S):
+            await self._caught_up()
+            await self._standby.wait_counted_alive()
 
     async def _serve(self, overlay: PlanSource, sockets: ResolverSockets, predecessor: Predecessor | None) -> None:
         address, _ = sockets.address

@@ -167,6 +167,12 @@ class StandbyKeeper:
         """Returns when this node's replica is as new as the predecessor's records."""
         await self._machine.watch.reached(predecessor.greeting.index)
 
+    async def wait_counted_alive(self) -> None:
+        """Returns when the cluster does not count this node as lost."""
+        index = self._machine.watch.index
+        while (node := self._machine.state.nodes.get(self._node_id)) is None or not node.holds_tasks:
+            index = await self._machine.watch.changed(index)
+
     async def keep(self, sockets: ResolverSockets, pending: PendingQueries, predecessor: Predecessor | None) -> None:
         """Starts a standby once the node has a task, and keeps it up to date. It takes over when this is cancelled.
 

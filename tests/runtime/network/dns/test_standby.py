@@ -20,7 +20,8 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.machine import Machine
-from runtime.network.dns import standby_keeper
+from consensus.model.node import NodeStatus
+from runtime.network.dns import service, standby_keeper
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.service import NameService
@@ -50,16 +51,16 @@ class Node:
         self.identity.mkdir()
         self.path = folder / "dns.sock"
         self.port = free_port(_HOST)
+        self.caught_up = trio.Event()
 
     @asynccontextmanager
     async def daemon(self, machine: Machine, *, cluster_id: str = "c1") -> AsyncIterator[NameService]:
-        """It never finds a leader."""
         self.failures = Failures()
         self.resolver = Resolver(machine, dead=lambda: _NOBODY, upstream=Upstream(ResolvConf))
         keeper = StandbyKeeper(
             machine, cluster_id=cluster_id, node_id="n1", dead=lambda: _NOBODY, identity=self.identity, path=self.path
         )
-        names, overlay = NameService(self.resolver, keeper, trio.sleep_forever, port=self.port), FakeOverlay()
+        names, overlay = NameService(self.resolver, keeper, self.caught_up.wait, port=self.port), FakeOverlay()
         overlay.plan = replace(overlay.plan, subnet="127.0.54.0/24")
 
         async def run() -> None:
@@ -115,6 +116,10 @@ async def test_no_query_is_lost_while_daemons_come_and_go(node: Node) -> None:
             rounds += 1
             await trio.sleep(0.005)
 
+    async def wait_ten_rounds() -> None:
+        before = rounds
+        await wait_until_async(lambda: _is_true(rounds > before + 10), 60, "ten look-ups")
+
     async with trio.open_nursery() as nursery:
         async with node.daemon(cluster.machine):
             first = await node.wait_standby(cluster.machine)
@@ -126,10 +131,14 @@ async def test_no_query_is_lost_while_daemons_come_and_go(node: Node) -> None:
         # The replica of the next daemon is behind at first, and would deny both names.
         restarted = Machine()
         async with node.daemon(restarted) as names:
-            before = rounds
-            await wait_until_async(lambda: _is_true(rounds > before + 10), 60, "ten look-ups")
+            await wait_ten_rounds()
+            # Then it learns that the cluster has counted the node as lost, which leaves both names without addresses.
+            cluster.accepted(c.DeleteApp("db"), c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST, "b1"))
+            restarted.restore(cluster.machine.freeze()())
+            node.caught_up.set()
+            await wait_ten_rounds()
             assert node.resolver.counters.queries == 0
-            cluster.accepted(c.DeleteApp("db"))
+            cluster.accepted(c.StartNode("n1", "b2", cluster.state.nodes["n1"].facts))
             restarted.restore(cluster.machine.freeze()())
             await node.wait_standby(restarted, other_than=first)
             assert await node.look_up("db") == set()
@@ -138,6 +147,17 @@ async def test_no_query_is_lost_while_daemons_come_and_go(node: Node) -> None:
             with trio.CancelScope(shield=True):
                 await names.remove()
     assert (processes_of(node.folder), sorted(node.folder.iterdir())) == ([], [node.identity])
+
+
+async def test_a_daemon_without_a_leader_takes_over_in_the_end(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "_RETURN_S", 0.1)
+    cluster = Cluster()
+    cluster.deploy("web", 1)
+    async with node.daemon(cluster.machine):
+        first = await node.wait_standby(cluster.machine)
+    async with node.daemon(cluster.machine):
+        await node.wait_standby(cluster.machine, other_than=first)
+        assert (await node.look_up("web"), node.resolver.counters.queries) == ({"10.244.0.2"}, 1)
 
 
 async def _is_true(value: bool) -> bool:
