@@ -10,6 +10,7 @@ Each module that it imports costs memory on every node, so it uses neither the s
 from __future__ import annotations
 
 import encodings.idna  # noqa: F401 - see `_load_everything`
+import gc
 import os
 import socket
 import sys
@@ -173,7 +174,11 @@ class Standby:
     async def _answer_without_daemons(self, dead: Set[str]) -> None:
         with PendingQueries(self._config.pending_fd) as of_daemon:
             unanswered = list(of_daemon.read())
+        # Queries wait meanwhile, and collections would more than double the time.
+        gc.disable()
         state = self._copy.decode()
+        gc.freeze()
+        gc.enable()
         upstream = Upstream(lambda: resolv_conf.read(lambda address: is_resolver(state, address)))
         resolver = Resolver(_LastState(state), dead=lambda: dead, upstream=upstream, refuses_unknown=True)
 
