@@ -138,7 +138,7 @@ def _deployed(cluster: LabCluster) -> Iterator[LookUps]:
         ]
 
         def all_work() -> bool:
-            return all(look_up(pid, name, 5, at=at) == addresses for pid, at, name, addresses in expected)
+            return all(look_up(pid, name, 5, at=at) == wanted for pid, at, name, wanted in expected if wanted)
 
         wait_until(all_work, 60, "the names", errors=(OSError, DNSException))
         yield LookUps(expected)

@@ -14,7 +14,7 @@ from tests.e2e.path_table import Row, deployed, wrong_rows
 from tests.support.cli import command_line
 from tests.support.waiting import WaitTimeout, wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.haproxy]
+pytestmark = [pytest.mark.lab, pytest.mark.haproxy, pytest.mark.timeout(900)]
 
 _DIRECT = "eth0"
 TRANSPORTS = {

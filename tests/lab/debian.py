@@ -72,9 +72,13 @@ class Machine:
 
 
 class DebianLab:
-    """To be used as a context manager: at its end everything is removed."""
+    """To be used as a context manager: at its end everything is removed.
 
-    def __init__(self, machines: int) -> None:
+    `shared`: directories of this machine that all machines can read at the same paths.
+    """
+
+    def __init__(self, machines: int, *, shared: Sequence[Path] = ()) -> None:
+        self._shared = shared
         self.place = fresh_place()
         self._switch = Switch(self.place)
         self._cgroups = find_cgroups(self.place.prefix)
@@ -117,6 +121,8 @@ class DebianLab:
         for path in kept:
             (machine.root / path).mkdir(parents=True, exist_ok=True)
             run(["mount", "--bind", folder / path.name, machine.root / path])
+        for path in self._shared:
+            run(["mount", "--mkdir", "-o", "bind,ro", path, machine.root / path.relative_to("/")])
         (machine.root / "etc/hostname").write_text(f"{machine.name}\n")
         names = "".join(f"{other.address} {other.name}\n" for other in self.machines)
         (machine.root / "etc/hosts").write_text(f"127.0.0.1 localhost\n{names}")
