@@ -31,7 +31,7 @@ from consensus.model.volume_data import ArrivedData, Compression, VolumeContents
 from consensus.names import key_for
 from consensus.namespaces import homes
 from consensus.timestamp import iso_utc
-from consensus.volume_copies import absent_note, blocking_users
+from consensus.volume_copies import absent_note, blocking_users, live_copy
 
 log = structlog.get_logger()
 
@@ -204,6 +204,8 @@ async def reset_volume(call: Call) -> Answer:
 def reader_of(call: Call, volume: Volume, requested: str | None) -> str:
     """The node that has the volume. If there is none, or it is gone, the requested node, by default this one.
 
+    Another node may also be requested while the data is missing.
+
     Raises InvalidRequest, Conflict.
     """
     nodes = call.state.nodes
@@ -213,6 +215,9 @@ def reader_of(call: Call, volume: Volume, requested: str | None) -> str:
     if home is None or home.status in (NodeStatus.LOST, NodeStatus.LEFT):
         return requested or call.deps.cluster.node_id
     if requested is not None and requested != home.id:
+        copy = live_copy(call.state, volume.name, home.id)
+        if copy is not None and copy.status == "missing":
+            return requested
         raise Conflict(f"volume {volume.name!r} is on node {home.id}: move it to node {requested} first")
     return home.id
 

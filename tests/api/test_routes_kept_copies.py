@@ -11,6 +11,7 @@ from consensus.features import LEVEL
 from consensus.model.node import NodeStatus
 from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id
 from tests.api.conftest import World
+from tests.api.test_routes_volume_data import put
 from tests.api.test_scopes import scoped
 
 
@@ -90,6 +91,21 @@ async def test_a_volume_says_what_happens_to_its_data_on_a_lost_node(admin: Any,
     (item,) = (await admin.get("/kept-copies"))["kept_copies"]
     assert (item["status"], item["bytes"]) == ("unreachable", None)
     assert (await admin.send("GET", f"/kept-copies/{item['id']}/backup"))[0] == 409
+
+
+async def test_missing_data_is_restored_on_any_node_while_its_app_waits(admin: Any, world: Any) -> None:
+    name = await filled(admin, world, "node-1")
+    (waiting,) = await world.deploy(replicas=1, namespace="shop", volumes=[{"name": "v", "mount_path": "/data"}])
+    path, world.volumes.engine_name = "/volumes/v/restore?namespace=shop&node=node-2", "new"
+    assert (await put(world, admin, path, b"rows"))[0] == 409
+    await world.propose(commands.ReportCopies("node-1", absent=(name,)))
+    assert (await put(world, admin, path, b"rows"))[0] == 200
+    state = world.machine.state
+    assert (list(state.live_copies), waiting in state.tasks, len(state.unplaced_task_ids)) == (
+        ["shop/v@node-2"],
+        False,
+        1,
+    )
 
 
 async def test_missing_data_is_shown_and_reset(admin: Any, world: Any) -> None:

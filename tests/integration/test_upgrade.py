@@ -78,6 +78,8 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
         deploy(cluster, 3, web.body(1, namespace="shop", volumes=[{"name": "files", "mount_path": "/data"}]))
         began = running(steady, data, web)
         assert len(began) == 8
+        (kept,) = cluster.data_dir.glob("*/engine/volumes/*-kept/data")
+        (kept / "row").touch()
         for node in cluster.nodes:
             assert node.sigterm() == 0
             node.argv[: len(program)] = [sys.executable, "-m", "hivemind"]
@@ -109,6 +111,19 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
         use_names_in_every_namespace(cluster, web)
         assert running(steady, data) == {pid: start for pid, start in began.items() if pid not in web.processes()}
         assert "state_differs" not in cluster.log_tails(100_000)
+        restart_on_the_same_data(cluster, data, kept)
+
+
+def restart_on_the_same_data(cluster: Cluster, app: Sleeper, directory: Path) -> None:
+    """The volume `kept` of the released version has got an identity, and is neither copied nor created again."""
+    with cluster.client(1, timeout_s=30) as client:
+        wait_until(lambda: client.get("/api/volumes/kept").json()["data"]["status"] == "present", 60, "the identity")
+        before = app.processes()
+        client.post("/api/restart", json={"name": app.name}).raise_for_status()
+        wait_until(lambda: app.processes().keys() - before.keys(), 60, "the new replica")
+        assert client.get("/api/volumes/kept/usage").json()["data"]["files"] == 1
+        assert client.get("/api/kept-copies").json()["data"]["kept_copies"] == []
+    assert list(cluster.data_dir.glob("*/engine/volumes/*-kept*/data")) == [directory]
 
 
 def compare_replicas(cluster: Cluster, folder: Path) -> None:
