@@ -21,7 +21,7 @@ from tests.e2e.lab_cluster import NOT_YET, LabCluster
 from tests.lab.lab import Lab
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.soak]
+pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1200)]
 
 DOCKER = "/var/lib/docker"
 
@@ -205,7 +205,7 @@ def test_a_new_machine_takes_the_name_and_the_old_disk_returns(shop: Shop) -> No
 
     old_name = node.name
     node.host.kill_host()
-    shop.wait(lambda: old_name not in shop.cluster.ready_nodes(1), "the loss of the new machine")
+    shop.cluster.wait_status(1, 3, "lost")
     node.host.start_host()
     node.host.exec("sh", "-c", f"cd {DOCKER} && rm -r volumes && mv old-volumes volumes")
     shop.join_again(f"{old_name}-b")

@@ -83,6 +83,10 @@ def assert_whole(cluster: OneNode, release: Path, ignored: str) -> None:
 
     def whole() -> bool:
         with cluster.client(1) as client:
+            # What was stored has no files of volumes, so their replicas wait.
+            for volume in data_of(client.get("/api/volumes"))["volumes"]:
+                if volume["status"] == "missing":
+                    data_of(client.post(f"/api/volumes/{volume['name']}/reset?namespace={volume['namespace']}"))
             now = {path: data_of(client.get(f"/api{path}")) for path in answers}
         lines = (line for path, was in answers.items() for line in changed(was, now[path], path))
         differences[:] = [line for line in lines if not re.match(ignored, line)]
