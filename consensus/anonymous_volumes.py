@@ -6,21 +6,51 @@ need what its predecessor mounts, and its node claims what it really needs (appl
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Protocol
 
-from consensus.model.anonymous_volume import AnonymousMount, SlotVolumes, anonymous_paths, containers_of, slot_key
+from consensus.model.anonymous_volume import (
+    AnonymousMount,
+    AppVolumes,
+    SlotVolumes,
+    TaskVolumes,
+    anonymous_paths,
+    containers_of,
+    slot_key,
+)
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
-from consensus.model.node import NodeStatus
+from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 
-if TYPE_CHECKING:
-    from consensus.state import State
+
+class Tables(Protocol):
+    """The parts of `State` that are read here. `State.spec_of` uses this module, which therefore cannot import it."""
+
+    @property
+    def nodes(self) -> Mapping[str, Node]: ...
+
+    @property
+    def tasks(self) -> Mapping[str, Task]: ...
+
+    @property
+    def specs(self) -> Mapping[tuple[str, int], AppSpec]: ...
+
+    @property
+    def volumes(self) -> Mapping[str, Volume]: ...
+
+    @property
+    def app_volumes(self) -> Mapping[str, AppVolumes]: ...
+
+    @property
+    def task_volumes(self) -> Mapping[str, TaskVolumes]: ...
+
+    @property
+    def task_ids_by_node(self) -> Mapping[str, Iterable[str]]: ...
 
 
-def mounts_of(state: State, task: Task) -> list[AnonymousMount]:
+def mounts_of(state: Tables, task: Task) -> list[AnonymousMount]:
     """The anonymous volumes that the task has claimed, or while it has no node, those that it is expected to claim."""
     if task.node_id is not None:
         claimed = state.task_volumes.get(task.id)
@@ -32,19 +62,19 @@ def mounts_of(state: State, task: Task) -> list[AnonymousMount]:
     return [mount for mount in passed_on if not is_left_behind(state, task, state.volumes[mount.volume])]
 
 
-def slot_volumes(state: State, task: Task) -> SlotVolumes | None:
+def slot_volumes(state: Tables, task: Task) -> SlotVolumes | None:
     """The anonymous volumes of the task's slot; None if it has none. Attempts of jobs and hooks never have any."""
     row = None if task.run else state.app_volumes.get(task.app)
     return None if row is None else row.slots.get(slot_key(task))
 
 
-def mounts_passed_on(state: State, app: str, spec: AppSpec) -> list[AnonymousMount]:
+def mounts_passed_on(state: Tables, app: str, spec: AppSpec) -> list[AnonymousMount]:
     """The anonymous volumes of all slots of the app that replicas with `spec` would take over."""
     row = state.app_volumes.get(app)
     return [] if row is None else [mount for slot in row.slots.values() for mount in _passed_on(state, spec, slot)]
 
 
-def _passed_on(state: State, spec: AppSpec, slot: SlotVolumes) -> list[AnonymousMount]:
+def _passed_on(state: Tables, spec: AppSpec, slot: SlotVolumes) -> list[AnonymousMount]:
     return [
         mount
         for mount in slot.used
@@ -52,7 +82,7 @@ def _passed_on(state: State, spec: AppSpec, slot: SlotVolumes) -> list[Anonymous
     ]
 
 
-def is_left_behind(state: State, task: Task, volume: Volume) -> bool:
+def is_left_behind(state: Tables, task: Task, volume: Volume) -> bool:
     """Whether `task` starts with a new volume, because the node with its slot's `volume` is lost or removed.
 
     A lost node is awaited as long as a replica of the slot waits for it, and always by apps with `keep_lost`.
@@ -68,7 +98,7 @@ def is_left_behind(state: State, task: Task, volume: Volume) -> bool:
     return not any(other.app == task.app and other.slot == task.slot for other in there)
 
 
-def slots_with_data(state: State, app: str) -> list[int]:
+def slots_with_data(state: Tables, app: str) -> list[int]:
     """The slots of a replicated app that have anonymous volumes, the oldest first."""
     row = state.app_volumes.get(app)
     if row is None:
@@ -82,7 +112,7 @@ def slots_with_data(state: State, app: str) -> list[int]:
 
 
 def loss_warning(
-    state: State, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]] = {}, *, is_kept: bool = True
+    state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]] = {}, *, is_kept: bool = True
 ) -> str:
     """The warning that the loss of a node loses the data in the app's anonymous volumes; "" if it has none.
 
