@@ -430,7 +430,7 @@ async def _changed(
     status: int = 200,
 ) -> Answer:
     if body.dry_run:
-        change.check()
+        await trio.to_thread.run_sync(change.check)
         await change.plan()
         return _answer(call, change, "Nothing was changed")
     over = await _carried_out(call, change, detach=body.detach)
@@ -439,7 +439,7 @@ async def _changed(
 
 async def _carried_out(call: Call, change: Change, *, detach: bool) -> bool:
     """Whether the change is over. One with slow hooks goes on without the client. Raises ApiError."""
-    change.check()
+    await trio.to_thread.run_sync(change.check)
     if change.is_long:
         call.services.background.start(f"release {change.namespace}/{change.name}", change.run)
         with trio.move_on_after(_ANSWER_S):

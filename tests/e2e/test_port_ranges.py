@@ -11,7 +11,7 @@ from tests.support.port_ranges import PERL, RangeStack
 from tests.support.program_images import program_layer
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.soak]
+pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(900)]
 
 IMAGE = "perl:local"
 
@@ -24,7 +24,7 @@ def test_ten_thousand_ports(lab: Lab, clusters, tmp_path, figure, protocol: str,
     archive = tmp_path / "perl.tar"
     archive.write_bytes(image_archive(IMAGE, layer, image_config(layer, {"Cmd": ["/bin/sh"]})))
     lab.host(1).docker("load", "-i", str(archive))
-    cluster = LabCluster(lab, data_dir=tmp_path / "cluster")
+    cluster = LabCluster(lab, data_dir=tmp_path / "cluster", options=["--lost-after", "60s"])
     if open_files is not None:
         figure(f"with a limit of {open_files} open files")
         for node in cluster.nodes:

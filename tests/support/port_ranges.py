@@ -9,6 +9,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+import psutil
+
 from tests.support.cluster import Cluster
 from tests.support.metrics import longest_steps
 from tests.support.waiting import wait_until
@@ -102,10 +104,15 @@ class RangeStack:
     def live(self, report: Callable[[str], None]) -> None:
         """Goes through the whole life, and reports the time of each phase and the longest steps of the daemons."""
 
+        def cpu_by_process_s() -> dict[int, float]:
+            return {node.pid: sum(psutil.Process(node.pid).cpu_times()[:2]) for node in self.cluster.nodes}
+
         def timed(what: str, act: Callable[[], object]) -> None:
-            start_s = time.perf_counter()
+            start_s, before = time.perf_counter(), cpu_by_process_s()
             act()
-            report(f"{self.last - self.first + 1} {self.protocol} ports: {what}: {time.perf_counter() - start_s:.1f} s")
+            cpu_s = max(used_s - before.get(pid, 0) for pid, used_s in cpu_by_process_s().items())
+            took = f"{time.perf_counter() - start_s:.1f} s, at most {cpu_s:.1f} s of a daemon's CPU"
+            report(f"{self.last - self.first + 1} {self.protocol} ports: {what}: {took}")
 
         def report_steps() -> None:
             for node in self.cluster.nodes:
