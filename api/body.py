@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import msgspec
 from msgspec import Struct, inspect, structs
@@ -48,7 +48,7 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
         raise InvalidRequest(_first(near_json_problems(data)) or _not_json(data, error)) from None
     except RecursionError:
         raise InvalidRequest("the body is nested too deeply") from None
-    if data.count(b"[") + data.count(b"{") > MAX_DEPTH and _has_any(kind):
+    if data.count(b"[") + data.count(b"{") > MAX_DEPTH and _has_any(cast("Any", kind)):
         try:
             check_nesting(value)
         except TooLarge as error:

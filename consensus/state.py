@@ -400,7 +400,8 @@ class State(Struct, frozen=True, kw_only=True):
         This is a quick test for thousands of ports, after which `publisher_of` is needed only for its results.
         """
         wanted, owners = set(ports), self.app_by_host_port
-        contested = {key for key in wanted if owners.get(key, but) != but}
+        has_others = not set(map(owners.get, wanted)) <= {None, but}
+        contested = {key for key in wanted if owners.get(key, but) != but} if has_others else set()
         for others in (self.apps_by_host_address, self.service_by_host_port):
             contested.update(filter(others.__contains__, wanted) if others else ())
         for _, spec in self._changing_specs(but) if wanted else ():

@@ -46,7 +46,9 @@ class Meter:
     def __init__(self, *, max_bytes: int = MAX_ANSWER_BYTES, max_values: int = MAX_VALUES) -> None:
         self._allowance = Allowance("aliases and fragments", max_bytes=max_bytes, max_values=max_values)
 
-    def resolve(self, resolver: Callable[..., Any], source: Any, info: GraphQLResolveInfo, /, **arguments: Any) -> Any:
+    def resolve(
+        self, resolver: Callable[..., Any], source: Any, info: GraphQLResolveInfo[Any], /, **arguments: Any
+    ) -> Any:
         try:
             self._allowance.spend(size=len(str(info.path.key)), values=_VALUES_PER_FIELD)
             value = resolver(source, info, **arguments)

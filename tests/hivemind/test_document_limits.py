@@ -84,7 +84,9 @@ def assert_refused(read: Callable[[], object]) -> None:
     """With a message that names the limit, and without having taken much memory."""
     tracemalloc.start()
     try:
-        with pytest.raises((InvalidRequest, ChartError, TooLarge, click.UsageError), match=r"the limit of \d|\d+ \w+ \(the limit\)"):
+        with pytest.raises(
+            (InvalidRequest, ChartError, TooLarge, click.UsageError), match=r"the limit of \d|\d+ \w+ \(the limit\)"
+        ):
             read()
         assert tracemalloc.get_traced_memory()[1] < MAX_PEAK_BYTES
     finally:

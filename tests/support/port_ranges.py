@@ -118,20 +118,24 @@ class RangeStack:
             for node in self.cluster.nodes:
                 report(f"  node {node.number}, longest step: {longest_steps(self.cluster, node.number)}")
 
+        def deploy(version: str, shift: int = 0) -> None:
+            self.deploy(version, shift=shift)
+            self.wait_answers(2)
+
         def restart() -> None:
             self.cluster.node(2).sigterm()
             self.cluster.node(2).start()
             self.cluster.wait_ready([1, 2])
             self.wait_answers(2)
 
-        timed("deploy, until another node answers", lambda: (self.deploy("one"), self.wait_answers(2)))
+        timed("deploy, until another node answers", lambda: deploy("one"))
         self.wait_answers(1)
         timed("read the views", self.read_views)
-        timed("update", lambda: (self.deploy("two"), self.wait_answers(2)))
-        timed("update to other container ports", lambda: (self.deploy("three", shift=-999), self.wait_answers(2)))
+        timed("update", lambda: deploy("two"))
+        timed("update to other container ports", lambda: deploy("three", shift=-999))
         report_steps()
         timed("restart of the other daemon", restart)
         self.run("service", "update", "turn/voice", "--affinity", "client-ip")
-        timed("update, with session affinity", lambda: (self.deploy("four"), self.wait_answers(2)))
+        timed("update, with session affinity", lambda: deploy("four"))
         timed("delete", self.delete)
         report_steps()
