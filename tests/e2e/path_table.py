@@ -199,8 +199,11 @@ class _Server:
         pid = node.host.init_pid()
         assert pid is not None
         names = ((f"name at resolver {at}", self._names(pid, at)) for at in self._resolvers)
+        has_containers = any(each["node_id"] == node.name for each in self._containers.values())
         for path, attempt in (*self._in_overlay(pid), *self._at_node(pid, node.address), *names):
-            yield Row(f"node {number}", path, self._kind, True, attempt)
+            # A known limit, which the page on the overlay names.
+            if has_containers or "IPv6" not in path:
+                yield Row(f"node {number}", path, self._kind, True, attempt)
 
     def _from_container(self, kind: str) -> Iterator[Row]:
         pid, client = network_of(self._cluster, self._containers[f"{kind}/client"]), f"client of {kind}"

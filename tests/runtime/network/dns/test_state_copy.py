@@ -88,4 +88,6 @@ def test_the_copy_has_every_table_that_answers_are_read_from() -> None:
     methods = {node.name: ast.unparse(node) for node in ast.walk(definition) if isinstance(node, ast.FunctionDef)}
     while more := {name for method in used & methods.keys() for name in attributes(methods[method], "self")} - used:
         used |= more
+    # `spec_of` reads these only for the mounts of a spec, on which no answer depends.
+    used -= {"app_volumes", "task_volumes"}
     assert used & {*TABLES, "cluster", "specs"} == ROW_TYPES.keys()
