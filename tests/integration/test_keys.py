@@ -104,7 +104,7 @@ def test_secrets_are_readable_after_rotations_and_stored_nowhere_in_plain_form(t
     restored = run(
         1, "admin", "restore", str(backup), "--data-dir", str(tmp_path / "new"), "--key-from", str(away.data_dir)
     )
-    assert "new values" not in restored
+    assert "hivemind secret update" not in restored
     assert stored_in(three.data_dir, "token"), "the name"
     assert stored_in(three.data_dir, value) == stored_in(backup, value) == []
 
