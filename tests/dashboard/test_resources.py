@@ -73,7 +73,7 @@ def test_missing_data_is_reset_and_its_copy_is_restored(open_page: Any, cluster:
     app = {"name": "rows", "image": "busybox", "command": ["sleep", "1000"]}
     with cluster.client(1) as client:
         client.post("/api/deploy", json=app | {"volumes": [{"name": "rows", "mount_path": "/data"}]}).raise_for_status()
-        wait_for("present")
+        wait_until(lambda: client.get("/api/apps/rows").json()["data"]["running_replicas"], 60)
         (folder,) = cluster.data_dir.glob("*/engine/volumes/*-rows-*")
         folder.rename(tmp_path / "disk")
         client.post("/api/restart", json={"name": "rows"}).raise_for_status()

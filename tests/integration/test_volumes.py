@@ -76,9 +76,7 @@ def leader_beside(cluster: Cluster, home: str) -> Node:
 
 def numbers_in(folder: Path) -> list[int]:
     """The numbers of the backups with the name of a complete file."""
-    found = [
-        re.fullmatch(r"\S+Z-(\d+)\.[0-9a-f]{10}\.tar\.(zst|gz)(\.sealed)?", path.name) for path in folder.iterdir()
-    ]
+    found = [re.fullmatch(r"\S+Z-(\d+)\.[0-9a-f.]+\.tar\.(zst|gz)(\.sealed)?", path.name) for path in folder.iterdir()]
     return sorted(int(match[1]) for match in found if match is not None)
 
 
