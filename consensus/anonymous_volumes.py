@@ -15,8 +15,10 @@ from consensus.model.anonymous_volume import (
     SlotVolumes,
     TaskVolumes,
     anonymous_paths,
+    container_paths,
     containers_of,
     slot_key,
+    upgraded,
 )
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
@@ -122,9 +124,9 @@ def loss_warning(
         is_kept: false while the cluster's feature level is too low to keep the data through updates.
     """
     passed_on, paths = mounts_passed_on(state, app, spec), dict[str, None]()
-    for name in containers_of(spec):
+    for name, container in containers_of(upgraded(spec)).items():
         known = image_paths.get(name, [mount.path for mount in passed_on if mount.container == name])
-        paths |= dict.fromkeys(anonymous_paths(spec, name, known))
+        paths |= dict.fromkeys(container_paths(spec, container, known))
     if not paths or (spec.keep_lost and is_kept):
         return ""
     fate = "Updates and restarts keep it, but a replica whose node is lost starts empty on another node"

@@ -107,8 +107,11 @@ def keeps_image_volumes(spec: AppSpec) -> bool:
 def anonymous_paths(spec: AppSpec, name: str, image_paths: Iterable[str] = ()) -> list[str]:
     """The sorted paths at which container `name` gets anonymous volumes, if its image has `image_paths` as `VOLUME`."""
     container = containers_of(upgraded(spec)).get(name)
-    if container is None:
-        return []
+    return [] if container is None else container_paths(spec, container, image_paths)
+
+
+def container_paths(spec: AppSpec, container: AppSpec | SideContainer, image_paths: Iterable[str] = ()) -> list[str]:
+    """As `anonymous_paths`, for a container of ``upgraded(spec)``. Loops over all containers use this."""
     paths = set(map(normal, container.anonymous_volumes))
     if keeps_image_volumes(spec):
         taken = {normal(path) for _, path in mount_paths(container)}

@@ -21,6 +21,7 @@ def _address(i: int) -> str:
 ITEMS: dict[str, Callable[[int], Any]] = {
     "aliases": lambda i: f"a{i}",
     "allow_from": lambda i: f"{_address(i)}/32",
+    "anonymous_volumes": lambda i: f"/a{i}",
     "binds": lambda i: {"host_path": f"/srv/{i}", "mount_path": f"/m{i}", "read_only": True},
     "cap_add": lambda i: "NET_ADMIN",
     "cap_drop": lambda i: "NET_ADMIN",
