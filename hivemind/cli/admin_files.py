@@ -126,8 +126,8 @@ def recover(data_dir: Path, yes: bool) -> None:
 
     Choose the node with the highest log index (`hivemind admin inspect`). The cluster keeps everything in that node's
     log, including writes that were never acknowledged, and loses what only other nodes had. Do not start the other
-    nodes with their old files: empty their data directories, and join them as new nodes. The command lists what only
-    they had, such as images and the data of volumes.
+    nodes with their old files: move their data directories aside, and join them as new nodes. The command lists
+    what only they had, such as images and the data of volumes.
     """
     from hivemind.recovery import offline
 

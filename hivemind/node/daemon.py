@@ -143,7 +143,7 @@ class Daemon:
                 case StartFromBackup() | None:
                     raise StartupError(
                         f"{self.core.config.data_dir} has an identity but no Raft log: restore it from a backup,"
-                        " or remove this node from the cluster, empty the directory and join again"
+                        " or remove this node from the cluster, move the directory aside and join again"
                     )
         await nursery.start(raft.run)
 
