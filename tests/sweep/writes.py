@@ -139,9 +139,8 @@ def _apps(scene: Scene) -> dict[str, Any]:
         return replace(write, body={})
 
     def revert(name: str) -> Write:
-        make("PUT", f"/apps/{name}", _idle_app(name, env={"A": "b"}))
-        path = f"/apps/{name}/history"
-        wait_until(lambda: make("GET", path)["total"] > 1, PATIENCE_S, "an update", poll_s=0.3)
+        path = f"/deployments/{deployment(name, executed=True).variables[0]}/status"
+        wait_until(lambda: make("GET", path)["status"] == "completed", PATIENCE_S, "an update", poll_s=0.3)
         return Write({}, [name])
 
     def files(name: str) -> Write:
@@ -262,6 +261,8 @@ def _pipelines(scene: Scene) -> dict[str, Any]:
         return _after(scene, lambda name: ("POST", path, pipeline(name)), lambda name, _: write(name))
 
     def run(name: str, *, ended: bool = False) -> Write:
+        endless = {"build_config": {"docker_image": IMAGE, "build_command": "sleep 9999"}}
+        make("PUT", f"{path}/{name}", pipeline(name) | endless)
         run_id = make("POST", f"{path}/{name}/trigger")["run_id"]
         if ended:
             make("POST", f"{path}/{name}/runs/{run_id}/cancel")
