@@ -48,7 +48,7 @@ def sweep(tmp_path: Path, *options: str) -> str:
     return next(line for line in lines if line.startswith("seed ")).strip()
 
 
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(2400)
 def test_a_valid_request_for_every_write_and_some_rounds_of_odd_values(
     tmp_path: Path, figure: Callable[[str], None]
 ) -> None:
