@@ -88,7 +88,7 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
                 return [port for port in spec.ports if (port.service or service) == service]
             return list(by_service.get(None, ()))
         ports = list(by_service.get(service, ()))
-        if service in self.spec.aliases:
+        if self.spec.has_alias(service):
             # Only the own service publishes them.
             own = self.ports_in(self.service_name, spec)
             ports += [replace(port, host_port=None, host_address=None) for port in own]

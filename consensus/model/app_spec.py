@@ -179,6 +179,13 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             ports.setdefault(port.service or None, []).append(port)
         return ports
 
+    def has_alias(self, name: str) -> bool:
+        return bool(self.aliases) and name in self._alias_set
+
+    @cached_property
+    def _alias_set(self) -> frozenset[str]:
+        return frozenset(self.aliases)
+
     @cached_property
     def container_ports(self) -> frozenset[int]:
         return frozenset(port.container_port for port in self.ports)

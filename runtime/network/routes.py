@@ -102,7 +102,7 @@ class ServiceRouter:
             return {}
         variants, replicas = _find_replicas(state, service, apps)
         specs = [
-            (app.name, app.service_name, service.name in app.spec.aliases, spec is app.spec, spec.ports)
+            (app.name, app.service_name, app.spec.has_alias(service.name), spec is app.spec, spec.ports)
             for app, spec in variants
         ]
         inputs = service.virtual_ip, service.ports, bool(service.endpoints), specs
