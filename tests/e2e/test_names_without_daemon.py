@@ -27,7 +27,7 @@ from tests.support.processes import STANDBY
 from tests.support.released import released_program
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
 _ROOT = Path(__file__).resolve().parents[2]
 _OUTSIDE_ADDRESS = "192.0.2.1"
