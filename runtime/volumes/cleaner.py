@@ -210,7 +210,7 @@ class VolumeCleaner:
             except OSError as error:
                 log.warning("volume_not_tidied", volume=name, reason=str(error))
             finally:
-                self.in_use[name] -= 1
+                self.in_use -= Counter([name])
 
     async def _propose(self, command: AnyCommand) -> None:
         """A report that fails is made again after the next look."""

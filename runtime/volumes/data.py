@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
@@ -218,7 +219,7 @@ class VolumeData:
         try:
             yield
         finally:
-            self._cleaner.in_use[name] -= 1
+            self._cleaner.in_use -= Counter([name])
 
     @contextmanager
     def _exclusive(self, name: str) -> Iterator[None]:

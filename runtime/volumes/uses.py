@@ -41,7 +41,7 @@ class VolumeUses:
         try:
             yield
         finally:
-            self._starting.subtract(names)
+            self._starting -= Counter(names)
 
     @contextmanager
     def replacing(self, name: str) -> Iterator[None]:
