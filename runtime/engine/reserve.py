@@ -7,7 +7,7 @@ does the same with the group of its pods.
 With the cgroup driver systemd, the group is a slice and systemd sets its limits: it would reset limits that were
 written to the files.
 
-Sources: runc, docs/systemd.md; Docker, daemon/oci_linux.go (withCgroups); Podman, libpod/runtime_ctr.go.
+Sources: runc, "systemd cgroup driver"; Docker, daemon/oci_linux.go (withCgroups); Podman, libpod/runtime_ctr.go.
 """
 
 from __future__ import annotations

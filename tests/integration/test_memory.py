@@ -1,0 +1,134 @@
+"""The memory of a daemon is level while objects with new names come and go."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import statistics
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.support.cluster import Cluster, Node
+from tests.support.counted_daemon import PROGRAM, Census, take_census
+from tests.support.cycles import app_cycle, run_cycles, wide_cycle
+from tests.support.leaders import wait_all_voting
+from tests.support.waiting import wait_until
+
+BOUNDED = {
+    "EventLog._events": "consensus.events.REMEMBERED",
+    "State.audit": "consensus.model.audit.REMEMBERED",
+    "State.deployments": "consensus.draft.REMEMBERED_DEPLOYMENTS",
+    "Machine.checkpoints": "consensus.machine.CHECKPOINTS_KEPT",
+    "Journal._entries": "RaftConfig.snapshot_after_entries",
+    "Segment.ends": "RaftConfig.segment_bytes",
+    "Frames._frames": "api.events.frames.REMEMBERED_BYTES",
+    "Authenticator._tokens": "api.auth.authenticator.MAX_REMEMBERED",
+    "Authenticator._verified": "api.auth.authenticator.MAX_REMEMBERED",
+    "KeptLogs._entries": "runtime.logs.kept_logs.MAX_LOGS",
+    "UsageStore._containers": "runtime.history.store.MAX_OF_DELETED",
+    "UsageStore._owners": "runtime.history.store.MAX_OF_DELETED",
+    "BoundLoggerLazyProxy.bind": "one for each logger, at its first use",
+    "consensus.features._fields": "one entry for each type of command",
+    "Deadlines._heap": "trio prunes it at 1,000 stale entries",
+}
+"""The holders that grow up to a limit, and that limit. All others must not grow at all."""
+SHORT_LIVED = (
+    "StateMachineMatcher.match.",
+    "_get_class_mro_and_typevar_mappings.",
+    "fields_of.",
+)
+"""Reference cycles that are garbage within one step of the loop, by the beginning of a member's name. Any other cycle
+may be in use when the survivors of a collection are excluded (hivemind/node/heap.py), and then stays for good."""
+FIRST_CYCLES, MORE_CYCLES = 2, 6
+LEVEL_BYTES_PER_100_CYCLES = 100_000
+ENGINES = [
+    "memory",
+    pytest.param("process", marks=pytest.mark.soak),
+    pytest.param("docker", marks=[pytest.mark.soak, pytest.mark.docker]),
+]
+
+
+@contextmanager
+def counted_cluster(request: pytest.FixtureRequest, folder: Path, engine: str, nodes: int) -> Iterator[Cluster]:
+    request.getfixturevalue("monkeypatch").setenv("ENGINE", engine)
+    host = request.getfixturevalue("docker_host") if engine == "docker" else None
+    runtime = "docker" if host else "process"
+    options = ["--lost-after", "60s"]
+    with Cluster(
+        data_dir=folder, nodes=nodes, runtime=runtime, docker_host=host, program=PROGRAM, options=options, executed=True
+    ) as cluster:
+        yield cluster
+
+
+def find_growth(before: Census, after: Census) -> dict[str, int]:
+    """What has gained one or more for each cycle, with its gain. Each of two nodes serves half of the cycles."""
+    held = Counter(after.references) - Counter(before.references)
+    garbage = Counter(after.garbage) - Counter(before.garbage)
+    gains = held | Counter({f"garbage: {name}": n for name, n in garbage.items() if not name.startswith(SHORT_LIVED)})
+    return {name: gain for name, gain in gains.items() if gain >= MORE_CYCLES / 2}
+
+
+def wait_level(node: Node, first: Census, second: Census) -> None:
+    """Wait until nothing that grew between the censuses has grown again. What is made at first use grows once."""
+    suspects, found = find_growth(first, second), dict[str, int]()
+
+    def is_level() -> bool:
+        found.clear()
+        again = find_growth(second, take_census(node, BOUNDED)) if suspects else {}
+        found.update((name, gain) for name, gain in again.items() if name in suspects)
+        return not found
+
+    wait_until(is_level, 180, lambda: f"{node.name} to clean up, but these keep growing: {found}", poll_s=2)
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("engine", ENGINES)
+def test_cycles_with_new_names_leave_nothing_behind(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, engine: str
+) -> None:
+    """If this fails, the message names what grows. Clean it up or break its cycle; or bound it and declare it above."""
+    monkeypatch.setenv("GARBAGE", "kept")
+    with counted_cluster(request, tmp_path, engine, nodes=2) as cluster:
+        numbers, censuses = itertools.count(), []
+        for cycles in (FIRST_CYCLES, MORE_CYCLES):
+            run_cycles(cluster, wide_cycle, itertools.islice(numbers, cycles), at_once=cycles)
+            censuses.append([take_census(node, BOUNDED) for node in cluster.nodes])
+        assert BOUNDED.keys() <= censuses[0][0].references.keys()
+        run_cycles(cluster, wide_cycle, itertools.islice(numbers, MORE_CYCLES), at_once=MORE_CYCLES)
+        for node, first, second in zip(cluster.nodes, *censuses, strict=True):
+            wait_level(node, first, second)
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(4 * 3600)
+@pytest.mark.parametrize("engine", ENGINES)
+def test_resident_memory_is_level(
+    request: pytest.FixtureRequest, tmp_path: Path, engine: str, figure: Callable[[str], None]
+) -> None:
+    """The bounded buffers fill during the first 2,100 cycles.
+
+    CYCLES, NODES and BUFFERS=small in the environment make a shorter run.
+    """
+    cycles, nodes, step = int(os.environ.get("CYCLES", "5000")), int(os.environ.get("NODES", "3")), 100
+    with counted_cluster(request, tmp_path, engine, nodes) as cluster:
+        wait_all_voting(cluster)
+        processes = [psutil.Process(node.pid) for node in cluster.nodes]
+        resident: dict[int, list[int]] = {}
+        for done in range(step, cycles + 1, step):
+            run_cycles(cluster, app_cycle, range(done - step, done), at_once=25)
+            resident[done] = [process.memory_info().rss for process in processes]
+            line = f"after {done} cycles: {', '.join(f'{each / 1e6:.1f}' for each in resident[done])} MB resident"
+            print(line, flush=True)
+            if done % 500 == 0:
+                figure(line)
+        garbage = [Counter(take_census(node).garbage).most_common(5) for node in cluster.nodes]
+    later = [done for done in resident if done > cycles / 2]
+    slopes = [100 * statistics.linear_regression(later, [resident[n][k] for n in later]).slope for k in range(nodes)]
+    figure(f"in the second half: {', '.join(f'{slope / 1e6:+.3f}' for slope in slopes)} MB per 100 cycles")
+    figure(f"unreachable objects that were not freed: {garbage}")
+    assert max(slopes) < LEVEL_BYTES_PER_100_CYCLES

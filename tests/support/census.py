@@ -1,0 +1,138 @@
+"""Counts the references that a process holds, by the attribute, global or local variable that holds them.
+
+The walk starts at all modules and all trio tasks, so it finds whatever later code keeps. It counts references and not
+objects, because a list of small numbers or of shared strings grows, too.
+"""
+
+from __future__ import annotations
+
+import functools
+import gc
+import sys
+from collections import Counter, deque
+from collections.abc import Container, Iterable, Iterator
+from types import AsyncGeneratorType, CodeType, CoroutineType, FrameType, FunctionType, GeneratorType, ModuleType
+from typing import Any
+
+import msgspec
+
+_PLAIN = frozenset((str, bytes, int, float, bool, type(None), CodeType))
+_BYTES_PER_REFERENCE = 64
+_LRU_CACHE = type(functools.cache(len))
+_FRAMES = {CoroutineType: "cr_frame", GeneratorType: "gi_frame", AsyncGeneratorType: "ag_frame"}
+
+
+def count_references(roots: Iterable[object], *, skipped: Container[str] = ()) -> Counter[str]:
+    """The number of references below each holder, such as `Machine._sessions` or `Agent.run:pending`.
+
+    Builtin containers count for their holder. The walk enters neither the holders in `skipped`, nor
+    deques and caches with a maximum size.
+    """
+    counts: Counter[str] = Counter()
+    queue = deque(("root", root) for root in roots)
+    # The values keep temporary objects alive, whose ids would be used again.
+    seen: dict[int, object] = {id(counts): counts, id(queue): queue}
+    seen[id(seen)] = seen
+    while queue:
+        holder, value = queue.popleft()
+        if isinstance(value, bytearray):
+            counts[holder] += len(value) // _BYTES_PER_REFERENCE
+        for name, child in _children(value, holder):
+            if name in skipped:
+                counts[name] += 0
+                continue
+            counts[name] += 1
+            if _is_bounded(child):
+                continue
+            if type(child) not in _PLAIN and id(child) not in seen:
+                seen[id(child)] = child
+                queue.append((name, child))
+    return counts
+
+
+def count_garbage() -> Counter[str]:
+    """Collect all garbage, and count the instances, frames, functions and generators in it by their names.
+
+    `gc.garbage` would lack the cycles through generators, which the collector breaks by closing them.
+    """
+    gc.callbacks.clear()
+    gc.unfreeze()
+    before = {id(value): name for value in gc.get_objects() if (name := _name(value))}
+    gc.collect()
+    for value in gc.get_objects():
+        before.pop(id(value), None)
+    return Counter(before.values())
+
+
+def _name(value: Any) -> str:
+    kind = type(value)
+    if kind is FrameType:
+        return str(value.f_code.co_qualname)
+    if kind is FunctionType or kind in _FRAMES:
+        return str(value.__qualname__)
+    is_class_of_python = kind.__module__ == "builtins" and not issubclass(kind, BaseException)
+    return "" if is_class_of_python else kind.__qualname__
+
+
+def modules() -> list[ModuleType]:
+    return list(sys.modules.values())
+
+
+def _is_bounded(value: object) -> bool:
+    """Whether `value` has a limit by its type: a deque with a `maxlen`, or an `lru_cache` with a `maxsize`."""
+    if type(value) is deque:
+        return value.maxlen is not None
+    return type(value) is _LRU_CACHE and value.cache_info().maxsize is not None
+
+
+def _children(value: Any, holder: str) -> Iterator[tuple[str, object]]:
+    kind = type(value)
+    variables = _variables(value, kind)
+    yield from variables.items()
+    if issubclass(kind, dict):
+        # The garbage collector leaves out keys that are strings.
+        for pair in list(dict.items(value)):
+            yield from ((holder, each) for each in pair)
+    elif kind is not ModuleType:
+        named = {id(child) for child in variables.values()}
+        if kind is FunctionType:
+            named.add(id(value.__globals__))
+        elif variables and not issubclass(kind, type):
+            named.add(id(_attributes(value)))
+        yield from ((holder, child) for child in gc.get_referents(value) if id(child) not in named)
+
+
+def _variables(value: Any, kind: type) -> dict[str, object]:
+    """The references of `value` that have names."""
+    if kind is ModuleType:
+        return {f"{value.__name__}.{name}": child for name, child in vars(value).items()}
+    if kind in _FRAMES or kind is FrameType:
+        frame = value if kind is FrameType else getattr(value, _FRAMES[kind])
+        found = {} if frame is None else frame.f_locals
+        return {f"{frame.f_code.co_qualname}:{name}": child for name, child in found.items()}
+    if issubclass(kind, type) or kind is FunctionType:
+        return {}
+    if issubclass(kind, msgspec.Struct):
+        found = {name: getattr(value, name, None) for name in kind.__struct_fields__}
+    else:
+        found = dict(_attributes(value) or {})
+        for base in kind.__mro__:
+            for name, slot in vars(base).items() if "__slots__" in vars(base) else ():
+                if type(slot).__name__ == "member_descriptor":
+                    found[name] = _slot(slot, value)
+    return {f"{kind.__qualname__}.{name}": child for name, child in found.items()}
+
+
+def _attributes(value: object) -> dict[str, object] | None:
+    try:
+        found = object.__getattribute__(value, "__dict__")
+    except AttributeError:
+        return None
+    return found if isinstance(found, dict) else None
+
+
+def _slot(slot: Any, value: object) -> object:
+    try:
+        return slot.__get__(value)
+    except AttributeError:
+        return None

@@ -1,0 +1,124 @@
+"""A daemon that counts what it holds in memory: `python -m tests.support.counted_daemon daemon …`.
+
+`take_census` asks it by a signal. A forked copy does the counting, so the daemon neither stalls nor grows by it. With
+ENGINE=memory in the environment, its containers exist only in memory; those of jobs end at once. With
+GARBAGE=kept, it never collects garbage after its start, so that the census finds all reference cycles. With
+BUFFERS=small, its bounded buffers have a tenth of their size, so that they are full early.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+import sys
+import traceback
+from collections.abc import Collection
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import trio
+
+import api.auth.authenticator
+import api.events.frames
+import consensus.draft
+import hivemind.node.engine
+import hivemind.node.parts
+from consensus.events import EventLog
+from consensus.raft import RaftConfig
+from consensus.raft.journal_segments import SEGMENT_BYTES
+from hivemind.cli.main import main
+from hivemind.node import heap
+from tests.runtime.fake_engine import FakeEngine
+from tests.support import census
+from tests.support.cluster import Node
+from tests.support.waiting import wait_until
+
+PROGRAM = (sys.executable, "-m", "tests.support.counted_daemon")
+ENDS_AT_ONCE = ["true"]
+"""The command of containers that end by themselves."""
+
+
+class Census(msgspec.Struct):
+    """References by their holder, and unreachable objects by their names."""
+
+    references: dict[str, int]
+    garbage: dict[str, int]
+
+
+def take_census(node: Node, skipped: Collection[str] = ()) -> Census:
+    """What the daemon of `node` holds now, apart from the holders in `skipped`."""
+    answer = node.data_dir / "census.json"
+    answer.unlink(missing_ok=True)
+    (node.data_dir / "census-skips.json").write_bytes(msgspec.json.encode(list(skipped)))
+    node.signal(signal.SIGUSR1)
+    wait_until(answer.exists, 300, lambda: f"the census of {node.name}: {node.log_tail()}")
+    return msgspec.json.decode(answer.read_bytes(), type=Census)
+
+
+class _ForgetfulEngine(FakeEngine):
+    """Keeps nothing about removed containers, as an engine in another process would not in this one."""
+
+    async def start(self, engine_id: str) -> None:
+        await super().start(engine_id)
+        if list(self.specs[engine_id].command or ()) == ENDS_AT_ONCE:
+            self.die(engine_id, 0)
+
+    async def remove(self, engine_id: str, **options: Any) -> None:
+        await super().remove(engine_id, **options)
+        del self.specs[engine_id]
+        self.calls.clear()
+
+    async def _call(self, method: str, subject: str) -> None:
+        await trio.lowlevel.checkpoint()
+
+
+async def _select_engine(*_: Any, **__: Any) -> FakeEngine:
+    engine = _ForgetfulEngine()
+    engine.start_s = 0.0
+    return engine
+
+
+def _shrink_buffers() -> None:
+    consensus.draft.REMEMBERED //= 10  # type: ignore[attr-defined]
+    consensus.draft.REMEMBERED_DEPLOYMENTS //= 10
+    EventLog.__init__.__kwdefaults__["remembered"] //= 10  # type: ignore[index]
+    api.events.frames.REMEMBERED_BYTES //= 10
+    api.auth.authenticator.MAX_REMEMBERED //= 10
+    small = partial(RaftConfig, snapshot_after_entries=1000, tail_entries_kept=200, segment_bytes=SEGMENT_BYTES // 10)
+    hivemind.node.parts.RaftConfig = small  # type: ignore[assignment, attr-defined]
+
+
+def _count_in_a_copy(*_: object) -> None:
+    if child := os.fork():
+        os.waitpid(child, 0)
+        return
+    try:
+        if not os.fork():
+            _write_census(Path(sys.argv[sys.argv.index("--data-dir") + 1]))
+    except Exception:
+        traceback.print_exc()
+    finally:
+        os._exit(0)
+
+
+def _write_census(folder: Path) -> None:
+    skipped = msgspec.json.decode((folder / "census-skips.json").read_bytes(), type=frozenset[str])
+    garbage = census.count_garbage()
+    roots = [trio.lowlevel.current_root_task(), *census.modules()]
+    references = census.count_references(roots, skipped=skipped)
+    (folder / "census.part").write_bytes(msgspec.json.encode(Census(references, garbage)))
+    (folder / "census.part").rename(folder / "census.json")
+
+
+if __name__ == "__main__":
+    if os.environ.get("ENGINE") == "memory":
+        hivemind.node.engine.select_engine = _select_engine  # type: ignore[attr-defined]
+    if os.environ.get("GARBAGE") == "kept":
+        heap.tune_garbage_collector = gc.disable
+    if os.environ.get("BUFFERS") == "small":
+        _shrink_buffers()
+    signal.signal(signal.SIGUSR1, _count_in_a_copy)
+    main()
