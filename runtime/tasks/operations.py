@@ -28,7 +28,7 @@ from runtime.engine.errors import (
     PathNotFound,
 )
 from runtime.logs.kept_logs import KeptLogs
-from runtime.network.overlay.attachment import Attach
+from runtime.network.overlay.attachment import Attach, NetworkNotReady
 from runtime.tasks.container_exit import ended
 from runtime.tasks.container_spec import Replica, container_spec
 from runtime.tasks.effects import Create, EnsureImage, Inspect, Operation, Remove, Start, Stop
@@ -111,7 +111,7 @@ class Operations:
                 container = await self._engine.inspect(operation.engine_id)
                 self._anonymous.note_start(container)
             return Succeeded(number, container=container)
-        except VolumeBusy as error:
+        except (VolumeBusy, NetworkNotReady) as error:
             return Failed(number, str(error), not_now=True)
         except VolumeNotHere as error:
             return Failed(number, str(error), unready=True)

@@ -7,6 +7,10 @@ from collections.abc import Awaitable, Callable
 from msgspec import Struct
 
 
+class NetworkNotReady(Exception):
+    """The overlay is still being set up. The creation of the container is tried again."""
+
+
 class Attachment(Struct, frozen=True):
     """The engine's network to which a container is connected, and its DNS resolvers in the order of their use."""
 
@@ -15,7 +19,8 @@ class Attachment(Struct, frozen=True):
 
 
 Attach = Callable[[], Awaitable[Attachment | None]]
-"""Returns the configuration of a new container; None connects it to the engine's default network."""
+"""Returns the configuration of a new container; None connects it to the engine's default network.
+Raises NetworkNotReady."""
 
 
 async def default_network() -> None:

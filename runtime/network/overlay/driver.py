@@ -22,7 +22,7 @@ from runtime.backoff import Backoff
 from runtime.engine.docker.networks import DockerEngineNetworks
 from runtime.engine.errors import EngineError
 from runtime.network.overlay import reconciler
-from runtime.network.overlay.attachment import Attachment
+from runtime.network.overlay.attachment import Attachment, NetworkNotReady
 from runtime.network.overlay.engine_network import EngineNetwork
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.iptables import Iptables
@@ -121,9 +121,16 @@ class Overlay:
     # -- for other components
 
     async def attach(self) -> Attachment | None:
-        """The network configuration of a new container; None if it must use the engine's default network."""
+        """The network configuration of a new container; None if it must use the engine's default network.
+
+        Raises:
+            NetworkNotReady: the first set-up has not ended yet.
+        """
         with trio.move_on_after(self._config.first_wait_s):
             await self._has_reported.wait()
+        if self.plan is not None and not self._has_reported.is_set() and not self._network.is_usable:
+            # A container keeps its network for life, and other nodes would never reach it in the default one.
+            raise NetworkNotReady("the node's overlay network is not set up yet")
         if self.plan is None or not self._network.is_usable:
             return None
         return Attachment(NETWORK, self._names.resolvers(self.plan))

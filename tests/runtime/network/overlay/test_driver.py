@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 from msgspec.structs import replace
 
@@ -12,7 +13,7 @@ from consensus import commands as c
 from consensus.model.network import Capability, Encryption, Network, OverlayMode, OverlayStatus
 from runtime.engine.docker.networks import NetworkSpec, NetworkState
 from runtime.engine.errors import EngineError, EngineUnavailable
-from runtime.network.overlay.attachment import Attachment
+from runtime.network.overlay.attachment import Attachment, NetworkNotReady
 from runtime.network.overlay.changes import AddWireguard, AnyChange
 from runtime.network.overlay.driver import Overlay
 from runtime.network.overlay.engine_rules import LOST
@@ -412,3 +413,20 @@ async def test_remove_undoes_everything(autojump_clock: trio.abc.Clock) -> None:
         assert machine.kernel.read_state() == before
         assert machine.tables.saved == _RULES
         assert not machine.found
+
+
+async def test_no_container_gets_the_default_network_because_the_set_up_is_slow(
+    autojump_clock: trio.abc.Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine = Machine()
+    create = machine.create
+
+    async def create_slowly(spec: NetworkSpec) -> None:
+        await trio.sleep(15)
+        await create(spec)
+
+    monkeypatch.setattr(machine, "create", create_slowly)
+    async with running(founded(), machine) as overlay:
+        with pytest.raises(NetworkNotReady):
+            await overlay.attach()
+        assert await overlay.attach() == Attachment(NETWORK, ("10.244.0.1",))
