@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 _KINDS = {ast.Attribute, ast.Name, ast.Await, ast.List, ast.Call, ast.ImportFrom}
 _FUNCTIONS = {
@@ -109,7 +109,7 @@ def _deletion(node: ast.AST, imported: dict[str, str], helpers: Collection[str])
 
 def _of_call(call: ast.Call) -> str:
     name = _last_name(call.func)
-    texts = [each.value for each in (*call.args, *(keyword.value for keyword in call.keywords)) if _is_text(each)]
+    texts = _list_texts((*call.args, *(keyword.value for keyword in call.keywords)))
     if name in ("open", "open_file") and any(re.fullmatch(r"[bt]?(w|r\+|rb\+)[bt+]*(:\w*)?", text) for text in texts):
         # An archive that is written to an open file replaces nothing.
         return "" if any(keyword.arg == "fileobj" for keyword in call.keywords) else "open for writing"
@@ -135,7 +135,7 @@ def _order(node: ast.AST, imported: dict[str, str]) -> str:
         case ast.Call(func=ast.Attribute(value=ast.Name(id="client"), attr="delete")):
             return "DELETE"
         case ast.Call(func=function, args=arguments) if _last_name(function) not in _DECLARATIONS:
-            texts = [each.value for each in arguments if _is_text(each)]
+            texts = _list_texts(arguments)
             return next((text for text in texts if re.fullmatch(r"DELETE|Terminate\w+|/\w+/delete", text)), "")
     return ""
 
@@ -144,5 +144,5 @@ def _last_name(function: ast.expr) -> str:
     return function.attr if isinstance(function, ast.Attribute) else getattr(function, "id", "")
 
 
-def _is_text(node: ast.AST) -> bool:
-    return isinstance(node, ast.Constant) and isinstance(node.value, str)
+def _list_texts(nodes: Iterable[ast.expr]) -> list[str]:
+    return [node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)]
