@@ -30,6 +30,9 @@ def read_compose_file(name: str, files: ComposeFiles, present: Mapping[str, Coll
             given = frozenset(write(files, root))
         except ValueError as error:
             raise InvalidRequest(str(error)) from None
+        for number, path in enumerate(files.overrides):
+            if root / path not in given:
+                raise InvalidRequest(f"overrides[{number}]: expected the name of one of `files`, got {path!r}")
 
         def read(path: Path) -> bytes:
             if path not in given:

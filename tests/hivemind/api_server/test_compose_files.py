@@ -115,3 +115,8 @@ secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
     answer = read_compose_file("shop", replace(given, files={**given.files, **key}), present)
     assert answer.compose["secrets"]["key"] == {"content": "hush"}
     assert answer.source == given
+
+
+def test_an_override_that_was_not_sent_is_named() -> None:
+    with pytest.raises(InvalidRequest, match=r"overrides\[0\]: expected the name of one of `files`"):
+        read_compose_file("shop", ComposeFiles(file="services: {web: {image: x}}", overrides=[".."]))
