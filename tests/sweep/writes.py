@@ -442,6 +442,10 @@ def _network(scene: Scene) -> dict[str, Any]:
     def image_policy(name: str) -> dict[str, Any]:
         return {"id": name, "namespaces": ["default"], "enforce": False}
 
+    def judged(name: str) -> list[Request]:
+        # An enforced policy rightly refuses the deploys of the following cases.
+        return [*selected(name), ("DELETE", f"/security/policies/{name}")]
+
     services = _noun(
         scene, "/services", "service_name", lambda name: {"name": name, **ports()}, change=lambda _: ports()
     )
@@ -449,7 +453,7 @@ def _network(scene: Scene) -> dict[str, Any]:
         **services,
         "PUT /services/{service_name}": [services["PUT /services/{service_name}"], of_app],
         **_noun(scene, "/security/network-policies", "policy_name", policy, then=selected),
-        **_noun(scene, "/security/policies", "policy_id", image_policy, then=selected),
+        **_noun(scene, "/security/policies", "policy_id", image_policy, then=judged),
         "POST /security/scan": lambda name: Write({"image": IMAGE}, status=503),
         "PUT /overlay": lambda name: Write({"encryption": "off"}, undo=[("PUT", "/overlay", {"encryption": "off"})]),
         "POST /overlay/ranges": lambda name: Write({"range": f"172.{16 + scene.port() % 8}.{scene.port() % 250}.0/24"}),
