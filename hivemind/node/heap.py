@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import gc
+import time
 from collections.abc import Mapping
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # malloc.h
@@ -11,8 +12,8 @@ _YOUNG_OBJECTS = 1_000
 """With 5,000, a collection took up to 90 ms while 10,000 tasks were created, and with 1,000 up to 17 ms. Both took the
 same time in total."""
 _OLDEST_GENERATION = 2
-MOST_SURVIVORS = 12_000
-"""More survivors of a full collection are excluded from later ones. Visiting this many takes up to about 10 ms."""
+LONGEST_COLLECTION_S = 0.01
+"""The survivors of a full collection that took more CPU time are excluded from later ones."""
 
 
 def tune_malloc() -> None:
@@ -38,17 +39,31 @@ def tune_garbage_collector() -> None:
 
     A full collection visits all objects, which held the event loop for 200 ms with 11,000 apps. But without full
     collections, every reference cycle that has lived for a moment stays for good. So they run often, and whenever one
-    has many survivors, these are excluded: most are rows of the state, which have no cycles. A cycle that is in use at
+    takes long, its survivors are excluded: most are rows of the state, which have no cycles. A cycle that is in use at
     that moment is never freed, so objects that outlive a step of the loop must form none.
     """
     exclude_objects()
     # Python delays a full collection until the survivors of the last one have grown by a quarter. Now there are none.
     gc.collect()
     gc.set_threshold(_YOUNG_OBJECTS, 0, 0)
-    if _exclude_survivors not in gc.callbacks:
-        gc.callbacks.append(_exclude_survivors)
+    if not any(isinstance(callback, _SurvivorExclusion) for callback in gc.callbacks):
+        gc.callbacks.append(_SurvivorExclusion())
 
 
-def _exclude_survivors(phase: str, info: Mapping[str, int]) -> None:
-    if phase == "stop" and info["generation"] == _OLDEST_GENERATION and len(gc.get_objects()) > MOST_SURVIVORS:
-        gc.freeze()
+class _SurvivorExclusion:
+    """Times full collections, and excludes the survivors of long ones.
+
+    It must not count them with `gc.get_objects`. That list refers to tuples which another thread is still filling, and
+    CPython then fails in that thread with a SystemError.
+    """
+
+    def __init__(self) -> None:
+        self._began_s = 0.0
+
+    def __call__(self, phase: str, info: Mapping[str, int]) -> None:
+        if info["generation"] != _OLDEST_GENERATION:
+            return
+        if phase == "start":
+            self._began_s = time.thread_time()
+        elif time.thread_time() - self._began_s > LONGEST_COLLECTION_S:
+            gc.freeze()

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 PRELUDE = """
-import gc, weakref
+import gc, types, weakref
 from hivemind.node import heap
 
 class Cycle:
@@ -23,6 +23,7 @@ def printed(program: str) -> str:
 
 def test_a_cycle_that_has_lived_for_long_is_freed() -> None:
     program = """
+heap.LONGEST_COLLECTION_S = float("inf")
 heap.tune_garbage_collector()
 old = Cycle()
 gc.collect()
@@ -35,11 +36,43 @@ print(alive())
 
 
 def test_no_collection_visits_all_rows_of_a_large_state() -> None:
+    """The clock counts the objects that the collections have visited, so that the machine's speed does not matter."""
     program = """
-heap.tune_garbage_collector()
 visited = []
-gc.callbacks.append(lambda phase, info: visited.append(len(gc.get_objects())))
+
+def count_visits():
+    visited.append(len(gc.get_objects()))
+    return sum(visited)
+
+heap.time, heap.LONGEST_COLLECTION_S = types.SimpleNamespace(thread_time=count_visits), 12_000
+heap.tune_garbage_collector()
 rows = [[] for _ in range(200_000)]
-print(max(visited) / heap.MOST_SURVIVORS)
+print(max(visited) / heap.LONGEST_COLLECTION_S)
 """
     assert 1 < float(printed(program)) < 1.5
+
+
+def test_collections_do_not_disturb_a_thread_that_fills_a_tuple() -> None:
+    """The survivors were once counted in a list, whose reference kept CPython from resizing such a tuple."""
+    program = """
+import sys, threading
+heap.tune_garbage_collector()
+sys.setswitchinterval(1e-6)
+errors, done = [], threading.Event()
+
+def fill():
+    while not done.is_set():
+        try:
+            tuple(number for number in range(50))
+        except SystemError as error:
+            errors.append(error)
+
+thread = threading.Thread(target=fill)
+thread.start()
+for _ in range(300):
+    gc.collect()
+done.set()
+thread.join()
+print(len(errors))
+"""
+    assert printed(program) == "0"
