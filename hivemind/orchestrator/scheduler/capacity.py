@@ -45,12 +45,15 @@ class Reserved(Struct, frozen=True):
 
 class ReservedCache:
     """The sums of the last plan. Only nodes whose set of tasks has changed since are summed up again, because the
-    requests of a task never change."""
+    requests of a task change only with the defaults of its tenant."""
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[Map[str, None], Reserved]] = {}
+        self._tenants: object = None
 
     def of(self, state: State, node_id: str) -> Reserved:
+        if state.tenants is not self._tenants:
+            self._known, self._tenants = {}, state.tenants
         task_ids = state.task_ids_by_node.get(node_id, _NONE)
         known = self._known.get(node_id)
         if known is not None and known[0] is task_ids:
@@ -61,7 +64,7 @@ class ReservedCache:
 
     def uncounted(self, state: State) -> int:
         """How many tasks the next plan has to sum up."""
-        known = self._known
+        known = self._known if state.tenants is self._tenants else {}
         return sum(
             len(task_ids)
             for node_id, task_ids in state.task_ids_by_node.items()
