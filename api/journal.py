@@ -13,6 +13,7 @@ from api.deps import Deps
 from consensus.commands import RecordAccess
 from consensus.errors import ConsensusError
 from consensus.model.audit import AuditNote
+from consensus.outcomes import Refusal
 
 log = structlog.get_logger()
 
@@ -67,16 +68,16 @@ class Journal:
         while self._notes or self._key_uses:
             notes, uses = self._notes[:batch], dict(self._key_uses)
             try:
-                await self._deps.proposer.propose(RecordAccess(notes=notes, key_uses=uses))
+                committed = await self._deps.proposer.propose(RecordAccess(notes=notes, key_uses=uses))
             except ConsensusError as error:
                 log.info("audit_notes_wait", notes=len(self._notes), error=str(error))
                 return
-            except Exception as error:
+            if isinstance(committed.outcome, Refusal):
                 # Go on one by one, and give up only the note that cannot be stored.
                 if len(notes) > 1:
                     batch = 1
                     continue
-                self._deps.contain("a note of the audit log", error)
+                self._deps.contain("a note of the audit log", ValueError(committed.outcome.message))
             del self._notes[: len(notes)]
             self._key_uses = {key: used_s for key, used_s in self._key_uses.items() if uses.get(key) != used_s}
         self._news = trio.Event()

@@ -15,7 +15,7 @@ async def test_a_note_that_cannot_be_stored_costs_no_other_note(world):
         journal.note(user_id="u1", address="127.0.0.1", action="probe", target=target, outcome="refused")
     await journal.flush()
     stored = [record.target for _, record in sorted(world.machine.state.audit.items()) if record.action == "probe"]
-    assert (stored, errors) == (["first", "last"], [UnicodeEncodeError])
+    assert (stored, errors) == (["first", "last"], [ValueError])
 
 
 async def test_work_that_raises_does_not_cancel_other_work(nursery):
