@@ -25,6 +25,10 @@ class ChallengeResponder:
         listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._socket.dup()))
         await trio.serve_listeners(partial(serve_connection, handler=self._answer), [listener])
 
+    def close(self) -> None:
+        """Close the port, after the last run."""
+        self._socket.close()
+
     async def _answer(self, request: RegistryRequest) -> RegistryAnswer:
         text = await self._challenges.answer(request.path) if request.method == "GET" else None
         body = (text or "").encode()

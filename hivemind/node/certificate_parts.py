@@ -61,6 +61,11 @@ class CertificateParts:
         answering = [] if self._responder is None else [Part("acme-responder", self._responder.run)]
         return [Part("certificates", self._keeper.run), *answering]
 
+    def close(self) -> None:
+        """Close the responder's port, after all parts have ended."""
+        if self._responder is not None:
+            self._responder.close()
+
 
 def _config_file(machine: Machine, reference: str) -> bytes:
     """Raises LookupError."""

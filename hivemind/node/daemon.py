@@ -65,6 +65,7 @@ class Daemon:
                     await self._stop(parts, left=self._left.is_set())
                     nursery.cancel_scope.cancel()
             finally:
+                parts.certificates.close()
                 await parts.cloud.aclose()
 
     async def _start(self, parts: Parts, nursery: trio.Nursery) -> None:

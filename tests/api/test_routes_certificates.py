@@ -116,6 +116,7 @@ async def test_any_node_answers_acme_servers_also_for_orders_that_it_gets_late(w
             assert (await loopback.get(other)).status_code == 404
         assert (await client.post(path)).status_code == 405
         nursery.cancel_scope.cancel()
+    responder.close()
 
 
 async def test_certificates_of_the_cluster_are_renewed_on_demand_or_replaced(world: World, admin: Any) -> None:
