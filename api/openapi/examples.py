@@ -46,6 +46,7 @@ _BY_NAME: dict[str, Any] = {
     "port": 80,
     "replicas": 2,
     "mount_path": "/data",
+    "anonymous_volumes": ["/var/lib/data"],
     "host_path": "/srv/data",
     "working_dir": "/app",
     "mode": "0440",

@@ -114,12 +114,16 @@ async def test_unknown_deployments_are_not_found_and_running_ones_conflict(admin
             "strategy.order: expected one of start-first, stop-first, got 'sideways'",
         ),
         (
-            {"type": "rolling-update", "max_surge": 10**30},
-            "strategy.max_surge: expected a number of replicas or percents such as 25%, got 10000000000000000000…",
+            {"type": "rolling-update", "max_surge": 10**18},
+            "strategy.max_surge: expected a number of replicas or percents such as 25%, got 1000000000000000000",
         ),
         (
-            {"type": "blue-green", "keep_old": 10**30},
-            "strategy.keep_old: expected a hundred years at most, got 1000000000000000000000000000000",
+            {"type": "rolling-update", "max_surge": 10**30},
+            "strategy.max_surge: expected a number from -9223372036854775808 to 9223372036854775807",
+        ),
+        (
+            {"type": "blue-green", "keep_old": 10**18},
+            "strategy.keep_old: expected a hundred years at most, got 1000000000000000000",
         ),
         (
             {"type": "ab-testing", "variants": [{"image": "a b", "percentage": 50}]},
