@@ -16,6 +16,8 @@ export const REMEDIES = {
   "app-failing": ["The last lines and the reasons beside its replicas tell why. If a change broke it, roll it back under Revisions.", "apps"],
   "rollout-failed": ["The earlier version still runs, or runs again. The failed replicas' last lines tell why.", "apps", "revisions"],
   "data-left-behind": ["A replica left its anonymous volume on a lost node. Mount that volume by its name to return to the data, or delete it.", "apps"],
+  "volume-missing": ["Mount the disk with the data again, or restore a backup or a kept copy. To start empty, reset the volume.", "volumes"],
+  "copy-kept": ["Download the copy to see what it holds. Then restore it, or delete it.", "kept-copies"],
   "node-lost": ["Check the machine and its network. Its replicas start elsewhere; remove the node if it does not come back.", "nodes"],
   "mass-node-loss": ["The network between the machines is the likely cause. Nothing is moved until a majority is back.", ""],
   "engine-unavailable": ["Start the container engine on the machine: systemctl start docker.", "nodes"],
