@@ -98,7 +98,7 @@ def go_method_comment(operation: Operation) -> str:
     """``Scale changes the number of replicas of an app.``"""
     verb, _, rest = operation.first_paragraph.partition(" ")
     verb = re.sub("y$", "ie", verb.lower()) if verb.endswith(("ly", "py")) else verb.lower()
-    ending = "es" if verb.endswith(("sh", "ss")) else "s"
+    ending = "es" if verb.endswith(("sh", "ss", "o")) else "s"
     return _comment(f"{operation.name} {verb}{ending} {_in_go(rest, {})}")
 
 

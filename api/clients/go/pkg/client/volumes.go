@@ -44,7 +44,7 @@ func (c *Client) RestoreVolumeFrom(
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/restore", from)
 }
 
-// ResetVolume gos on with an empty volume, because its data is missing or its node is away. No data is deleted.
+// ResetVolume goes on with an empty volume, because its data is missing or its node is away. No data is deleted.
 func (c *Client) ResetVolume(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/volumes/"+part(name)+"/reset", nil)
 }
