@@ -33,6 +33,7 @@ from runtime.engine.base import ContainerSpec
 from runtime.engine.errors import ImagePullFailed
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import CLUSTER, FACTS, NODE, LocalCluster
+from tests.support.jumping_clock import clock_without_threads
 
 WEB = AppSpec(name="web", image="busybox:local", replicas=3)
 
@@ -43,6 +44,11 @@ async def running(agent: Agent) -> AsyncIterator[None]:
         await nursery.start(lambda task_status: agent.run(task_status=task_status))
         yield
         nursery.cancel_scope.cancel()
+
+
+@pytest.fixture
+def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
+    return clock_without_threads(monkeypatch)
 
 
 @pytest.fixture

@@ -33,6 +33,7 @@ from consensus.outcomes import Recorded, Refusal
 from runtime.volumes import engine_copy
 from tests.consensus.making import ADMIN, CLUSTER
 from tests.sim.data_world import DATA, DataWorld
+from tests.support.jumping_clock import clock_without_threads
 
 STRATEGIES: dict[str, Strategy] = {
     "simple": Simple(),
@@ -57,14 +58,8 @@ SHAPES: dict[str, AppSpec] = {
 
 @pytest.fixture
 def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> trio.testing.MockClock:
-    async def without_thread(function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
-        """The clock would jump while a thread works."""
-        await trio.lowlevel.checkpoint()
-        return function(*arguments)
-
-    monkeypatch.setattr(trio.to_thread, "run_sync", without_thread)
     monkeypatch.setattr(os, "sync", lambda: None)
-    return trio.testing.MockClock(autojump_threshold=0)
+    return clock_without_threads(monkeypatch)
 
 
 @asynccontextmanager

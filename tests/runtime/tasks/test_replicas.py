@@ -25,6 +25,7 @@ from runtime.engine.base import HOLDER_IMAGE, ContainerState
 from tests.consensus.making import ADMIN, CLUSTER
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
+from tests.support.jumping_clock import clock_without_threads
 
 INITS = [SideContainer(name="fetch", image="fetch:1"), SideContainer(name="migrate", image="migrate:1")]
 SIDECARS = [SideContainer(name="proxy", image="proxy:1"), SideContainer(name="metrics", image="metrics:1")]
@@ -85,6 +86,11 @@ class Bench:
         """The images of the containers that were started or stopped, in order."""
         names = {engine_id: spec.image for engine_id, spec in self.engine.specs.items()}
         return [names[subject] for name, subject in self.engine.calls if name == method]
+
+
+@pytest.fixture
+def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
+    return clock_without_threads(monkeypatch)
 
 
 @pytest.fixture
@@ -294,8 +300,10 @@ async def test_an_init_container_waits_for_the_replica_that_still_writes_to_its_
     data = [VolumeMount("data", "/data")]
     init = replace(INITS[0], volumes=data)
     async with bench.agent():
-        await bench.deploy(AppSpec(name="web", image="web:1", volumes=data, init_containers=[init]))
+        await bench.cluster.add_node()
         await bench.cluster.do(FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
+        spec = AppSpec(name="web", image="web:1", volumes=data, init_containers=[init])
+        (bench.task_id,) = await bench.cluster.deploy(spec)
         await trio.sleep(10)
         assert bench.task.serving
         await bench.cluster.do(RestartApp("web"))

@@ -34,6 +34,7 @@ from tests.consensus.making import ADMIN, CLUSTER
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import FACTS, NODE, LocalCluster
 from tests.runtime.test_agent import running
+from tests.support.jumping_clock import clock_without_threads
 
 GRACE_S = 9.0
 
@@ -52,6 +53,11 @@ class WatchedEngine(FakeEngine):
         for other in self.containers.values():
             if other.status == "running" and other is not started and other.writes & started.writes:
                 self.met.append((other.labels["hivemind.app"], started.labels["hivemind.app"]))
+
+
+@pytest.fixture
+def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
+    return clock_without_threads(monkeypatch)
 
 
 @pytest.fixture
