@@ -135,6 +135,8 @@ async def test_volumes(admin: Any, world: Any) -> None:
         "without_quota": "warn",
         "cloned_from": None,
         "snapshot": False,
+        "status": "unknown",
+        "message": "",
     }
     assert made["name"] == "made-on-use"
     assert await admin.get("/volumes/data") == data

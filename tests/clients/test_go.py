@@ -30,6 +30,7 @@ STREAMED = {
     "GET /stacks/{}/logs",
     "GET /jobs/{}/runs/{}/logs",
     "GET /volumes/{}/backup",
+    "GET /kept-copies/{}/backup",
     "PUT /volumes/{}/restore",
     "GET /cluster/backup",
     "POST /images/build",

@@ -53,6 +53,7 @@ OPTIONS = {
 CREATES = {"app deploy", "app plan", "job create", "service create", "volume create", "volume backup-schedule create"}
 REFUSED = {
     "volume delete",
+    "volume reset",
     "volume restore",
     "volume rollback",
     "volume move",

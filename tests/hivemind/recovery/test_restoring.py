@@ -115,7 +115,7 @@ def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
 
 def test_no_volume_waits_for_an_adoption_by_an_old_node() -> None:
     image = stored.read_backup(stored.NEWEST)
-    state = replace(image.state, volume_adoptions=Map(data=VolumeAdoption("data", "old-1", "0123abcd")))
+    state = replace(image.state, volume_adoptions=Map(data=VolumeAdoption("data", "old-1", "0123abcd", line="1")))
     assert not restored(replace(image, state=state), CLUSTER, admin=None, time_s=1.0).state.volume_adoptions
 
 
