@@ -8,7 +8,7 @@ import pytest
 
 from runtime import labels
 from tests.e2e.lab_cluster import NOT_YET, LabCluster
-from tests.support.postgres import POSTGRES_IMAGE, Connection, Refused, find_postgres, postgres_archive
+from tests.support.postgres import DATA, POSTGRES_IMAGE, Connection, Refused, find_postgres, postgres_archive
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.lab
@@ -78,5 +78,9 @@ def test_a_database_keeps_its_rows(cluster: LabCluster) -> None:
     wait_until(lambda: host.docker(*scratch) == "", 60, "the end of its scratch directories")
     cluster.post(3, "/deploy", database())
     wait_until(lambda: rows() == ["42"], 60, "its row in the new app", errors=refusals)
-    (volume,) = cluster.get(1, "/volumes", consistent="true")["volumes"]
+    volumes = cluster.get(1, "/volumes", consistent="true")["volumes"]
+    # Nothing is mounted at the image's VOLUME, so each of the two apps got an anonymous volume there.
+    anonymous = [each for each in volumes if each["labels"].get("hivemind.anonymous.path") == DATA]
+    assert sorted(len(each["used_by"]) for each in anonymous) == [0, 1]
+    (volume,) = (each for each in volumes if each not in anonymous)
     assert (volume["name"], volume["node_id"], len(volume["used_by"])) == ("data-1", cluster.node(2).name, 1)
