@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from runtime import labels
 from tests.e2e.lab_cluster import LabCluster
 from tests.lab.lab import Lab
 
@@ -25,7 +26,14 @@ class Clusters:
         return self._running
 
     def stop(self) -> None:
-        """End the cluster. The next test gets a new one."""
+        """End the cluster, and remove the containers of all earlier ones. The next test gets a new cluster."""
         if self._running is not None:
             running, self._running = self._running, None
             running.stop()
+        self._remove_containers()
+
+    def _remove_containers(self) -> None:
+        """Containers outlive their daemons, and would keep the overlay's network from the next cluster."""
+        for host in self._lab.hosts:
+            if host.engine.answers() and (left := host.docker("ps", "-aq", "--filter", f"label={labels.CLUSTER}")):
+                host.docker("rm", "--force", "--volumes", *left.split())
