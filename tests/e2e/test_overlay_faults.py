@@ -167,7 +167,8 @@ def test_addresses_of_a_killed_node_disappear_when_gossip_reports_its_death(clus
 def test_connections_survive_killed_daemons_and_deleted_rules_are_restored(cluster: LabCluster) -> None:
     _wait_connected(cluster)
     serve = "while :; do nc -l -p 81 -e cat; done"
-    web = cluster.deploy(1, "web", 3, command=["sh", "-c", f"httpd -p 80 -h /etc; {serve}"])
+    # The first daemon that is back restores the majority. If the second takes 2 s longer, its node counts as lost.
+    web = cluster.deploy(1, "web", 3, command=["sh", "-c", f"httpd -p 80 -h /etc; {serve}"], reschedule_after="10m")
     by_node = {cluster.number_of(each["node_id"]): each for each in web}
     rules = _engine_rules(cluster)
     with _connection(cluster, by_node[1], by_node[2]) as echoes:
