@@ -68,6 +68,7 @@ def leave_out_failing(kind: str, names: Iterable[str], work: Callable[[Sequence[
     try:
         return work(names)
     except Exception:
+        # The search below raises the error again, and reports it with the name that causes it.
         if current_part.get() is None:
             raise
 
