@@ -26,5 +26,6 @@ trees           removes directories of any depth
 user_urls       requests to URLs that users name
 request_errors  the errors of HTTP requests
 labels          the labels and names of this node's containers and volumes on the engine
+waiting         waits for the first of several things
 backoff         exponential backoff
 """

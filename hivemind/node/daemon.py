@@ -25,6 +25,7 @@ from hivemind.recovery.repairs import explain_way_out
 from runtime import labels
 from runtime.supervision.containment import contained, current_part
 from runtime.supervision.supervisor import Part, Supervisor
+from runtime.waiting import wait_first
 
 log = structlog.get_logger()
 
@@ -61,7 +62,7 @@ class Daemon:
             try:
                 async with trio.open_nursery() as nursery:
                     await self._start(parts, nursery)
-                    await _first_of(stop, self._left)
+                    await wait_first(stop.wait, self._left.wait)
                     await self._stop(parts, left=self._left.is_set())
                     nursery.cancel_scope.cancel()
             finally:
@@ -194,14 +195,3 @@ class Daemon:
             await parts.agent.scratch.remove_all()
             if parts.network is not None:
                 await parts.network.remove()
-
-
-async def _first_of(*events: trio.Event) -> None:
-    async with trio.open_nursery() as nursery:
-
-        async def wait(event: trio.Event) -> None:
-            await event.wait()
-            nursery.cancel_scope.cancel()
-
-        for event in events:
-            nursery.start_soon(wait, event)

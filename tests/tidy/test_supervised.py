@@ -13,7 +13,6 @@ UNSUPERVISED = {
         "raft.run",
         "self._watch_fault",
         "self._watch_refusal",
-        "wait",
     },
     "run.py": {"signals.watch", "give_up"},
 }

@@ -15,6 +15,7 @@ from runtime.network.dns.sockets import PendingQueries, ResolverSockets
 from runtime.network.dns.standby_keeper import Predecessor, StandbyKeeper
 from runtime.network.overlay.plan import OverlayPlan, gateway
 from runtime.supervision.restarts import keep_running
+from runtime.waiting import wait_first
 
 log = structlog.get_logger()
 
@@ -91,7 +92,7 @@ class NameService:
     async def _take_over(self, overlay: PlanSource, predecessor: Predecessor | None) -> None:
         """Serves at the bridge address. Returns when that has changed, or cannot be bound."""
         if predecessor is not None:
-            await _first_of(partial(self._wait_fit, predecessor), predecessor.wait_ended)
+            await wait_first(partial(self._wait_fit, predecessor), predecessor.wait_ended)
         while (plan := overlay.plan) is None:
             await overlay.next_report()
         if predecessor is None:
@@ -110,7 +111,7 @@ class NameService:
     async def _wait_fit(self, predecessor: Predecessor) -> None:
         """Returns when this daemon's answers are no worse than those of the standby."""
         # A replica that is still behind would deny names that exist. The log of a restored cluster may be shorter.
-        await _first_of(partial(self._standby.wait_up_to_date, predecessor), self._caught_up)
+        await wait_first(partial(self._standby.wait_up_to_date, predecessor), self._caught_up)
         # The cluster may have counted this node as lost. Until it knows better, no name leads to the node's replicas.
         with trio.move_on_after(_RETURN_S):
             await self._caught_up()
@@ -134,14 +135,3 @@ class NameService:
         if problem != self.problem:
             log.warning("dns_not_serving", address=address, reason=reason)
         self.problem = problem
-
-
-async def _first_of(*waits: Callable[[], Awaitable[None]]) -> None:
-    async with trio.open_nursery() as nursery:
-
-        async def wait_for(wait: Callable[[], Awaitable[None]]) -> None:
-            await wait()
-            nursery.cancel_scope.cancel()
-
-        for wait in waits:
-            nursery.start_soon(wait_for, wait)
