@@ -261,6 +261,14 @@ class Call:
             call.headers = {name: text for name, text in self.headers.items() if name != "idempotency-key"}
         return call
 
+    def follow_up(self) -> Call:
+        """The same request for a further command, to which its Idempotency-Key and If-Match do not apply."""
+        call = copy.copy(self)
+        call.headers = {
+            name: text for name, text in self.headers.items() if name not in ("idempotency-key", "if-match")
+        }
+        return call
+
     async def submit(
         self,
         command: AnyCommand,
@@ -288,7 +296,7 @@ class Call:
         may_wait = self._propose is None
         self.image_warnings += await image_checks.check(self.deps, self.state, reach, command, may_wait=may_wait)
         with self.deps.tracer.span("commit", self.span):
-            outcome = await (self._propose or self._propose_now)(command, origin)
+            outcome = await (self._propose or self._propose_now)(command, self.identity.bind(origin, self.state))
         self._state_before = None
         return outcome
 
@@ -365,6 +373,7 @@ class Call:
         """Adds an action that proposes no command to the audit log."""
         self.services.journal.note(
             user_id=self.identity.user_id,
+            key_id=self.identity.key_id,
             address=self.address,
             action=self.route.name,
             target=self.target,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Protocol
@@ -18,6 +18,8 @@ from api.answer import Answer, Raw, Reply, Stream, encoded, whole
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity
 from api.auth.reach import EVERYWHERE, Reach
+from api.auth.revocable import RevocableBody, RevocablePieces
+from api.byte_body import ByteBody
 from api.call import Call, Services
 from api.errors import InvalidRequest, NotFound, PermissionDenied
 from api.limits import enforce, headers, tighter
@@ -36,6 +38,10 @@ from consensus.tables import TABLES, namespace_of
 
 INDEX = "X-Hivemind-Index"
 BARRIER_PAUSE_S = 0.1
+
+
+class _AccessChanged(Exception):
+    """The credentials or the permissions of a request have changed while it waited."""
 
 
 class Caller:
@@ -72,12 +78,20 @@ class Dispatcher(Struct, frozen=True):
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool = False
     ) -> Reply:
         """`free`: whether the request counts for no rate limit of its user."""
+        while True:
+            with suppress(_AccessChanged):
+                return await self._answer(request, caller, route, path, free=free)
+
+    async def _answer(
+        self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool
+    ) -> Reply:
         address = caller.address
         versions.check(request.headers.get("accept"))
         query = request.query()
         namespace = take_namespace(route, query)
         target = about(request.path.removeprefix("/api"), namespace)
         identity, names, reach, still_allowed = None, None, EVERYWHERE, lambda: True
+        pieces: AsyncIterator[bytes] | None = None
         if route.access is not Access.PUBLIC:
             self.require_fit()
             authorization = request.headers.get("authorization")
@@ -87,6 +101,8 @@ class Dispatcher(Struct, frozen=True):
             names = Names(identity, route.need, namespace or query.text(NAMESPACE.name))
             path, reach = await authorise_latest(self.services, names, route, path=path, target=target, address=address)
             still_allowed = self.services.authenticator.watch(identity, bearer(authorization), route.need)
+            if route.upload:
+                pieces = RevocablePieces(request.body, identity, self.services.deps.replica)
         call = Call(
             services=self.services,
             route=route,
@@ -103,7 +119,7 @@ class Dispatcher(Struct, frozen=True):
                 request.body.whole, route.body_limit_bytes or self.services.deps.settings.body_limit_bytes
             ),
             is_head=request.method == "HEAD",
-            pieces=request.body if route.upload else None,
+            pieces=pieces,
         )
         state = self.services.deps.replica.state
         try:
@@ -125,6 +141,8 @@ class Dispatcher(Struct, frozen=True):
         poll = LongPoll(call.query, call.deps.replica, self.services.closing)
         await poll.first()
         while True:
+            if poll.waits and not call.still_allowed():
+                raise _AccessChanged
             reply = await render(await self._made(call), call)
             if reply.status != 304 or not await poll.again():
                 # With a later index, a client that waits for the next one would miss a change.
@@ -273,6 +291,7 @@ def _refusals_noted(
         if isinstance(error, PermissionDenied) or route.need.access is not Access.VIEW:
             services.journal.note(
                 user_id=names.identity.user_id,
+                key_id=names.identity.key_id,
                 address=address,
                 action=route.name,
                 target=target,
@@ -295,7 +314,11 @@ async def render(answer: Answer | Raw | Stream, call: Call) -> Reply:
     """The reply for `answer`, the result of the handler of `call`: with an ETag, and compressed if that pays."""
     if isinstance(answer, Stream):
         headers = {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
-        return Reply(200, headers, b"" if call.is_head else answer.body)
+        stream = answer.body
+        # Streams of events and logs watch the credentials themselves, because they tell the client why they end.
+        if isinstance(stream, ByteBody):
+            stream = RevocableBody(stream, call.identity, call.deps.replica)
+        return Reply(200, headers, b"" if call.is_head else stream)
     raw = encoded(answer) if isinstance(answer, Answer) else answer
     body, status = raw.body, raw.status
     added: dict[str, str] = {}

@@ -12,6 +12,7 @@ import trio
 from api.deps import Deps
 from consensus.commands import RecordAccess
 from consensus.errors import ConsensusError
+from consensus.features import BOUND_CREDENTIALS
 from consensus.model.audit import AuditNote
 from consensus.outcomes import Refusal
 
@@ -33,7 +34,21 @@ class Journal:
         self._key_uses: dict[str, float] = {}
         self._news = trio.Event()
 
-    def note(self, *, user_id: str, address: str, action: str, target: str, outcome: str, message: str = "") -> None:
+    def note(
+        self,
+        *,
+        user_id: str,
+        address: str,
+        action: str,
+        target: str,
+        outcome: str,
+        message: str = "",
+        key_id: str | None = None,
+    ) -> None:
+        """Adds a note. `key_id`: the API key of the request, if it had one."""
+        state = self._deps.replica.state
+        key_id = key_id if key_id is not None and state.feature_level >= BOUND_CREDENTIALS else ""
+        key = state.api_keys.get(key_id)
         note = AuditNote(
             time_s=self._deps.now_s(),
             user_id=user_id[:_MAX_TEXT],
@@ -42,6 +57,8 @@ class Journal:
             target=target[:_MAX_TEXT],
             outcome=outcome,
             message=message[:_MAX_TEXT],
+            key_id=key_id,
+            key_name="" if key is None else key.name,
         )
         if len(self._notes) >= MAX_WAITING:
             log.warning("audit_note_dropped", user_id=note.user_id, address=address, action=action, outcome=outcome)

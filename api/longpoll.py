@@ -34,6 +34,11 @@ class LongPoll:
         self.index = machine.index
         self._deadline_s = trio.current_time() + _timeout_s(query)
 
+    @property
+    def waits(self) -> bool:
+        """Whether the client asked to wait."""
+        return self._after is not None
+
     async def first(self) -> None:
         """Returns when the replica is past the requested index, or the time is up."""
         if self._after is not None:

@@ -20,6 +20,7 @@ from api.request import Request
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.model.registry import TOKEN_USER, RegistryAnswer, RegistryCaller, RegistryRequest, refusal
+from consensus.state import State
 
 PUSH = Need(Access.OPERATE, "apps:create")
 PULL = Need(Access.VIEW, "apps:read")
@@ -76,7 +77,7 @@ async def _answer(dispatcher: Dispatcher, request: RegistryRequest, caller: Call
     cost = int(request.method == "PUT" and "/manifests/" in request.path)
     dispatcher.admit(caller, cost=cost)
     dispatcher.charge(caller, identity, cost=cost)
-    return await registry(request, _caller(identity, caller.address, request))
+    return await registry(request, _caller(identity, caller.address, request, dispatcher.services.deps.replica.state))
 
 
 def _with_token(authorization: str | None) -> str | None:
@@ -85,13 +86,14 @@ def _with_token(authorization: str | None) -> str | None:
     return f"Bearer {given[1]}" if given is not None and given[0] == TOKEN_USER else authorization
 
 
-def _caller(identity: Identity, address: str, request: RegistryRequest) -> RegistryCaller:
+def _caller(identity: Identity, address: str, request: RegistryRequest, state: State) -> RegistryCaller:
     def origin(image: str) -> Origin:
         namespaces = identity.reach(PUSH).namespaces
         reach = () if namespaces is None else (Reach(PUSH.permission, tuple(sorted(namespaces))),)
-        return Origin(
+        push = Origin(
             user_id=identity.user_id, address=address, action="push image", target=request.path[:500], reach=reach
         )
+        return identity.bind(push, state)
 
     return RegistryCaller(identity.reach(PULL).holds, identity.reach(PUSH).holds, origin)
 

@@ -106,10 +106,11 @@ class RouteTableError(Exception):
 
 
 class RouteTable(Generic[C]):
-    """All routes, with a lookup by method and path."""
+    """All routes, with a lookup by method and path. `needs`: the distinct permissions that they require."""
 
     def __init__(self, routes: Iterable[Route[C]]) -> None:
         self.routes = check(routes)
+        self.needs = tuple(dict.fromkeys(route.need for route in self.routes if route.access > Access.SELF))
         self._patterns = [
             (route, re.compile(re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", route.path))) for route in self.routes
         ]

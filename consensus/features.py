@@ -85,6 +85,7 @@ from consensus.commands.tenant import (
     SuspendTenant,
     UpdateTenant,
 )
+from consensus.commands.user import UpdateUser
 from consensus.commands.volume import (
     BindVolume,
     ClaimCopy,
@@ -98,6 +99,7 @@ from consensus.commands.volume import (
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import Silence
 from consensus.model.app_spec import AppSpec, Port
+from consensus.model.audit import AuditNote
 from consensus.model.cluster import Cluster
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.dependency import Dependency
@@ -105,6 +107,7 @@ from consensus.model.deployment import Change
 from consensus.model.health_check import HealthCheck, HttpProbe, TcpProbe
 from consensus.model.hook import Hook
 from consensus.model.job import JobSpec
+from consensus.model.join_token import JoinToken
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import Reference
 from consensus.model.network import Network
@@ -114,7 +117,7 @@ from consensus.model.origin import Origin
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
-from consensus.model.user import User
+from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
 from consensus.tables import TABLES, table_of
 
@@ -137,6 +140,9 @@ ANONYMOUS_VOLUMES = 4
 """From this level on, replicas pass on the data in their images' `VOLUME` paths and in their anonymous volumes."""
 VOLUME_COPIES = 4
 """From this level on, the cluster has records of the copies of local volumes' data."""
+BOUND_CREDENTIALS = 4
+"""From this level on, log entries name the credentials of their request, keys and join tokens end with the key or user
+that created them, names of keys are unique for each user, and the scopes of a tenant end with it."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -283,6 +289,14 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (BindVolume, "engine_name"): 4,
     (BindVolume, "moved"): 4,
     (Cluster, "earlier_ids"): 4,
+    (ApiKey, "parent_id"): 4,
+    (ApiKey, "tenants"): 4,
+    (AuditNote, "key_id"): 4,
+    (AuditNote, "key_name"): 4,
+    (JoinToken, "key_id"): 4,
+    (Origin, "key_id"): 4,
+    (Origin, "credentials_version"): 4,
+    (UpdateUser, "revoke_keys"): 4,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
 TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {

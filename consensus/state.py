@@ -234,6 +234,14 @@ class State(Struct, frozen=True, kw_only=True):
             return version
         return found_version((row for row in self.cluster_images.values() if row.namespace == namespace), image)
 
+    def has_revoked(self, user_id: str, *, key_id: str, credentials_version: int) -> bool:
+        """Whether credentials that were valid have ended: the API key if one is given, else that version of the user's
+        password and tokens. False if neither is given."""
+        if key_id:
+            return key_id not in self.api_keys
+        user = self.users.get(user_id)
+        return credentials_version != 0 and (user is None or user.credentials_version != credentials_version)
+
     def user_named(self, username: str) -> User | None:
         return next((user for user in self.users.values() if user.username == username), None)
 

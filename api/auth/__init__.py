@@ -3,7 +3,8 @@
 authenticator.py  checks the Authorization header and returns an Identity (identity.py)
 tokens.py         JWTs
 api_keys.py       API keys
-passwords.py      password hashes
+passwords.py      password hashes; weak_passwords.py: the passwords that are refused
+revocable.py      ends uploads and downloads after a revocation
 lockout.py        slows down attempts to guess passwords
 grants.py         the permissions of roles; reach.py: the namespaces in which a permission applies
 """

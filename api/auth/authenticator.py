@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from api.access import Need
+from api.access import Access, Need
 from api.auth import api_keys, grants, tokens
 from api.auth.identity import Identity
 from api.auth.lockout import Lockout
@@ -18,7 +18,7 @@ from api.deps import Deps
 from api.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
 from api.journal import Journal
 from api.latest import Latest
-from consensus.model.user import User
+from consensus.model.user import User, trace_lineage
 from consensus.state import State
 
 REMEMBER_S = 60.0
@@ -86,24 +86,23 @@ class Authenticator:
 
         `token` is the JWT or API key of the request, or None if it had a password.
         """
-        version, reach = self._credentials_version(identity.user_id), identity.reach(need)
+        reach = identity.reach(need)
 
         def still_allowed() -> bool:
             state = self._deps.replica.state
             user = state.users.get(identity.user_id)
-            if user is None or user.credentials_version != version:
+            if user is None or user.credentials_version != identity.credentials_version:
                 return False
             try:
                 present = _identity(state, user) if token is None else self.identify_token(token)
             except AuthenticationFailed:
                 return False
+            # The handlers of such routes check permissions themselves, so any of them may matter.
+            if need.access is Access.SELF:
+                return present.grants == identity.grants
             return present.reach(need) == reach
 
         return still_allowed
-
-    def _credentials_version(self, user_id: str) -> int:
-        user = self._deps.replica.state.users.get(user_id)
-        return 0 if user is None else user.credentials_version
 
     def _identify_token(self, token: str) -> Identity:
         state, now_s = self._deps.replica.state, self._deps.now_s()
@@ -212,6 +211,7 @@ def _identity(state: State, user: User, claims: tokens.TokenClaims | None = None
         username=user.username,
         role=user.role,
         grants=(grants.of_user(state, user),),
+        credentials_version=user.credentials_version,
         token_id=claims.token_id if claims else None,
         token_expires_at_s=claims.expires_at_s if claims else None,
     )
@@ -222,11 +222,15 @@ def _key_identity(token: str, state: State, now_s: float) -> Identity:
     owner = state.users.get(key.created_by)
     if owner is None:
         raise AuthenticationFailed("the API key's user was deleted")
+    keys = tuple(trace_lineage(state.api_keys, key))
+    if keys[-1].parent_id:
+        raise AuthenticationFailed("the API key was created with a key that is revoked")
     return Identity(
         user_id=owner.id,
         username=owner.username,
         role=key.role,
-        # An API key never allows more than its owner may do now.
-        grants=(grants.of_user(state, owner), grants.of_roles(state, [key.role])),
-        key_id=key.id,
+        # An API key never allows more than its owner and its ancestors may do now.
+        grants=(grants.of_user(state, owner), *(grants.of_key(state, each) for each in keys)),
+        credentials_version=owner.credentials_version,
+        keys=keys,
     )

@@ -3,7 +3,7 @@ access level in the tenant's namespaces."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from consensus.model.access import ANY, Permission
-from consensus.model.user import Role, User
+from consensus.model.user import ApiKey, Role, User
 from consensus.namespaces import of_scope
 from consensus.state import State
 
@@ -79,13 +79,36 @@ def of_user(state: State, user: User) -> Grant:
     """The grant of the user's own role and of the roles of their groups."""
     groups = [group for group in state.groups.values() if user.id in group.members]
     grant = of_roles(state, dict.fromkeys([user.role, *(role for group in groups for role in group.roles)]))
-    return replace(grant, tenants=tuple(_within(state, user.id))) if state.tenants else grant
+    return replace(grant, tenants=_within(state, find_tenant_roles(state, user.id))) if state.tenants else grant
 
 
-def _within(state: State, user_id: str) -> Iterator[Within]:
-    for tenant in state.tenants.values():
-        reach = Reach(frozenset(tenant.namespaces))
-        if tenant.owner_id == user_id:
-            yield Within(Access.ADMIN, reach)
-        elif user_id in tenant.members:
-            yield Within(ROLE_ACCESS[Role(tenant.members[user_id])], reach)
+def of_key(state: State, key: ApiKey) -> Grant:
+    """The grant of the key itself. Those of its user and of its parent limit it further."""
+    return replace(of_roles(state, [key.role]), tenants=_within(state, key.tenants))
+
+
+def of_permissions(state: State, permissions: Iterable[Permission]) -> Grant:
+    """The grant of a custom role with these permissions."""
+    return Grant((), Access.SELF, tuple(_allowed(state, permission) for permission in permissions))
+
+
+def of_namespaces(role: str, namespaces: Iterable[str]) -> Grant:
+    """The grant of a built-in role in some namespaces, as a tenant gives it."""
+    return Grant((), Access.SELF, (), (Within(ROLE_ACCESS[Role(role)], Reach(frozenset(namespaces))),))
+
+
+def find_tenant_roles(state: State, user_id: str) -> dict[str, str]:
+    """Tenant id → the user's built-in role in its namespaces. The owner of a tenant is its admin."""
+    return {
+        tenant.id: Role.ADMIN.value if tenant.owner_id == user_id else tenant.members[user_id]
+        for tenant in state.tenants.values()
+        if tenant.owner_id == user_id or user_id in tenant.members
+    }
+
+
+def _within(state: State, roles: Mapping[str, str]) -> tuple[Within, ...]:
+    return tuple(
+        Within(ROLE_ACCESS[Role(role)], Reach(frozenset(state.tenants[tenant_id].namespaces)))
+        for tenant_id, role in sorted(roles.items())
+        if tenant_id in state.tenants
+    )

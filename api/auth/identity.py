@@ -3,29 +3,74 @@
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.access import Access, Need
 from api.auth.grants import Grant
 from api.auth.reach import EVERYWHERE, Reach
 from api.errors import PermissionDenied
+from consensus.features import BOUND_CREDENTIALS
+from consensus.model.origin import Origin
+from consensus.model.user import ApiKey
+from consensus.state import State
 
 
 class Identity(Struct, frozen=True, kw_only=True):
     """The user who sent a request.
 
     Attributes:
-        grants: every grant must allow an operation. An API key has two, its own and that of its owner.
+        grants: every grant must allow an operation. The first is the user's. An API key adds its own, and one for each
+            of its ancestors.
+        credentials_version: the user's, at the time of the authentication.
         token_id: set if the user authenticated with a JWT; `token_expires_at_s` likewise.
-        key_id: set if the user authenticated with an API key.
+        keys: the API key of the request, its parent and so on; empty for a token or a password.
     """
 
     user_id: str
     username: str
     role: str
     grants: tuple[Grant, ...]
+    credentials_version: int
     token_id: str | None = None
     token_expires_at_s: float | None = None
-    key_id: str | None = None
+    keys: tuple[ApiKey, ...] = ()
+
+    @property
+    def key_id(self) -> str | None:
+        return self.keys[0].id if self.keys else None
+
+    @property
+    def key_expires_at_s(self) -> float | None:
+        """The end of the request's API key (Unix time); None if it has no end, or the request has no key."""
+        return self.keys[0].expires_at_s if self.keys else None
+
+    @property
+    def has_all_rights_of_user(self) -> bool:
+        """Whether the API key of the request, if there is one, restricts nothing."""
+        of_user = self.grants[0]
+        return all(
+            grant.access is Access.ADMIN
+            or (
+                grant.access >= of_user.access
+                and set(grant.permissions) >= set(of_user.permissions)
+                and set(grant.tenants) >= set(of_user.tenants)
+            )
+            for grant in self.grants[1:]
+        )
+
+    def is_revoked(self, state: State) -> bool:
+        """Whether somebody has ended these credentials since the authentication. Their expiry does not count."""
+        return self.token_id in state.revoked_tokens or state.has_revoked(
+            self.user_id, key_id=self.key_id or "", credentials_version=self.credentials_version
+        )
+
+    def bind(self, origin: Origin, state: State) -> Origin:
+        """`origin` with these credentials, for the audit log, and so that its command is refused after their end."""
+        if state.feature_level < BOUND_CREDENTIALS:
+            return origin
+        if self.key_id is not None:
+            return replace(origin, key_id=self.key_id)
+        return replace(origin, credentials_version=self.credentials_version)
 
     @property
     def access(self) -> Access:
@@ -54,7 +99,7 @@ class Identity(Struct, frozen=True, kw_only=True):
             raise self._denied(need, "everywhere" if namespace is None else f"in namespace/{namespace}")
 
     def _denied(self, need: Need, where: str = "") -> PermissionDenied:
-        roles = ", ".join(self.grants[0].roles) if len(self.grants) == 1 else f"{self.role} (of the API key)"
+        roles = f"{self.role} (of the API key)" if self.keys and self.role else ", ".join(self.grants[-1].roles)
         return PermissionDenied(
             f"this needs permission {' '.join((need.permission, where)).strip()}, which role {need.access.role} has;"
             f" {self.username} has {f'role {roles}' if roles else 'no role there'}"

@@ -22,6 +22,9 @@ class Reach(Struct, frozen=True):
         """Whether resources in `namespace` are included; None is for resources that belong to no namespace."""
         return self.namespaces is None or namespace in self.namespaces
 
+    def includes(self, other: Reach) -> bool:
+        return self & other == other
+
     def __and__(self, other: Reach) -> Reach:
         if self.namespaces is None:
             return other

@@ -28,6 +28,7 @@ class TokenClaims(Struct, frozen=True):
     user_id: str
     expires_at_s: float
     credentials_version: int
+    issued_at_s: float
 
 
 class _KeyPair(Struct, frozen=True):
@@ -47,7 +48,8 @@ def issue(user: User, *, key: bytes, token_id: str, now_s: float, lifetime_s: fl
     claims = {
         "sub": user.id,
         "jti": token_id,
-        "iat": int(now_s),
+        # The clock of the node that created the user may be ahead of this one.
+        "iat": int(max(now_s, user.created_at_s)),
         "exp": expires_at_s,
         "ver": user.credentials_version,
     }
@@ -83,9 +85,11 @@ def verify(token: str, keys: Sequence[bytes]) -> TokenClaims:
         )
     except jwt.InvalidTokenError:
         raise AuthenticationFailed("the token is not valid") from None
-    if not isinstance(claims["exp"], int) or not isinstance(claims["ver"], int):
+    if not all(isinstance(claims[name], int) for name in ("iat", "exp", "ver")):
         raise AuthenticationFailed("the token is not valid")
-    return TokenClaims(str(claims["jti"]), str(claims["sub"]), float(claims["exp"]), claims["ver"])
+    return TokenClaims(
+        str(claims["jti"]), str(claims["sub"]), float(claims["exp"]), claims["ver"], float(claims["iat"])
+    )
 
 
 def check(claims: TokenClaims, *, state: State, now_s: float) -> User:
@@ -99,7 +103,12 @@ def check(claims: TokenClaims, *, state: State, now_s: float) -> User:
     if claims.token_id in state.revoked_tokens:
         raise AuthenticationFailed("the token was revoked; log in again")
     user = state.users.get(claims.user_id)
-    if user is None or user.credentials_version != claims.credentials_version:
+    if (
+        user is None
+        or user.credentials_version != claims.credentials_version
+        # Earlier releases gave version 1 to every new user, also to one whose name had been in use.
+        or claims.issued_at_s < int(user.created_at_s)
+    ):
         raise AuthenticationFailed("the token's user was changed or deleted; log in again")
     return user
 

@@ -21,6 +21,7 @@ class AuditItem(Struct, frozen=True, kw_only=True):
     Attributes:
         id: the number of the entry; entries are numbered consecutively and never reuse a number.
         outcome: ``done``, or the code of the error.
+        key_id: the API key of the request, and `key_name` its name; both are empty for a login or a password.
     """
 
     id: int
@@ -32,6 +33,8 @@ class AuditItem(Struct, frozen=True, kw_only=True):
     outcome: str
     message: str
     index: int
+    key_id: str
+    key_name: str
 
 
 def audit_item(record: AuditRecord) -> AuditItem:
@@ -45,6 +48,8 @@ def audit_item(record: AuditRecord) -> AuditItem:
         outcome=record.outcome,
         message=record.message,
         index=record.index,
+        key_id=record.key_id,
+        key_name=record.key_name,
     )
 
 

@@ -9,22 +9,27 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.access import Access
+from api import delegation
+from api.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from api.answer import Answer, Message
 from api.auth import api_keys, grants, tokens
-from api.auth.identity import Identity
 from api.call import Call
 from api.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, Unavailable
 from api.listing import Listing
-from api.noun import Noun
+from api.noun import Noun, ReadContext
 from api.route import Route
 from api.times import parse_time
 from api.views.container import time_or_none
 from api.views.fields import same_fields
+from consensus.apply.user import find_with_descendants
 from consensus.commands import CreateApiKey, DeleteApiKey, RevokeToken, RotateTokenKey
+from consensus.features import BOUND_CREDENTIALS
 from consensus.model.quantity import Duration, duration_s
-from consensus.model.user import ApiKey
+from consensus.model.user import ApiKey, Role, trace_lineage
 from consensus.timestamp import iso_utc
+
+MAX_GENERATIONS = 16
+"""The longest chain of keys that created each other. Each of them is checked in every request of the last one."""
 
 
 class LoginBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -46,7 +51,8 @@ class KeyBody(Struct, frozen=True, forbid_unknown_fields=True):
     """A new API key. At most one of `expires_at` and `expires_in` is set.
 
     Attributes:
-        role: at most your own, which is the default.
+        role: at most your own. By default the key gets your role, and your roles in tenants.
+        expires_at: a key that is created with a key ends with that one at the latest.
     """
 
     name: Annotated[str, Meta(min_length=1, max_length=128)]
@@ -56,7 +62,12 @@ class KeyBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class KeyItem(Struct, frozen=True, kw_only=True):
-    """An API key."""
+    """An API key.
+
+    Attributes:
+        parent_id: the key that created it, and with which it is revoked; null if a user did.
+        tenants: tenant id → the role that the key has in the tenant's namespaces, besides `role`.
+    """
 
     id: str
     name: str
@@ -65,6 +76,8 @@ class KeyItem(Struct, frozen=True, kw_only=True):
     created_at: str
     expires_at: str | None
     last_used: str | None
+    parent_id: str | None
+    tenants: dict[str, str]
 
 
 class KeyAnswer(KeyItem, frozen=True, kw_only=True):
@@ -86,7 +99,7 @@ API_KEY = Noun(
     order=lambda state: sorted(state.api_keys, key=lambda i: (state.api_keys[i].name, i)),
     item=lambda context, key: key_item(context.state.api_keys[key]),
     listing=Listing("api_keys", KeyItem),
-    visible=lambda context, key: may_see_key(context.identity, context.state.api_keys[key]),
+    visible=lambda context, key: may_see_key(context, context.state.api_keys[key]),
     access=Access.SELF,
 )
 
@@ -134,27 +147,38 @@ def key_item(key: ApiKey) -> KeyItem:
         created_at=iso_utc(key.created_at_s),
         expires_at=time_or_none(key.expires_at_s),
         last_used=time_or_none(key.last_used_s),
+        parent_id=key.parent_id or None,
+        tenants=key.tenants,
     )
 
 
-def may_see_key(identity: Identity, key: ApiKey) -> bool:
-    return key.created_by == identity.user_id or identity.access is Access.ADMIN
+def may_see_key(context: ReadContext, key: ApiKey) -> bool:
+    """Whether the client may see and revoke `key`.
+
+    Users see their keys, and admins all. A key sees itself and its descendants. If it has all rights of its user, it
+    also sees what the user does, except its ancestors and keys that outlast it.
+    """
+    identity = context.identity
+    if key.created_by != identity.user_id and identity.access is not Access.ADMIN:
+        return False
+    if not identity.keys or any(each.id == identity.key_id for each in trace_lineage(context.state.api_keys, key)):
+        return True
+    end_s = identity.key_expires_at_s
+    outlasts = end_s is not None and (key.expires_at_s is None or key.expires_at_s > end_s)
+    return not outlasts and all(each.id != key.id for each in identity.keys) and identity.has_all_rights_of_user
 
 
 async def list_keys(call: Call) -> Answer:
-    """List your API keys, or all for an admin."""
+    """List your API keys, or all for an admin. A restricted key sees only itself and the keys that it created."""
     return await call.list_of(API_KEY)
 
 
 async def create_key(call: Call) -> Answer:
     """Create an API key. Only this response contains the secret."""
     body, identity = await call.body(KeyBody), call.identity
-    role = body.role or identity.role
-    held = any(role in grant.roles for grant in identity.grants)
-    if not held and grants.of_roles(call.state, [role]).access > identity.access:
-        raise PermissionDenied(
-            f"an API key cannot allow more than its user: {identity.username} has role {identity.role}, not {role}"
-        )
+    if len(identity.keys) >= MAX_GENERATIONS:
+        raise PermissionDenied(f"this API key ends a chain of {MAX_GENERATIONS} keys that created each other: log in")
+    role, is_bound = body.role or identity.role, call.state.feature_level >= BOUND_CREDENTIALS
     key_id, shown, secret_hash = api_keys.mint(repeatable_seed(call, "api-key"))
     key = ApiKey(
         id=key_id,
@@ -163,15 +187,47 @@ async def create_key(call: Call) -> Answer:
         role=role,
         created_by=identity.user_id,
         created_at_s=call.now_s,
-        expires_at_s=_expiry_s(body, call.now_s),
+        expires_at_s=delegation.limit_expiry(call, _expiry_s(body, call.now_s)),
+        parent_id=(identity.key_id or "") if is_bound else "",
+        # During an upgrade, a user without a role is told that the key needs the newer level.
+        tenants=_find_tenant_roles(call) if not body.role and (is_bound or not role) else {},
     )
+    _authorise_key(call, key)
     await call.propose(CreateApiKey(key=key))
     created = call.state.api_keys.get(key_id)
     if created is None:
         raise Conflict("an earlier request with this Idempotency-Key created a key, which is shown only once")
     item = key_item(created)
     same = same_fields(KeyItem, item)
-    return Answer(KeyAnswer(**same, key=shown, message="API key created; it is shown only once"), status=201)
+    message = "API key created; it is shown only once"
+    if created.parent_id:
+        message += ", and ends with the key that created it at the latest"
+    return Answer(KeyAnswer(**same, key=shown, message=message), status=201)
+
+
+def _find_tenant_roles(call: Call) -> dict[str, str]:
+    """The client's roles in tenants, which a key without a chosen role gets."""
+    identity = call.identity
+    return identity.keys[0].tenants if identity.keys else grants.find_tenant_roles(call.state, identity.user_id)
+
+
+def _authorise_key(call: Call, key: ApiKey) -> None:
+    """Raises PermissionDenied if the new key would allow more than the client may do."""
+    identity = call.identity
+    of_user, grant = identity.grants[0], grants.of_key(call.state, key)
+    if key.role not in of_user.roles and grant.access > of_user.access and not _narrows(of_user, key.role):
+        held = f"role {', '.join(of_user.roles)}" if any(of_user.roles) else "no role in the cluster"
+        raise PermissionDenied(
+            f"an API key cannot allow more than its user: {identity.username} has {held}, not {key.role}"
+        )
+    delegation.require_rights(call, grant, of_user, what=f"a key of role {key.role}")
+
+
+def _narrows(grant: grants.Grant, role: str) -> bool:
+    """Whether the built-in `role` selects a part of what `grant` allows in namespaces, such as reading a tenant."""
+    verb = "read" if role == Role.VIEWER else "update"
+    needs = (Need(ROLE_ACCESS[Role(role)], f"{resource}:{verb}") for resource in NAMESPACED)
+    return role != Role.ADMIN and any(not grant.reach(need).nowhere for need in needs)
 
 
 def repeatable_seed(call: Call, kind: str) -> bytes | None:
@@ -179,7 +235,10 @@ def repeatable_seed(call: Call, kind: str) -> bytes | None:
     key = call.idempotency_key
     if key is None:
         return None
-    return hmac.digest(call.deps.token_key(), f"{kind}/{call.identity.user_id}/{key}".encode(), hashlib.sha256)
+    # Other credentials of the same name must not get the secret by repeating the request.
+    identity = call.identity
+    client = f"{identity.user_id}/{identity.key_id or identity.credentials_version}"
+    return hmac.digest(call.deps.token_key(), f"{kind}/{client}/{key}".encode(), hashlib.sha256)
 
 
 def _expiry_s(body: KeyBody, now_s: float) -> float | None:
@@ -198,13 +257,16 @@ def _expiry_s(body: KeyBody, now_s: float) -> float | None:
 
 
 async def delete_key(call: Call) -> Answer:
-    """Revoke an API key."""
+    """Revoke an API key, and the keys and join tokens that were created with it."""
     key_id = call.path["key_id"]
     key = call.state.api_keys.get(key_id)
-    if key is None or not may_see_key(call.identity, key):
+    if key is None or not may_see_key(call.read_context, key):
         raise NotFound(f"there is no API key {key_id!r}")
+    keys = call.state.api_keys
+    others = sorted(keys[each].name for each in find_with_descendants(call.state, {key_id}) - {key_id})
     await call.propose(DeleteApiKey(key_id=key_id))
-    return Answer(Message(id=key_id, message="API key deleted successfully"))
+    also = f", and so were the keys that it created: {', '.join(others)}" if others else ""
+    return Answer(Message(id=key_id, message=f"API key deleted successfully{also}"))
 
 
 async def rotate_keys(call: Call) -> Answer:

@@ -21,6 +21,7 @@ async def read(call: Call) -> Stream:
     task, path = find_placed(call), _path(call)
     container = chosen(call.state.spec_of(task), call.query.text("container"))
     pieces = call.deps.containers.read_files(task, path, container=container)
+    call.note(f"files copied from {path}")
     return Stream(Archive(pieces, call.services.closing), _TAR)
 
 

@@ -6,8 +6,10 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
+from api import delegation
 from api.access import Access
 from api.answer import Answer, Message
+from api.auth import grants
 from api.call import Call
 from api.errors import InvalidRequest
 from api.listing import Listing
@@ -74,7 +76,12 @@ async def get_group(call: Call) -> Answer:
 
 
 async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
-    """Adds the field to a refusal. The state machine cannot: its answers are stored, and equal in all versions."""
+    """Checks that the client may give the group's roles, and adds the field to a refusal.
+
+    The state machine cannot add it: its answers are stored, and equal in all versions.
+    """
+    group = command.group
+    delegation.authorise_grant(call, grants.of_roles(call.state, group.roles), what=f"group {group.name}")
     try:
         await call.propose(command)
     except InvalidRequest as error:
@@ -82,6 +89,12 @@ async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
             if error.message.startswith(start):
                 raise InvalidRequest(f"{name}: {error.message}") from None
         raise
+
+
+def _require_rights_of(call: Call, name: str) -> None:
+    """Raises PermissionDenied if the group exists, and allows something that the client may not do."""
+    if (group := call.state.groups.get(name)) is not None:
+        delegation.require_rights(call, grants.of_roles(call.state, group.roles), what=f"group {name}")
 
 
 async def create_group(call: Call) -> Answer:
@@ -96,6 +109,7 @@ async def update_group(call: Call) -> Answer:
     """Replace the roles and members of a group."""
     name, body = call.path["group_name"], await call.body(GroupUpdate, answer=GroupItem)
     group = Group(name=name, roles=body.roles, members=body.members, created_at_s=call.now_s)
+    _require_rights_of(call, name)
     await _propose(call, UpdateGroup(group=group))
     return Answer(Message(name=name, message="Group updated successfully"))
 
@@ -103,6 +117,7 @@ async def update_group(call: Call) -> Answer:
 async def delete_group(call: Call) -> Answer:
     """Delete a group."""
     name = call.path["group_name"]
+    _require_rights_of(call, name)
     await call.propose(DeleteGroup(name=name))
     return Answer(Message(name=name, message="Group deleted successfully"))
 

@@ -8,6 +8,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from api import delegation
 from api.access import Access
 from api.answer import Answer, Message
 from api.call import Call
@@ -20,6 +21,7 @@ from api.subject import Subject
 from api.views.container import time_or_none
 from api.views.fields import same_fields
 from consensus.commands import CreateJoinToken, DeleteJoinToken, RotateJoinSecret
+from consensus.features import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
 from consensus.model.quantity import Duration, duration_s
 from consensus.timestamp import iso_utc
@@ -42,7 +44,8 @@ class JoinTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
     """A new join token.
 
     Attributes:
-        expires_in: its lifetime; by default it has no end.
+        expires_in: its lifetime; by default it has no end. One that is created with an API key ends with that key at
+            the latest.
         uses: how many nodes may join with it; by default any number.
     """
 
@@ -104,16 +107,25 @@ JOIN_TOKEN = Noun(
 
 async def get_token(call: Call) -> Answer:
     """Get the token with which a new node joins."""
-    return Answer(TokenAnswer(await call.deps.join_token()))
+    delegation.require_lasting(call, "the cluster's join token")
+    token = await call.deps.join_token()
+    call.note()
+    return Answer(TokenAnswer(token))
 
 
 async def rotate_join_token(call: Call) -> Answer:
     """Replace the cluster's join token. From now on, nothing joins with the old one or with `cluster_secret`."""
+    delegation.require_lasting(call, "the cluster's join token")
+    await call.propose(plan_rotation(call))
+    return Answer(RotatedJoinToken(await call.deps.join_token(), "Join token replaced"))
+
+
+def plan_rotation(call: Call) -> RotateJoinSecret:
+    """The command that gives the cluster a new join token. Raises Unavailable."""
     if call.deps.seal is None:
         raise Unavailable("this node cannot encrypt the token")
     secret = secrets.token_hex(_SECRET_BYTES)
-    await call.propose(RotateJoinSecret(_hash(secret), call.deps.seal(secret.encode())))
-    return Answer(RotatedJoinToken(await call.deps.join_token(), "Join token replaced"))
+    return RotateJoinSecret(_hash(secret), call.deps.seal(secret.encode()))
 
 
 async def list_join_tokens(call: Call) -> Answer:
@@ -136,8 +148,9 @@ async def create_join_token(call: Call) -> Answer:
         created_by=call.identity.user_id,
         created_at_s=call.now_s,
         description=body.description,
-        expires_at_s=None if lifetime_s is None else call.now_s + lifetime_s,
+        expires_at_s=delegation.limit_expiry(call, None if lifetime_s is None else call.now_s + lifetime_s),
         uses=body.uses,
+        key_id=(call.identity.key_id or "") if call.state.feature_level >= BOUND_CREDENTIALS else "",
     )
     await call.propose(CreateJoinToken(token))
     created = call.state.join_tokens.get(token.id)

@@ -64,6 +64,7 @@ async def backup(call: Call) -> Stream:
     if is_away(call.state, copy.node_id):
         raise Conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away")
     pieces = call.deps.volumes.backup(copy.node_id, copy.volume, compression, kept=copy.engine_name)
+    call.note()
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
 
 

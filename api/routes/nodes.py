@@ -6,11 +6,12 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct, field
 
-from api.access import Access
+from api.access import Access, Need
 from api.answer import Answer, Message
 from api.call import Call, refuse_problems
-from api.errors import InvalidRequest
+from api.errors import Conflict, InvalidRequest
 from api.listing import Listing
+from api.lock_out import lock_out
 from api.noun import Noun
 from api.parameter import Kind, Parameter
 from api.route import Route
@@ -21,11 +22,18 @@ from consensus.model.node import Node, Taint
 
 Problems = Iterator[tuple[str, str]]
 TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
+_ROTATE = Need(Access.ADMIN, "cluster:update")
 
 
 class MaintenanceBody(Struct, frozen=True, forbid_unknown_fields=True):
     enable: bool
     drain: bool = False
+
+
+class LockOutBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`force`: remove the node even if it has containers. The body may be left out."""
+
+    force: bool = False
 
 
 class LabelsBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -132,8 +140,28 @@ async def remove_node(call: Call) -> Answer:
     """Remove a node from the cluster. With `force`, it may still have containers."""
     node_id = call.path["node_id"]
     await call.propose(RemoveNode(node_id=node_id, force=call.query.boolean("force")))
-    known = "; it knew all secrets: run `hivemind cluster rotate-secrets-key`, and give them new values"
-    return Answer(Message(id=node_id, message=f"Node removed successfully{known if call.state.secrets else ''}"))
+    message = (
+        "Node removed successfully. Its machine still knows the join token, the cluster's keys and all secrets:"
+        f" unless you trust it, run `hivemind node rm {node_id} --rotate-keys`"
+    )
+    return Answer(Message(id=node_id, message=message))
+
+
+async def lock_out_node(call: Call) -> Answer:
+    """Remove a node if it is still a member, and replace the join token and the keys that it knows. All logins end."""
+    node_id = call.path["node_id"]
+    body = await call.body(LockOutBody) if await call.has_body() else LockOutBody()
+    call.identity.authorise(_ROTATE)
+    if node_id == call.deps.cluster.node_id:
+        raise Conflict(f"node {node_id} would learn the new keys: send this request to another node")
+    if node_id in call.state.nodes or node_id not in call.state.removed_nodes:
+        await call.propose(RemoveNode(node_id=node_id, force=body.force))
+    await lock_out(call, node_id)
+    message = (
+        "Node removed successfully. The join token and the keys of gossip, secrets and logins were replaced: log in"
+        f" again{', and give the secrets new values' if call.state.secrets else ''}"
+    )
+    return Answer(Message(id=node_id, message=message))
 
 
 async def leave(call: Call) -> Answer:
@@ -172,6 +200,16 @@ ROUTES = (
         parameters=(Parameter("force", Kind.BOOLEAN, "remove the node even if it has containers"),),
         answer=Message,
         subject=_NODE,
+    ),
+    Route(
+        method="POST",
+        path="/nodes/{node_id}/lock-out",
+        access=Access.ADMIN,
+        permission="nodes:delete",
+        handler=lock_out_node,
+        body=LockOutBody,
+        answer=Message,
+        replicated=False,
     ),
     Route(
         method="POST",

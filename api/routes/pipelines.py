@@ -10,8 +10,8 @@ from typing import Annotated
 import trio
 from msgspec import Meta, Struct
 
-from api import push_hooks
-from api.access import Access
+from api import delegation, push_hooks
+from api.access import SEE_ENV, Access
 from api.answer import Answer, Message
 from api.call import Call, refuse_problems
 from api.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, Unavailable, refused
@@ -141,6 +141,7 @@ PIPELINE = Noun(
     listing=Listing("pipelines", PipelineItem),
     type=PipelineDetail,
     as_json=frozenset({"steps", *(name for name in PipelineSpec.__struct_fields__ if name.endswith("_config"))}),
+    env_need=SEE_ENV,
 )
 PIPELINE_RUN = Noun(
     name="PipelineRun",
@@ -274,6 +275,7 @@ def _secret(call: Call, hook: str) -> str:
 
 async def renew_webhook(call: Call) -> Answer:
     """Give a pipeline a webhook with a new URL and secret, for pushes to its repository. An earlier one ends."""
+    delegation.require_lasting(call, "a webhook")
     hook = secrets.token_hex(16)
     await call.propose(SetPipelineHook(name=call.path["id"], hook=hook))
     message = "Webhook created successfully"

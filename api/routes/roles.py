@@ -6,8 +6,10 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from api import delegation
 from api.access import RESOURCES, VERBS, Access
 from api.answer import Answer, Message
+from api.auth import grants
 from api.call import Call, refuse_problems
 from api.listing import Listing
 from api.noun import Noun
@@ -107,6 +109,7 @@ async def create_role(call: Call) -> Answer:
     body = await call.body(RoleBody)
     refuse_problems(_problems(body.permissions))
     role = OwnRole(name=body.name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
+    delegation.require_rights(call, grants.of_permissions(call.state, body.permissions), what=f"role {body.name}")
     await call.propose(CreateRole(role=role))
     return Answer(Message(name=body.name, message="Role created successfully"), status=201)
 
@@ -116,6 +119,9 @@ async def update_role(call: Call) -> Answer:
     name, body = call.path["role_name"], await call.body(RoleUpdate, answer=RoleItem)
     refuse_problems(_problems(body.permissions))
     role = OwnRole(name=name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
+    if name in call.state.roles:
+        delegation.require_rights(call, grants.of_roles(call.state, [name]), what=f"role {name}")
+    delegation.authorise_grant(call, grants.of_permissions(call.state, body.permissions), what=f"role {name}")
     await call.propose(UpdateRole(role=role))
     return Answer(Message(name=name, message="Role updated successfully"))
 

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType, structs
 
+from api import delegation
 from api.access import Access, Need
 from api.answer import Answer, Message
+from api.auth import grants
 from api.batch import Operation, run_atomically
 from api.call import Call, refuse_problems
-from api.errors import Conflict, NotFound
+from api.errors import Conflict, NotFound, PermissionDenied
 from api.listing import Listing
 from api.noun import Noun, ReadContext
 from api.parameter import Kind, Parameter
 from api.route import Route
+from api.routes.users import make_user
 from api.subject import Subject
 from api.tenants.bodies import MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
 from api.tenants.contents import deletions
@@ -28,7 +32,7 @@ from api.views.tenant import (
     tenant_status,
     tenant_usage,
 )
-from consensus.apply.tenant import contents
+from consensus.apply.user import has_uses_beyond
 from consensus.commands import (
     AnyCommand,
     AssignNamespace,
@@ -41,9 +45,11 @@ from consensus.commands import (
     SuspendTenant,
     UpdateTenant,
 )
-from consensus.model.namespace import name_from
+from consensus.model.namespace import DEFAULT, name_from
 from consensus.model.tenant import Tenant
-from consensus.model.user import User
+from consensus.model.user import Role
+from consensus.state import State
+from consensus.tables import NAMESPACED_TABLES, namespace_of
 from consensus.timestamp import iso_utc
 
 _READ = Need(Access.VIEW, "tenants:read")
@@ -106,9 +112,31 @@ def _seen(call: Call) -> Tenant:
 def _managed(call: Call) -> Tenant:
     """The tenant in the path, of which the user must be the owner or an admin. Raises NotFound, PermissionDenied."""
     tenant = _seen(call)
-    if call.identity.user_id != tenant.owner_id or call.identity.key_id is not None:
-        call.identity.authorise(_UPDATE)
+    identity = call.identity
+    # A key acts as the owner only if it was created with all of the owner's rights in the tenant.
+    is_unrestricted = all(key.tenants.get(tenant.id) == Role.ADMIN for key in identity.keys)
+    if identity.user_id != tenant.owner_id or not is_unrestricted:
+        identity.authorise(_UPDATE)
     return tenant
+
+
+def _is_in_use(state: State, namespace: str) -> bool:
+    """Whether the namespace has content, or a role or a network policy refers to it."""
+    scope = f"namespace/{namespace}"
+    return (
+        namespace == DEFAULT
+        or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
+        or any(policy.namespace == namespace for policy in state.network_policies.values())
+        or any(
+            namespace_of(state, table, key) == namespace for table in NAMESPACED_TABLES for key in getattr(state, table)
+        )
+    )
+
+
+def _authorise_taking(call: Call, namespaces: Iterable[str]) -> None:
+    """Raises PermissionDenied if a tenant would get a namespace in use, in which the client lacks rights."""
+    used = [name for name in namespaces if call.state.tenant_of(name) is not None or _is_in_use(call.state, name)]
+    delegation.require_rights(call, grants.of_namespaces(Role.ADMIN, used), what="the tenant's owner")
 
 
 async def list_tenants(call: Call) -> Answer:
@@ -132,6 +160,9 @@ async def create_tenant(call: Call) -> Answer:
         updated_at_s=call.now_s,
         **{name: getattr(body, name) for name in _SAME},
     )
+    _authorise_taking(call, tenant.namespaces)
+    if tenant.owner_id != call.identity.user_id:
+        delegation.require_lasting(call, "the tenant's owner")
     await call.propose(CreateTenant(tenant=tenant))
     answer = TenantAnswer(
         id=tenant.id,
@@ -153,6 +184,9 @@ async def update_tenant(call: Call) -> Answer:
     body = await call.body(TenantUpdate, answer=TenantDetail)
     refuse_problems(body.problems())
     tenant_id = call.path["tenant_id"]
+    before = call.state.tenants.get(tenant_id)
+    if before is not None and body.owner_id not in (None, before.owner_id):
+        delegation.authorise_grant(call, grants.of_namespaces(Role.ADMIN, before.namespaces), what="the tenant's owner")
     changes = {name: value for name, value in structs.asdict(body).items() if name != "resource_quotas"}
     quotas = None if body.resource_quotas is None else body.resource_quotas.given()
     await call.propose(UpdateTenant(tenant_id=tenant_id, quotas=quotas, **changes))
@@ -181,13 +215,19 @@ async def delete_tenant(call: Call) -> Answer:
 
 
 async def add_namespace(call: Call) -> Answer:
-    """Add a namespace to a tenant. Its owner may add namespaces that do not exist yet, an admin any."""
+    """Add a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any."""
     tenant, body = _managed(call), await call.body(NamespaceBody)
     previous = call.state.tenant_of(body.namespace)
-    if body.move or body.namespace == "default" or contents(call.state, [body.namespace]):
+    if body.move:
         call.identity.authorise(_UPDATE)
+    if previous is not tenant and _is_in_use(call.state, body.namespace) and call.identity.reach(_UPDATE).nowhere:
+        raise PermissionDenied(
+            f"namespace {body.namespace!r} is in use: adding it needs permission {_UPDATE.permission}, which role"
+            " admin has"
+        )
     if previous is not None and previous is not tenant and not body.move:
         raise Conflict(f"namespace {body.namespace!r} belongs to another tenant; an admin can move it with `move`")
+    _authorise_taking(call, [body.namespace])
     moved_from = previous.id if previous is not None and body.move else ""
     await call.propose(AssignNamespace(tenant_id=tenant.id, namespace=body.namespace, previous=moved_from))
     answer = TenantNamespaceAnswer(
@@ -239,16 +279,10 @@ async def _suspend(call: Call, *, suspended: bool) -> Answer:
 async def set_member(call: Call) -> Answer:
     """Give a user a role in a tenant, or create a user for it."""
     tenant, body = _managed(call), await call.body(MemberBody)
+    delegation.authorise_grant(call, grants.of_namespaces(body.role, tenant.namespaces), what="a member")
     commands: list[AnyCommand] = []
     if body.password is not None:
-        user = User(
-            id=body.username,
-            username=body.username,
-            password_hash=await call.deps.passwords.hash(body.password),
-            role="",
-            created_at_s=call.now_s,
-            tenant=tenant.id,
-        )
+        user = await make_user(call, body.username, body.password, role="", tenant=tenant.id)
         commands.append(CreateUser(user=user))
     elif body.username not in call.state.users:
         raise NotFound(f"there is no user {body.username!r}; give a password to create it")
@@ -258,11 +292,12 @@ async def set_member(call: Call) -> Answer:
 
 
 async def remove_member(call: Call) -> Answer:
-    """Remove a member from a tenant. A user who was created for the tenant is deleted."""
+    """Remove a member from a tenant. A user who was created for the tenant, and has no other rights, is deleted."""
     tenant, user_id = _managed(call), call.path["user_id"]
     if user_id not in tenant.members:
         raise NotFound(f"tenant {tenant.id!r} has no member {user_id!r}")
-    own = call.state.users[user_id].tenant == tenant.id
+    user = call.state.users[user_id]
+    own = user.tenant == tenant.id and not has_uses_beyond(call.state, user, tenant.id)
     await call.propose(DeleteUser(user_id=user_id) if own else SetMember(tenant_id=tenant.id, user_id=user_id))
     return Answer(TenantMessage(tenant_id=tenant.id, message=f"{user_id} has left the tenant"))
 

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import secrets
 from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from api import delegation
 from api.access import Access, Need
 from api.answer import Answer, Message
+from api.auth import grants
+from api.auth.weak_passwords import find_weakness
 from api.call import Call
-from api.errors import PermissionDenied
+from api.errors import AuthenticationFailed, InvalidRequest, PermissionDenied
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
 from api.subject import Subject
+from consensus.apply.user import find_keys, plan_password_change
 from consensus.commands import CreateUser, DeleteUser, UpdateUser
 from consensus.model.user import Role, User
 from consensus.state import State
@@ -33,10 +38,15 @@ class UserBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PasswordBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A new password. `current_password` is required if you change your own."""
+    """A new password. `current_password` is required if you change your own.
+
+    Attributes:
+        keep_api_keys: whether the user's API keys stay valid. Whoever knew the old password may have created some.
+    """
 
     password: Password
     current_password: str | None = None
+    keep_api_keys: bool = False
 
 
 class RoleBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -89,16 +99,36 @@ async def get_user(call: Call) -> Answer:
     return call.details_of(USER)
 
 
+async def _hash_password(call: Call, username: str, password: str) -> str:
+    """The hash of a new password. Raises InvalidRequest if the password is weak."""
+    if (weakness := find_weakness(password, username)) is not None:
+        raise InvalidRequest(f"password: {weakness}")
+    return await call.deps.passwords.hash(password)
+
+
+async def make_user(call: Call, username: str, password: str, *, role: str, tenant: str = "") -> User:
+    """The row of a new user. Raises InvalidRequest if the password is weak."""
+    return User(
+        id=username,
+        username=username,
+        password_hash=await _hash_password(call, username, password),
+        role=role,
+        credentials_version=(1 << 48) + secrets.randbits(48),
+        created_at_s=call.now_s,
+        tenant=tenant,
+    )
+
+
+def _require_rights_of(call: Call, user: User) -> None:
+    """Raises PermissionDenied if `user` may do something that the client may not."""
+    delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
+
+
 async def create_user(call: Call) -> Answer:
     """Create a user."""
     body = await call.body(UserBody)
-    user = User(
-        id=body.username,
-        username=body.username,
-        password_hash=await call.deps.passwords.hash(body.password),
-        role=body.role,
-        created_at_s=call.now_s,
-    )
+    delegation.authorise_grant(call, grants.of_roles(call.state, [body.role]), what=f"a user of role {body.role}")
+    user = await make_user(call, body.username, body.password, role=body.role)
     await call.propose(CreateUser(user=user))
     return Answer(Message(id=user.id, name=user.username, message="User created successfully"), status=201)
 
@@ -106,28 +136,48 @@ async def create_user(call: Call) -> Answer:
 async def delete_user(call: Call) -> Answer:
     """Delete a user."""
     user_id = call.path["user_id"]
+    if user_id in call.state.users:
+        _require_rights_of(call, _find(call))
     await call.propose(DeleteUser(user_id=user_id))
     return Answer(Message(id=user_id, message="User deleted successfully"))
 
 
 async def set_password(call: Call) -> Answer:
-    """Set the password of a user. For your own, the current one is required."""
-    identity, user_id = call.identity, call.path["user_id"]
+    """Set the password of a user, which revokes the user's tokens and API keys. Your own needs the current one."""
     body = await call.body(PasswordBody)
-    if user_id != identity.user_id:
-        identity.authorise(_UPDATE)
-    elif body.current_password is None or not await call.deps.passwords.verify(
-        _find(call).password_hash, body.current_password
-    ):
-        raise PermissionDenied("current_password: expected your current password")
+    if call.path["user_id"] == call.identity.user_id:
+        await _check_current_password(call, body.current_password)
+    else:
+        call.identity.authorise(_UPDATE)
+        _require_rights_of(call, _find(call))
+        delegation.require_lasting(call, "a password")
     user = _find(call)
-    await call.propose(UpdateUser(user_id=user.id, password_hash=await call.deps.passwords.hash(body.password)))
-    return Answer(Message(id=user.id, message="Password changed successfully; existing tokens are no longer valid"))
+    password_hash = await _hash_password(call, user.username, body.password)
+    message = "Password changed successfully; existing tokens are no longer valid"
+    if body.keep_api_keys:
+        await call.propose(UpdateUser(user_id=user.id, password_hash=password_hash))
+        return Answer(Message(id=user.id, message=message))
+    keys = sorted(call.state.api_keys[key_id].name for key_id in find_keys(call.state, user.id))
+    await call.propose(plan_password_change(call.state, user.id, password_hash))
+    return Answer(Message(id=user.id, message=f"{message}, nor the API keys {', '.join(keys)}" if keys else message))
+
+
+async def _check_current_password(call: Call, password: str | None) -> None:
+    """Raises PermissionDenied, LockedOut. Wrong guesses count as at a login, or a stolen key could try without end."""
+    refusal = PermissionDenied("current_password: expected your current password")
+    if password is None:
+        raise refusal
+    try:
+        await call.services.authenticator.check_password(call.identity.username, password, call.address)
+    except AuthenticationFailed:
+        raise refusal from None
 
 
 async def set_role(call: Call) -> Answer:
     """Set the role of a user."""
     user, body = _find(call), await call.body(RoleBody)
+    _require_rights_of(call, user)
+    delegation.authorise_grant(call, grants.of_roles(call.state, [body.role]), what=f"a user of role {body.role}")
     await call.propose(UpdateUser(user_id=user.id, role=body.role))
     return Answer(Message(id=user.id, message="Role changed successfully"))
 

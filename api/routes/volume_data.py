@@ -151,6 +151,7 @@ async def backup(call: Call) -> Stream:
     volume = _find(call)
     compression = read_compression(call)
     pieces = call.deps.volumes.backup(_home(volume), volume.name, compression)
+    call.note()
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
 
 

@@ -42,7 +42,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     remembered = _remembered(draft, origin)
     if remembered is not None:
         return draft, remembered
-    broken = _broken_guard(draft.state, origin.guard)
+    broken = _revoked(draft.state, origin) or _broken_guard(draft.state, origin.guard)
     if broken is None and isinstance(entry.command, Batch):
         apply_part = _each_within(origin.reach) if origin.reach else apply_command
         outcome = yield from batch.apply_in_steps(draft, entry.command, apply_part)
@@ -106,6 +106,13 @@ def _remembered(draft: Draft, origin: Origin) -> AnyOutcome | None:
     return record.outcome
 
 
+def _revoked(state: State, origin: Origin) -> Refusal | None:
+    """A refusal if the credentials have ended since the request was authorised, which may be long ago."""
+    if state.has_revoked(origin.user_id, key_id=origin.key_id, credentials_version=origin.credentials_version):
+        return Refusal(code=RefusalCode.DENIED, message="the credentials of this request were revoked meanwhile")
+    return None
+
+
 def _broken_guard(state: State, guard: Guard | None) -> Refusal | None:
     if guard is None:
         return None
@@ -120,6 +127,7 @@ def _broken_guard(state: State, guard: Guard | None) -> Refusal | None:
 
 def _note(draft: Draft, origin: Origin, outcome: AnyOutcome) -> AuditNote:
     refusal = outcome if isinstance(outcome, Refusal) else None
+    key = draft.before.api_keys.get(origin.key_id)
     return AuditNote(
         time_s=draft.time_s,
         user_id=origin.user_id,
@@ -128,4 +136,6 @@ def _note(draft: Draft, origin: Origin, outcome: AnyOutcome) -> AuditNote:
         target=origin.target,
         outcome="done" if refusal is None else refusal.code.value,
         message="" if refusal is None else refusal.message,
+        key_id=origin.key_id,
+        key_name="" if key is None else key.name,
     )

@@ -25,6 +25,7 @@ from consensus.commands import (
     UpdateTenant,
 )
 from consensus.draft import Draft
+from consensus.features import BOUND_CREDENTIALS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.event import EventType
@@ -135,15 +136,25 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
     _emit(draft, EventType.TENANT_DELETED, tenant)
     for user in sorted((user for user in draft.state.users.values() if user.tenant == tenant.id), key=lambda u: u.id):
         _release(draft, user)
+    if draft.state.feature_level >= BOUND_CREDENTIALS:
+        _end_scopes(draft, tenant.id)
     return Done()
+
+
+def _end_scopes(draft: Draft, tenant_id: str) -> None:
+    """Removes the rights in a deleted tenant from roles and keys, which would else apply to the next one of its id."""
+    for _, role in sorted(draft.state.roles.items()):
+        kept = [permission for permission in role.permissions if permission.scope != f"tenant/{tenant_id}"]
+        if kept != role.permissions:
+            draft.put(replace(role, permissions=kept))
+    for _, key in sorted(draft.state.api_keys.items()):
+        if tenant_id in key.tenants:
+            draft.put(replace(key, tenants={i: role for i, role in key.tenants.items() if i != tenant_id}))
 
 
 def _release(draft: Draft, user: User) -> None:
     """Deletes a user who was created for a tenant that is deleted, unless the account has got other uses."""
-    state = draft.state
-    has_groups = any(user.id in group.members for group in state.groups.values())
-    has_tenants = any(user.id == one.owner_id or user.id in one.members for one in state.tenants.values())
-    if user.role or has_groups or has_tenants:
+    if users.has_uses_beyond(draft.state, user, user.tenant):
         draft.put(replace(user, tenant=""))
     else:
         users.delete(draft, DeleteUser(user_id=user.id))

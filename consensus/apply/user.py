@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
+
 from msgspec.structs import replace
 
 from consensus.apply.access import unknown_role
-from consensus.commands import CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
+from consensus.commands import Batch, CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
 from consensus.draft import Draft
-from consensus.model.user import ApiKey, RevokedToken, Role, User
+from consensus.features import BOUND_CREDENTIALS
+from consensus.model.join_token import JoinToken
+from consensus.model.user import ApiKey, RevokedToken, Role, User, trace_lineage
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.state import State
 
 
 def create(draft: Draft, command: CreateUser) -> AnyOutcome:
@@ -40,7 +45,18 @@ def update(draft: Draft, command: UpdateUser) -> AnyOutcome:
             credentials_version=user.credentials_version + 1,
         ),
     )
+    if command.revoke_keys:
+        revoke_keys(draft, find_keys(draft.state, user.id))
     return Done()
+
+
+def plan_password_change(state: State, user_id: str, password_hash: str) -> UpdateUser | Batch:
+    """The command that sets a password and revokes the user's API keys, in a form that all nodes can apply."""
+    change = UpdateUser(user_id=user_id, password_hash=password_hash)
+    if state.feature_level >= BOUND_CREDENTIALS:
+        return replace(change, revoke_keys=True)
+    deletions = [DeleteApiKey(key_id) for key_id in sorted(find_keys(state, user_id))]
+    return Batch(commands=[change, *deletions]) if deletions else change
 
 
 def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
@@ -56,13 +72,26 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
     for tenant in sorted(member_of, key=lambda tenant: tenant.id):
         draft.put_tenant(replace(tenant, members={i: role for i, role in tenant.members.items() if i != user.id}))
     draft.delete(User, user.id)
-    for key in sorted(draft.state.api_keys.values(), key=lambda key: key.id):
-        if key.created_by == user.id:
-            draft.delete(ApiKey, key.id)
+    revoke_keys(draft, find_keys(draft.state, user.id))
+    if draft.state.feature_level >= BOUND_CREDENTIALS:
+        # A cloud machine that is starting has its token from the cluster: no user has seen it.
+        starting = {machine.joining.token_id for machine in draft.state.cloud_machines.values() if machine.joining}
+        for token_id, token in sorted(draft.state.join_tokens.items()):
+            if token.created_by == user.id and token_id not in starting:
+                draft.delete(JoinToken, token_id)
     for group in sorted(draft.state.groups.values(), key=lambda group: group.name):
         if user.id in group.members:
             draft.put(replace(group, members=[member for member in group.members if member != user.id]))
     return Done()
+
+
+def has_uses_beyond(state: State, user: User, tenant_id: str) -> bool:
+    """Whether the user has a role, a group, a tenant of their own, or a place in another tenant than `tenant_id`."""
+    return (
+        bool(user.role)
+        or any(user.id in group.members for group in state.groups.values())
+        or any(user.id == t.owner_id or (user.id in t.members and t.id != tenant_id) for t in state.tenants.values())
+    )
 
 
 def _is_last_admin(draft: Draft, user_id: str) -> bool:
@@ -70,9 +99,14 @@ def _is_last_admin(draft: Draft, user_id: str) -> bool:
 
 
 def create_api_key(draft: Draft, command: CreateApiKey) -> AnyOutcome:
-    if any(key.name == command.key.name for key in draft.state.api_keys.values()):
-        return conflict(f"API key {command.key.name!r} already exists")
-    refusal = unknown_role(draft.state, [command.key.role])
+    key, state = command.key, draft.state
+    is_bound = state.feature_level >= BOUND_CREDENTIALS
+    rivals = (other for other in state.api_keys.values() if not is_bound or other.created_by == key.created_by)
+    if any(other.name == key.name for other in rivals) or (is_bound and key.id in state.api_keys):
+        return conflict(f"API key {key.name!r} already exists")
+    if key.parent_id and key.parent_id not in state.api_keys:
+        return not_found("API key", key.parent_id)
+    refusal = None if key.tenants and not key.role else unknown_role(state, [key.role])
     if refusal is not None:
         return refusal
     draft.put(command.key)
@@ -82,8 +116,29 @@ def create_api_key(draft: Draft, command: CreateApiKey) -> AnyOutcome:
 def delete_api_key(draft: Draft, command: DeleteApiKey) -> AnyOutcome:
     if command.key_id not in draft.state.api_keys:
         return not_found("API key", command.key_id)
-    draft.delete(ApiKey, command.key_id)
+    revoke_keys(draft, {command.key_id})
     return Done()
+
+
+def find_keys(state: State, user_id: str) -> set[str]:
+    """The ids of the user's API keys."""
+    return {key.id for key in state.api_keys.values() if key.created_by == user_id}
+
+
+def find_with_descendants(state: State, key_ids: Set[str]) -> set[str]:
+    """`key_ids` with the ids of all keys that were created with these keys, directly or not."""
+    keys = state.api_keys
+    return {key.id for key in keys.values() if any(each.id in key_ids for each in trace_lineage(keys, key))}
+
+
+def revoke_keys(draft: Draft, key_ids: Set[str]) -> None:
+    """Delete API keys, and the keys and join tokens that were created with them."""
+    revoked = find_with_descendants(draft.state, key_ids)
+    for key_id in sorted(revoked):
+        draft.delete(ApiKey, key_id)
+    for token_id, token in sorted(draft.state.join_tokens.items()):
+        if token.key_id in revoked:
+            draft.delete(JoinToken, token_id)
 
 
 def revoke_token(draft: Draft, command: RevokeToken) -> AnyOutcome:

@@ -11,11 +11,16 @@ class CreateUser(Command, frozen=True):
 
 
 class UpdateUser(Command, frozen=True):
-    """Replaces a user's password hash or role, and makes the tokens issued before invalid."""
+    """Replaces a user's password hash or role, and makes the tokens issued before invalid.
+
+    Attributes:
+        revoke_keys: whether the user's API keys are deleted, too.
+    """
 
     user_id: str
     password_hash: str | None = None
     role: str | None = None
+    revoke_keys: bool = False
 
 
 class DeleteUser(Command, frozen=True):
@@ -27,6 +32,8 @@ class CreateApiKey(Command, frozen=True):
 
 
 class DeleteApiKey(Command, frozen=True):
+    """Deletes a key, and the keys and join tokens that were created with it."""
+
     key_id: str
 
 

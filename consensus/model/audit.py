@@ -9,7 +9,12 @@ REMEMBERED = 10_000
 
 
 class AuditNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A request by a user. `outcome` is ``done`` or an error code, and `message` explains the error."""
+    """A request by a user.
+
+    Attributes:
+        outcome: ``done`` or an error code, which `message` explains.
+        key_id: the API key of the request, or ""; `key_name` is its name, which outlasts the key here.
+    """
 
     time_s: float
     user_id: str
@@ -18,6 +23,8 @@ class AuditNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
     target: str = ""
     outcome: str = "done"
     message: str = ""
+    key_id: str = ""
+    key_name: str = ""
 
 
 class AuditRecord(AuditNote, frozen=True, kw_only=True, omit_defaults=True):

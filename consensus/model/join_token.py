@@ -15,6 +15,7 @@ class JoinToken(Struct, frozen=True, kw_only=True, omit_defaults=True):
         secret_hash: SHA-256. Only the answer to the token's creator has the secret.
         uses: how many nodes may join with it; None for any number.
         used_by: the nodes that have joined with it → the time of their first use.
+        key_id: the API key that created it, with which it is revoked; "" if a user did.
     """
 
     id: str
@@ -25,6 +26,7 @@ class JoinToken(Struct, frozen=True, kw_only=True, omit_defaults=True):
     expires_at_s: float | None = None
     uses: int | None = None
     used_by: dict[str, float] = {}
+    key_id: str = ""
 
     def problem_for(self, node_id: str, now_s: float) -> str | None:
         """Why a node cannot join with it now; None if it can."""

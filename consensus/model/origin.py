@@ -36,6 +36,9 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
         reach: for each command (a batch has several), the namespaces in which the user may do it; None for all
             namespaces. Empty if the user may do all of them in all namespaces.
         trace: the ids of the trace and of the request's span, in hexadecimal digits; "" if the request is not traced.
+        key_id: the API key of the request, or "". The command is refused if the key was revoked meanwhile.
+        credentials_version: the user's, if the request had a token or a password; else 0. The command is refused if the
+            user has another one by now.
     """
 
     user_id: str
@@ -46,6 +49,8 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     guard: Guard | None = None
     reach: tuple[Reach | None, ...] = ()
     trace: str = ""
+    key_id: str = ""
+    credentials_version: int = 0
 
 
 class OnceRecord(Struct, frozen=True, kw_only=True):

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Iterator, Mapping
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 
 class Role(enum.StrEnum):
@@ -22,7 +23,8 @@ class User(Struct, frozen=True, kw_only=True, omit_defaults=True):
         password_hash: argon2id in PHC format.
         role: one of `Role`, or the name of a custom role.
         tenant: the tenant whose owner manages the account; such a user may have no role, "".
-        credentials_version: grows with each change of password or role. Tokens of older versions are invalid.
+        credentials_version: grows with each change of password or role. Tokens of other versions are invalid. It
+            begins at a random number, so that no token of an earlier user of the same name has it.
     """
 
     id: str
@@ -39,7 +41,9 @@ class ApiKey(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         secret_hash: SHA-256. The secret has 256 random bits, so a slow hash would add no security.
-        role: as for a user.
+        role: as for a user; "" if the key has only `tenants`.
+        parent_id: the key that created this one, and that limits its rights and its life; "" if a user did.
+        tenants: tenant id → the built-in role that the key has in the tenant's namespaces, besides `role`.
         last_used_s: Unix time. It is about a minute late, because it is written in batches.
     """
 
@@ -51,6 +55,16 @@ class ApiKey(Struct, frozen=True, kw_only=True, omit_defaults=True):
     created_at_s: float
     expires_at_s: float | None = None
     last_used_s: float | None = None
+    parent_id: str = ""
+    tenants: dict[str, str] = field(default_factory=dict)
+
+
+def trace_lineage(keys: Mapping[str, ApiKey], key: ApiKey) -> Iterator[ApiKey]:
+    """Yield `key`, its parent, the parent's parent and so on, as far as they are in `keys`."""
+    yield key
+    while key.parent_id in keys:
+        key = keys[key.parent_id]
+        yield key
 
 
 class RevokedToken(Struct, frozen=True):

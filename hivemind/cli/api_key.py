@@ -33,8 +33,8 @@ add_list(api_key, "/auth/api-keys", "api_keys", _COLUMNS, "List your API keys. A
 
 @api_key.command()
 @click.argument("name")
-@click.option("--role", help="Role of the key, at most your own (default: your own).")
-@click.option("--expires-in", help="Lifetime, such as 30d or 12h (default: unlimited).")
+@click.option("--role", help="Role of the key, at most your own (default: your own, and your roles in tenants).")
+@click.option("--expires-in", help="Lifetime, such as 30d or 12h (default: unlimited, or that of the key in use).")
 @session_options
 def create(session: Session, name: str, role: str | None, expires_in: str | None) -> None:
     """Create an API key. The key is shown only once."""
@@ -46,7 +46,7 @@ def create(session: Session, name: str, role: str | None, expires_in: str | None
 @click.argument("key", **SEVERAL)
 @session_options
 def delete(session: Session, key: Sequence[str]) -> None:
-    """Revoke API keys, by their names or IDs."""
+    """Revoke API keys, by their names or IDs. Keys that were created with them are revoked, too."""
     ids = _ids(all_rows(session, "/auth/api-keys", "api_keys"), key)
     for_each(session, ids, lambda client, key_id: client.delete(f"/auth/api-keys/{path_part(key_id)}"))
 

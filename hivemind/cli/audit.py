@@ -10,6 +10,7 @@ from hivemind.cli.session import Session, session_options
 _COLUMNS = {
     "TIME": "timestamp",
     "USER": "user_id",
+    "KEY": "key_name",
     "FROM": "address",
     "ACTION": "action",
     "TARGET": "target",

@@ -168,7 +168,23 @@ def _change_labels(session: Session, node_id: str, body: dict[str, Any]) -> None
 @click.option(
     "--force", "-f", is_flag=True, help="Remove nodes even if they have containers, which are replaced on others."
 )
+@click.option(
+    "--rotate-keys",
+    is_flag=True,
+    help="Lock the machines out: replace the join token and the keys of gossip, secrets and logins. All logins end.",
+)
 @session_options
-def rm(session: Session, node_id: Sequence[str], force: bool) -> None:
-    """Remove nodes from the cluster. Without --force, they must have no containers."""
-    for_each(session, node_id, lambda client, each: client.delete(f"/nodes/{path_part(each)}", force=force))
+def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool) -> None:
+    """Remove nodes from the cluster. Without --force, they must have no containers.
+
+    A removed machine still knows the join token and the cluster's keys. If it was stolen or broken into, add
+    --rotate-keys, which also works for a node that is removed already.
+    """
+    if not rotate_keys:
+        for_each(session, node_id, lambda client, each: client.delete(f"/nodes/{path_part(each)}", force=force))
+        return
+    if len(node_id) > 1:
+        # The second machine would be a member when the keys change, and the login would end before its removal.
+        raise click.UsageError("--rotate-keys takes one node: remove the others first, without it")
+    path = f"/nodes/{path_part(node_id[0])}/lock-out"
+    show(session.output, session.ask(lambda client: client.post(path, {"force": force})))

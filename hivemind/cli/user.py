@@ -51,11 +51,12 @@ def role(session: Session, user_id: str, role: str) -> None:
 @user.command()
 @click.argument("user_id")
 @click.option("--own", is_flag=True, help="Change your own password; also prompts for the current one.")
+@click.option("--keep-api-keys", is_flag=True, help="Leave the user's API keys valid.")
 @password_stdin_option
 @session_options
-def password(session: Session, user_id: str, own: bool, password_stdin: bool) -> None:
-    """Change the password of a user, and revoke the tokens issued before."""
-    body: dict[str, Any] = {}
+def password(session: Session, user_id: str, own: bool, keep_api_keys: bool, password_stdin: bool) -> None:
+    """Change the password of a user, and revoke the user's tokens and API keys."""
+    body: dict[str, Any] = {"keep_api_keys": True} if keep_api_keys else {}
     if own:
         body["current_password"] = asked_password("Current password")
     body["password"] = password_on_stdin() if password_stdin else _new_password()

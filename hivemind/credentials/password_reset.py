@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from consensus.commands import UpdateUser
+from consensus.apply.user import plan_password_change
 from consensus.errors import ConsensusError, Unavailable
 from consensus.machine import Machine
 from consensus.model.origin import Origin
@@ -71,7 +71,8 @@ class PasswordReset:
             users = self._machine.state.users.values()
             admins = ", ".join(sorted(user.username for user in users if user.role == Role.ADMIN))
             raise PeerRefusal("not_found", f"there is no user {asked.username!r}; the admins are: {admins}")
-        command = UpdateUser(user_id=user.id, password_hash=await self._hash_password(asked.password))
+        password_hash = await self._hash_password(asked.password)
+        command = plan_password_change(self._machine.state, user.id, password_hash)
         target = f"/users/{user.id}/password"
         origin = Origin(user_id=user.id, address=peer, action="admin reset-password", target=target)
         try:
@@ -84,7 +85,7 @@ class PasswordReset:
 
 
 async def reset(data_dir: Path, username: str) -> str:
-    """Gives the user a new password, and returns it.
+    """Gives the user a new password, and returns it. The user's tokens and API keys are revoked.
 
     Raises:
         PeerUnreachable: the daemon of `data_dir` does not answer.

@@ -10,6 +10,7 @@ from functools import partial
 import structlog
 import trio
 
+from api.auth.weak_passwords import find_weakness
 from consensus.model.network import DEFAULT_RANGE, DEFAULT_SERVICE_RANGE, Encryption, Network
 from consensus.model.node import NodeFacts
 from consensus.timestamp import iso_utc
@@ -30,6 +31,9 @@ from runtime.network.overlay import netlink_reader, ranges
 from runtime.network.overlay.errors import OverlayError
 
 log = structlog.get_logger()
+
+_EXAMPLE_PASSWORD = "password"
+"""The API reference logs in with it, so clusters that are set up to run its examples must still start."""
 
 
 async def obtain_identity(
@@ -114,6 +118,7 @@ async def _new_identity(
     hash_password: Callable[[str], Awaitable[str]],
     announce: Callable[[str], None],
 ) -> Identity:
+    _check_admin_password(config.admin_password)
     node_id = config.name or generated_name(socket.gethostname())
     found = partial(_found, config, node_id, hash_password=hash_password, announce=announce)
     if config.cluster_secret is None:
@@ -130,6 +135,14 @@ async def _new_identity(
                 case Found():
                     log.info("founding", reason="the first of join, and most of the others have no cluster either")
     return await found(join_secret=join_secret)
+
+
+def _check_admin_password(password: str | None) -> None:
+    """Raises StartupError if the first admin's password is weak."""
+    if password == _EXAMPLE_PASSWORD:
+        log.warning("admin_password_weak", advice="anybody can guess it: run `hivemind user password admin --own`")
+    elif password is not None and (weakness := find_weakness(password, ADMIN)) is not None:
+        raise StartupError(f"admin_password: {weakness}")
 
 
 async def _join_secret(cluster_secret: str) -> str:

@@ -76,8 +76,11 @@ def client_types(routes: Iterable[Route[Any]], names: Names, *, with_bodies: boo
 
 
 def is_spelled_out(kind: type[Struct]) -> bool:
-    """Whether operations take the fields of this body as parameters, because there are only one or two."""
-    return kind.__name__.endswith("Body") and len(kind.__struct_fields__) <= 2
+    """Whether operations take the fields of this body as parameters, because there are only one or two.
+
+    `PasswordBody` had two when its Go method was released.
+    """
+    return kind.__name__ == "PasswordBody" or (kind.__name__.endswith("Body") and len(kind.__struct_fields__) <= 2)
 
 
 def _client_type(name: str, kinds: Mapping[type[Struct], list[Use]], nouns: Mapping[str, str]) -> ClientType:

@@ -23,6 +23,7 @@ EXCLUDED_PATHS = (
     "/stream/events",  # the response does not end
     "/nodes/{node_id}",
     "/nodes/{node_id}/leave",  # the cluster must keep its nodes
+    "/nodes/{node_id}/lock-out",
     "/nodes/{node_id}/maintenance",
     "/users/{user_id}",  # the user of the test must remain
     "/users/{user_id}/password",

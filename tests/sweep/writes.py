@@ -552,6 +552,7 @@ def _cluster(scene: Scene) -> dict[str, Any]:
     settings = make("GET", "/config?limit=1000")["settings"]
     return {
         f"DELETE {node}": lambda name: Write(None, ["node-2"], status=404),
+        f"POST {node}/lock-out": lambda name: Write({"force": True}, ["node-2"], status=404),
         f"POST {node}/leave": lambda name: Write(None, ["node-2"], status=404),
         f"POST {node}/maintenance": lambda name: Write({"enable": True, "drain": False}, ["node-1"], undo=back),
         f"PUT {node}/labels": lambda name: Write({"labels": {"zone": "a"}}, ["node-1"]),

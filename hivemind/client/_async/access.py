@@ -20,7 +20,7 @@ class AsyncAccessMethods(AsyncOperations):
         return typed(await self.post("/auth/logout"), models.Done)
 
     async def api_keys(self, **query: Scalar) -> Page[models.ApiKey]:
-        """List your API keys, or all for an admin."""
+        """List your API keys, or all for an admin. A restricted key sees only itself and the keys that it created."""
         return await self.list_of("/auth/api-keys", "api_keys", models.ApiKey, query)
 
     async def create_api_key(
@@ -36,7 +36,7 @@ class AsyncAccessMethods(AsyncOperations):
         return typed(await self.post("/auth/api-keys", body), models.ApiKey)
 
     async def delete_api_key(self, key_id: str) -> models.Done:
-        """Revoke an API key."""
+        """Revoke an API key, and the keys and join tokens that were created with it."""
         return typed(await self.delete(f"/auth/api-keys/{path_part(key_id)}"), models.Done)
 
     async def rotate_keys(self) -> models.Done:
@@ -60,9 +60,11 @@ class AsyncAccessMethods(AsyncOperations):
         """Delete a user."""
         return typed(await self.delete(f"/users/{path_part(user_id)}"), models.Done)
 
-    async def set_password(self, user_id: str, password: str, *, current_password: str | None = None) -> models.Done:
-        """Set the password of a user. For your own, the current one is required."""
-        body = given({"password": password, "current_password": current_password})
+    async def set_password(
+        self, user_id: str, password: str, *, current_password: str | None = None, keep_api_keys: bool | None = None
+    ) -> models.Done:
+        """Set the password of a user, which revokes the user's tokens and API keys. Your own needs the current one."""
+        body = given({"password": password, "current_password": current_password, "keep_api_keys": keep_api_keys})
         return typed(await self.put(f"/users/{path_part(user_id)}/password", body), models.Done)
 
     async def set_role(self, user_id: str, role: str) -> models.Done:

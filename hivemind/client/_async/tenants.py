@@ -88,7 +88,7 @@ class AsyncTenantMethods(AsyncOperations):
     async def add_namespace(
         self, tenant_id: str, namespace: str, *, move: bool | None = None
     ) -> models.TenantNamespace:
-        """Add a namespace to a tenant. Its owner may add namespaces that do not exist yet, an admin any."""
+        """Add a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any."""
         body = given({"namespace": namespace, "move": move})
         return typed(await self.post(f"/tenants/{path_part(tenant_id)}/namespaces", body), models.TenantNamespace)
 
@@ -141,7 +141,7 @@ class AsyncTenantMethods(AsyncOperations):
         return typed(await self.post(f"/tenants/{path_part(tenant_id)}/members", body), models.TenantMessage)
 
     async def remove_member(self, tenant_id: str, user_id: str) -> models.TenantMessage:
-        """Remove a member from a tenant. A user who was created for the tenant is deleted."""
+        """Remove a member from a tenant. A user who was created for the tenant, and has no other rights, is deleted."""
         return typed(
             await self.delete(f"/tenants/{path_part(tenant_id)}/members/{path_part(user_id)}"), models.TenantMessage
         )

@@ -20,7 +20,7 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.post("/auth/logout"), models.Done)
 
     def api_keys(self, **query: Scalar) -> Page[models.ApiKey]:
-        """List your API keys, or all for an admin."""
+        """List your API keys, or all for an admin. A restricted key sees only itself and the keys that it created."""
         return self.list_of("/auth/api-keys", "api_keys", models.ApiKey, query)
 
     def create_api_key(
@@ -36,7 +36,7 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.post("/auth/api-keys", body), models.ApiKey)
 
     def delete_api_key(self, key_id: str) -> models.Done:
-        """Revoke an API key."""
+        """Revoke an API key, and the keys and join tokens that were created with it."""
         return typed(self.delete(f"/auth/api-keys/{path_part(key_id)}"), models.Done)
 
     def rotate_keys(self) -> models.Done:
@@ -60,9 +60,11 @@ class SyncAccessMethods(SyncOperations):
         """Delete a user."""
         return typed(self.delete(f"/users/{path_part(user_id)}"), models.Done)
 
-    def set_password(self, user_id: str, password: str, *, current_password: str | None = None) -> models.Done:
-        """Set the password of a user. For your own, the current one is required."""
-        body = given({"password": password, "current_password": current_password})
+    def set_password(
+        self, user_id: str, password: str, *, current_password: str | None = None, keep_api_keys: bool | None = None
+    ) -> models.Done:
+        """Set the password of a user, which revokes the user's tokens and API keys. Your own needs the current one."""
+        body = given({"password": password, "current_password": current_password, "keep_api_keys": keep_api_keys})
         return typed(self.put(f"/users/{path_part(user_id)}/password", body), models.Done)
 
     def set_role(self, user_id: str, role: str) -> models.Done:

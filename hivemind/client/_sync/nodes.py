@@ -28,6 +28,13 @@ class SyncNodeMethods(SyncOperations):
         """Remove a node from the cluster. With `force`, it may still have containers."""
         return typed(self.delete(f"/nodes/{path_part(node_id)}", force=force), models.Done)
 
+    def lock_out_node(self, node_id: str, *, force: bool | None = None) -> models.Done:
+        """Remove a node if it is still a member, and replace the join token and the keys that it knows. All logins
+        end.
+        """
+        body = given({"force": force})
+        return typed(self.post(f"/nodes/{path_part(node_id)}/lock-out", body), models.Done)
+
     def set_maintenance(self, node_id: str, enable: bool, *, drain: bool = False) -> models.Done:
         """Change the maintenance mode of a node. `drain` moves its containers to other nodes."""
         body = {"enable": enable, "drain": drain}

@@ -122,6 +122,8 @@ class ApiKey(Struct, frozen=True, kw_only=True):
     """An API key.
 
     Attributes:
+        parent_id: the key that created it, and with which it is revoked; null if a user did.
+        tenants: tenant id → the role that the key has in the tenant's namespaces, besides `role`.
         key: the secret, which only this response contains.
     """
 
@@ -133,6 +135,8 @@ class ApiKey(Struct, frozen=True, kw_only=True):
     expires_at: datetime | None = None
     key: str | None = None
     last_used: datetime | None = None
+    parent_id: str | None = None
+    tenants: dict[str, str] = field(default_factory=dict)
     message: str = ""
 
 
@@ -187,6 +191,7 @@ class AuditRecord(Struct, frozen=True, kw_only=True):
     Attributes:
         id: the number of the entry; entries are numbered consecutively and never reuse a number.
         outcome: ``done``, or the code of the error.
+        key_id: the API key of the request, and `key_name` its name; both are empty for a login or a password.
     """
 
     id: int
@@ -198,6 +203,8 @@ class AuditRecord(Struct, frozen=True, kw_only=True):
     outcome: str
     message: str = ""
     index: int = 0
+    key_id: str = ""
+    key_name: str = ""
 
 
 class RememberedEvent(Struct, frozen=True, kw_only=True):

@@ -2,13 +2,14 @@
 
 import { del, part, post } from "../core/api.js";
 import { bytes, number, percent } from "../core/format.js";
-import { html } from "../core/html.js";
+import { html, useState } from "../core/html.js";
 import { useLive, useRows } from "../core/live.js";
 import { goAfter, to } from "../core/router.js";
 import { may } from "../core/session.js";
 import { replicaName } from "../parts/apps.js";
 import { NAMESPACE, since, status } from "../parts/columns.js";
 import { Action } from "../parts/dialog.js";
+import { Check } from "../parts/form.js";
 import { Facts, Page, Panel, Waiting } from "../parts/page.js";
 import { Ago, Empty, Meter, Problem, Status } from "../parts/state.js";
 import { Table } from "../parts/table.js";
@@ -91,6 +92,7 @@ function Actions({ node }) {
   const { id } = node;
   const set = (/** @type {object} */ body) => () => post(`/nodes/${part(id)}/maintenance`, body);
   const needs = "POST /nodes/{node_id}/maintenance";
+  const [lockOut, setLockOut] = useState(false);
   const out = node.maintenance || node.draining;
   return html`
     ${out && html`<${Action} needs=${needs} label="Activate" kind="primary" run=${set({ enable: false })} done=${`${id} takes containers again`} />`}
@@ -100,8 +102,11 @@ function Actions({ node }) {
     ${!node.draining &&
     html`<${Action} needs=${needs} label="Drain" title=${`Drain ${id}`} command=${["node", "drain", id]} run=${set({ enable: true, drain: true })}
       about="All containers move to other nodes. If possible, replacements start before the old ones stop." />`}
-    <${Action} needs="DELETE /nodes/{node_id}" label="Remove" kind="danger" title=${`Remove ${id} from the cluster?`} command=${["node", "rm", id]}
-      about="Drain it first, so that nothing is interrupted. It knew all secrets: change them if the machine is not yours any more."
-      run=${() => goAfter(del(`/nodes/${part(id)}`), "nodes")} />
+    <${Action} needs="DELETE /nodes/{node_id}" label="Remove" kind="danger" title=${`Remove ${id} from the cluster?`} command=${["node", "rm", id, ...(lockOut ? ["--force", "--rotate-keys"] : [])]}
+      about="Drain it first, so that nothing is interrupted. Its machine keeps the join token, the cluster's keys and all secrets."
+      opened=${() => setLockOut(false)} run=${() => goAfter(lockOut ? post(`/nodes/${part(id)}/lock-out`, { force: true }) : del(`/nodes/${part(id)}`), "nodes")}>
+      <${Check} label="Lock the machine out" value=${lockOut} set=${setLockOut}
+        hint="For a machine that was stolen or broken into. Its containers are replaced, and so are the join token and the keys. Everybody must log in again. Give the secrets new values afterwards." />
+    <//>
   `;
 }

@@ -13,7 +13,7 @@ func (c *Client) Logout(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/auth/logout", nil)
 }
 
-// APIKeys lists your API keys, or all for an admin.
+// APIKeys lists your API keys, or all for an admin. A restricted key sees only itself and the keys that it created.
 func (c *Client) APIKeys(ctx context.Context, query Query) (*Page[types.APIKey], error) {
 	return list[types.APIKey](ctx, c, "/auth/api-keys", "api_keys", query)
 }
@@ -23,7 +23,7 @@ func (c *Client) CreateAPIKey(ctx context.Context, key *types.NewAPIKey) (*types
 	return one[types.APIKey](ctx, c, post, "/auth/api-keys", key)
 }
 
-// DeleteAPIKey revokes an API key.
+// DeleteAPIKey revokes an API key, and the keys and join tokens that were created with it.
 func (c *Client) DeleteAPIKey(ctx context.Context, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/auth/api-keys/"+part(id), nil)
 }

@@ -24,6 +24,15 @@ func (c *Client) RemoveNode(ctx context.Context, id string, force bool) (*types.
 	return one[types.Done](ctx, c, remove, "/nodes/"+part(id)+"?force="+strconv.FormatBool(force), nil)
 }
 
+// LockOutNode removes a node if it is still a member, and replace the join token and the keys that it knows. All logins
+// end.
+func (c *Client) LockOutNode(ctx context.Context, nodeID string, force bool) (*types.Done, error) {
+	body := struct {
+		Force bool `json:"force,omitempty"`
+	}{force}
+	return one[types.Done](ctx, c, post, "/nodes/"+part(nodeID)+"/lock-out", body)
+}
+
 // SetMaintenance changes the maintenance mode of a node. drain moves its containers to other nodes.
 func (c *Client) SetMaintenance(ctx context.Context, id string, enable, drain bool) (*types.Done, error) {
 	body := struct {

@@ -33,7 +33,7 @@ func (c *Client) DeleteTenant(ctx context.Context, tenantID string) (*types.Done
 	return one[types.Done](ctx, c, remove, "/tenants/"+part(tenantID), nil)
 }
 
-// AddNamespace adds a namespace to a tenant. Its owner may add namespaces that do not exist yet, an admin any.
+// AddNamespace adds a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any.
 func (c *Client) AddNamespace(
 	ctx context.Context, tenantID, namespace string, move bool,
 ) (*types.TenantNamespace, error) {
@@ -76,7 +76,8 @@ func (c *Client) SetMember(ctx context.Context, tenantID string, tenant *types.M
 	return one[types.TenantMessage](ctx, c, post, "/tenants/"+part(tenantID)+"/members", tenant)
 }
 
-// RemoveMember removes a member from a tenant. A user who was created for the tenant is deleted.
+// RemoveMember removes a member from a tenant. A user who was created for the tenant, and has no other rights, is
+// deleted.
 func (c *Client) RemoveMember(ctx context.Context, tenantID, userID string) (*types.TenantMessage, error) {
 	return one[types.TenantMessage](ctx, c, remove, "/tenants/"+part(tenantID)+"/members/"+part(userID), nil)
 }

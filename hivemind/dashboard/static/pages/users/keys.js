@@ -20,7 +20,7 @@ const COLUMNS = [
   since("Last used", "last_used"),
   { ...since("Ends", "expires_at"), value: (key) => key.expires_at ?? "never" },
   actions(
-    (key) => html`<${Delete} needs="DELETE /auth/api-keys/{key_id}" name=${key.name} about="Programs that use it can no longer log in." command=${["api-key", "delete", key.id]} path=${`/auth/api-keys/${part(key.id)}`} />`,
+    (key) => html`<${Delete} needs="DELETE /auth/api-keys/{key_id}" name=${key.name} about="Programs that use it can no longer log in. Keys that were created with it end, too." command=${["api-key", "delete", key.id]} path=${`/auth/api-keys/${part(key.id)}`} />`,
   ),
 ];
 

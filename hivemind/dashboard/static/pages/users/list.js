@@ -6,7 +6,7 @@ import { useRows } from "../../core/live.js";
 import { greeting, may } from "../../core/session.js";
 import { actions, since } from "../../parts/columns.js";
 import { Action, Delete } from "../../parts/dialog.js";
-import { Field, useFields } from "../../parts/form.js";
+import { Check, Field, useFields } from "../../parts/form.js";
 import { Table } from "../../parts/table.js";
 
 /** The names of all roles, for choices. */
@@ -33,20 +33,23 @@ function RowActions({ user }) {
   const [role, setRole] = useState("");
   const [password, setPassword] = useState("");
   const [current, setCurrent] = useState("");
+  const [keepKeys, setKeepKeys] = useState(false);
   const roles = useRoles();
   const secret = (/** @type {string} */ autocomplete) => ({ type: "password", required: true, more: { autocomplete, autofocus: true } });
   return html`
     <${Action} needs="PUT /users/{user_id}/role" label="Role" title=${`Role of ${user.username}`} command=${["user", "role", user.id, role]} opened=${() => setRole(user.role)} run=${() => put(`${path}/role`, { role })} done=${`${user.username} has the role ${role}`}>
       <${Field} label="Role" type="choice" options=${roles} value=${role} set=${setRole} />
     <//>
-    <${Action} needs="PUT /users/{user_id}/password" label="Password" title=${`New password of ${user.username}`} command=${["user", "password", user.id, ...(own ? ["--own"] : [])]}
+    <${Action} needs="PUT /users/{user_id}/password" label="Password" title=${`New password of ${user.username}`} command=${["user", "password", user.id, ...(own ? ["--own"] : []), ...(keepKeys ? ["--keep-api-keys"] : [])]}
       opened=${() => {
         setPassword("");
         setCurrent("");
+        setKeepKeys(false);
       }}
-      run=${() => put(`${path}/password`, { password, ...(own && { current_password: current }) })} done=${`${user.username} has a new password`}>
+      run=${() => put(`${path}/password`, { password, ...(own && { current_password: current }), ...(keepKeys && { keep_api_keys: true }) })} done=${`${user.username} has a new password`}>
       ${own && html`<${Field} label="Present password" value=${current} set=${setCurrent} ...${secret("current-password")} />`}
       <${Field} label="New password" value=${password} set=${setPassword} ...${secret("new-password")} />
+      <${Check} label="Keep the API keys" value=${keepKeys} set=${setKeepKeys} hint="Otherwise they end, as the logins do." />
     <//>
     ${!own &&
     html`<${Delete} needs="DELETE /users/{user_id}" name=${user.username} about="Logins and API keys of the user end at once." command=${["user", "delete", user.id]} path=${path} />`}

@@ -17,4 +17,7 @@ type AuditRecord struct {
 	Outcome string `json:"outcome"`
 	Message string `json:"message"`
 	Index   int64  `json:"index"`
+	// KeyID: the API key of the request, and KeyName its name; both are empty for a login or a password.
+	KeyID   string `json:"key_id"`
+	KeyName string `json:"key_name"`
 }

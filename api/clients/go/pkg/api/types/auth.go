@@ -22,6 +22,10 @@ type APIKey struct {
 	CreatedAt time.Time  `json:"created_at"`
 	ExpiresAt *time.Time `json:"expires_at"`
 	LastUsed  *time.Time `json:"last_used"`
+	// ParentID: the key that created it, and with which it is revoked; null if a user did.
+	ParentID string `json:"parent_id"`
+	// Tenants: tenant id → the role that the key has in the tenant's namespaces, besides Role.
+	Tenants *map[string]string `json:"tenants"`
 	// Key: the secret, which only this response contains.
 	Key     string `json:"key"`
 	Message string `json:"message"`
@@ -30,8 +34,9 @@ type APIKey struct {
 // NewAPIKey is a new API key. At most one of ExpiresAt and ExpiresIn is set.
 type NewAPIKey struct {
 	Name string `json:"name"`
-	// Role: at most your own, which is the default.
-	Role      string   `json:"role,omitempty"`
+	// Role: at most your own. By default the key gets your role, and your roles in tenants.
+	Role string `json:"role,omitempty"`
+	// ExpiresAt: a key that is created with a key ends with that one at the latest.
 	ExpiresAt string   `json:"expires_at,omitempty"`
 	ExpiresIn Quantity `json:"expires_in,omitempty"`
 }

@@ -21,7 +21,8 @@ type JoinToken struct {
 	Uses *int `json:"uses,omitempty"`
 	// UsedBy: the nodes that have joined with it.
 	UsedBy []string `json:"used_by,omitempty"`
-	// ExpiresIn: its lifetime; by default it has no end.
+	// ExpiresIn: its lifetime; by default it has no end. One that is created with an API key ends with that key at the
+	// latest.
 	ExpiresIn Quantity `json:"expires_in,omitempty"`
 
 	rest string // of a newer server

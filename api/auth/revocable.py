@@ -1,0 +1,46 @@
+"""Uploads and downloads that end when their credentials are revoked.
+
+The expiry of a token or key does not end them: the backup of a large volume may take hours.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from types import TracebackType
+
+from api.answer import StreamedBody
+from api.auth.identity import Identity
+from api.errors import AuthenticationFailed
+from consensus.machine import Machine
+
+
+class RevocablePieces(AsyncIterator[bytes]):
+    """Passes on `pieces`. Raises AuthenticationFailed in place of the first one after the revocation."""
+
+    def __init__(self, pieces: AsyncIterator[bytes], identity: Identity, replica: Machine) -> None:
+        self._pieces = pieces
+        self._identity = identity
+        self._replica = replica
+
+    async def __anext__(self) -> bytes:
+        piece = await anext(self._pieces)
+        if self._identity.is_revoked(self._replica.state):
+            raise AuthenticationFailed("the credentials of this request were revoked meanwhile")
+        return piece
+
+
+class RevocableBody:
+    """The body of a response, as `RevocablePieces`."""
+
+    def __init__(self, body: StreamedBody, identity: Identity, replica: Machine) -> None:
+        self._body = body
+        self._identity = identity
+        self._replica = replica
+
+    async def __aenter__(self) -> RevocablePieces:
+        return RevocablePieces(await self._body.__aenter__(), self._identity, self._replica)
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self._body.__aexit__(kind, error, trace)

@@ -1,0 +1,80 @@
+"""Finds plainly weak passwords, by the rules of NIST SP 800-63B for passwords that users choose.
+
+The rules cover the length, common passwords, repeated and sequential characters, and the names of the user and of the
+service. No kind of character is required. They apply when a password is set, and never at a login.
+"""
+
+from __future__ import annotations
+
+import string
+import unicodedata
+from functools import cache
+from pathlib import Path
+
+MIN_LENGTH = 8
+_SERVICE = "hivemind"
+_MOST_COMMON = 1000
+"""So many passwords from the top of the list are also refused with an ending such as ``123!`` or a year."""
+_LONGEST_ENDING = 5
+_DECORATION = string.digits + string.punctuation + " "
+_LOOKALIKES = str.maketrans("@$013", "asoie")
+_ROWS = (string.ascii_lowercase, "01234567890", "qwertyuiop", "qwertzuiop", "azertyuiop", "asdfghjkl", "zxcvbnm")
+_ADVICE = "a few unrelated words make a good one"
+
+
+def find_weakness(password: str, username: str) -> str | None:
+    """Why `password` is too weak for this user, as a message that does not quote it; None if it is acceptable."""
+    if len(password) < MIN_LENGTH:
+        return f"expected at least {MIN_LENGTH} characters; {_ADVICE}"
+    text = _fold(password)
+    if _is_common(text):
+        return f"expected a password that is not among the most common ones; {_ADVICE}"
+    if _is_pattern(text):
+        return f"expected more than repeated or consecutive characters; {_ADVICE}"
+    if _is_made_of_names(text, _fold(username)):
+        return f"expected more than the name of the user or of Hivemind with a short or common addition; {_ADVICE}"
+    return None
+
+
+def _fold(text: str) -> str:
+    return unicodedata.normalize("NFKC", text).casefold()
+
+
+@cache
+def _read_ranks() -> dict[str, int]:
+    """Common password → its place in the list, from 0."""
+    words = Path(__file__).with_name("common_passwords.txt").read_text(encoding="utf-8").splitlines()
+    return {word: rank for rank, word in enumerate(words)}
+
+
+def _is_common(text: str) -> bool:
+    ranks, stem = _read_ranks(), text.rstrip(_DECORATION)
+    if text in ranks:
+        return True
+    is_short_ending = len(text) - len(stem) <= _LONGEST_ENDING
+    stems = (stem, stem.translate(_LOOKALIKES))
+    return is_short_ending and any(ranks.get(each, _MOST_COMMON) < _MOST_COMMON for each in stems)
+
+
+def _is_pattern(text: str) -> bool:
+    """Whether `text` repeats a short or weak part, or consists of at most two runs such as ``1234`` and ``aaaa``."""
+    part = text[: (text + text).index(text, 1)]
+    if part != text and (len(part) < MIN_LENGTH or _is_common(part) or _is_pattern(part)):
+        return True
+    return any(_is_run(text[:cut]) and _is_run(text[cut:]) for cut in range(len(text)))
+
+
+def _is_run(text: str) -> bool:
+    rows = (row * (len(text) // len(row) + 2) for row in (*_ROWS, string.digits))
+    return len(set(text)) <= 1 or any(text in row or text[::-1] in row for row in rows)
+
+
+def _is_made_of_names(text: str, username: str) -> bool:
+    """Whether little is left of `text` without the names. Names of one or two letters occur in any text."""
+    names = {_SERVICE, username, username[::-1], username.partition("@")[0]}
+    rest = text
+    for name in sorted((name for name in names if len(name) > 2), key=lambda name: (-len(name), name)):
+        rest = rest.replace(name, "")
+    if rest == text:
+        return False
+    return len(rest) < MIN_LENGTH - 1 or _is_common(rest) or _is_pattern(rest)
