@@ -13,6 +13,7 @@ from api.access import SEE_ENV, Access
 from api.answer import Answer, Message
 from api.call import Call
 from api.errors import Conflict, InvalidRequest, NotFound, Timeout
+from api.helm import hiding
 from api.helm.changes import Change, Options
 from api.helm.charts import RenderedChart, overlaid
 from api.helm.hooks import Hook, hooks_of
@@ -94,7 +95,8 @@ class HelmReleaseDetail(HelmReleaseItem, frozen=True, kw_only=True):
     """A release with what one of its revisions installed.
 
     Attributes:
-        values: those that the user gave.
+        values: those that the user gave. The values of its Secrets are ``<hidden>``, also in `notes` and `objects`; an
+            upgrade that sends this word keeps the value.
         objects: the Kubernetes objects of the chart, also its hooks.
         revisions: the numbers of the revisions that are kept.
         description: by the user, or what the revision came from.
@@ -253,6 +255,7 @@ async def get_release(call: Call) -> Answer:
     name, namespace, state = release_name(secret), secret.namespace, call.state
     progress = progress_of(secret)
     is_over = number == secret.version and not is_under_way(state, progress)
+    secrets = hiding.find_secret_values(revision.objects)
     answer = HelmReleaseDetail(
         name=name,
         namespace=namespace,
@@ -262,9 +265,9 @@ async def get_release(call: Call) -> Answer:
         revision=number,
         updated=revision.updated_at,
         app_version=revision.app_version,
-        values=revision.values,
-        notes=revision.notes,
-        objects=revision.objects,
+        values=hiding.hide_in_values(revision.values, secrets),
+        notes=hiding.hide_in_text(revision.notes, secrets),
+        objects=[hiding.hide_in_object(each, secrets) for each in revision.objects],
         revisions=secret.versions,
         description=revision.description or revision.reason,
         message=progress.message if is_over else "",
@@ -319,9 +322,9 @@ async def install(call: Call) -> Answer:
     if release_secret(call.state, namespace, body.name) is not None:
         path = f"/helm/releases/{body.name}?namespace={namespace}"
         raise Conflict(f"release {body.name!r} exists already; PUT {path} upgrades it")
-    known = left_behind(call, namespace, body.name)
-    made = await rendered(call, body, name=body.name, namespace=namespace, values=body.values, revision=1, known=known)
-    revision = _revision(call, body, body.values, made, "install", 1)
+    known, values = left_behind(call, namespace, body.name), hiding.restore_hidden(body.values, {})
+    made = await rendered(call, body, name=body.name, namespace=namespace, values=values, revision=1, known=known)
+    revision = _revision(call, body, values, made, "install", 1)
     change = Change(call, None, namespace, body.name, revision, "install", _options(body))
     return await _changed(call, change, body, "Chart installed successfully", status=201)
 
@@ -332,7 +335,8 @@ async def upgrade(call: Call) -> Answer:
     secret = _release(call)
     present = opened(call, secret, deployed_number(secret))
     keeps = body.reuse_values or not (body.values or body.reset_values)
-    values = overlaid(present.values, body.values) if keeps else body.values
+    given = hiding.restore_hidden(body.values, present.values)
+    values = overlaid(present.values, given) if keeps else given
     name, namespace, number = release_name(secret), secret.namespace, secret.version + 1
     made = await rendered(
         call, body, name=name, namespace=namespace, values=values, revision=number, known=present.objects

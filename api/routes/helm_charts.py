@@ -12,6 +12,7 @@ from api.access import SEE_ENV, Access
 from api.answer import Answer
 from api.call import Call
 from api.errors import ApiError
+from api.helm import hiding
 from api.helm.charts import ChartRepository, ChartSearch, ChartVersion
 from api.helm.releases import SEE_VALUES, deployed_number, opened, release_secret
 from api.helm.repositories import repositories, repository_of
@@ -130,19 +131,21 @@ async def template(call: Call) -> Answer:
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
     call.identity.authorise_in(SEE_ENV, namespace)
     secret = release_secret(call.state, namespace, body.name)
-    number, known = 1, []
+    number, known, present = 1, [], {}
     if secret is not None:
         call.identity.authorise_in(SEE_VALUES, namespace)
-        number, known = secret.version + 1, opened(call, secret, deployed_number(secret)).objects
-    made = await rendered(
-        call, body, name=body.name, namespace=namespace, values=body.values, revision=number, known=known
-    )
+        deployed = opened(call, secret, deployed_number(secret))
+        number, known, present = secret.version + 1, deployed.objects, deployed.values
+    values = hiding.restore_hidden(body.values, present)
+    made = await rendered(call, body, name=body.name, namespace=namespace, values=values, revision=number, known=known)
+    # A chart keeps the passwords of the installed release by looking them up.
+    secrets = hiding.find_generated(known, body.values)
     answer = HelmTemplateAnswer(
         version=made.version,
         app_version=made.app_version,
-        objects=made.objects,
+        objects=[hiding.hide_in_object(each, secrets) for each in made.objects],
         sources=made.sources,
-        notes=made.notes,
+        notes=hiding.hide_in_text(made.notes, secrets),
     )
     return Answer(answer)
 

@@ -22,6 +22,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.config_file import ConfigFile
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.job import JobSpec
+from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting
 from consensus.model.versions import version_id, written
@@ -236,7 +237,11 @@ def notes_on_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[N
             ),
             ("size", present.size_bytes, volume.size_bytes),
         ]
-        kept = [f"{field} {old}" for field, old, new in settings if None not in (old, new) and old != new]
+        kept = [
+            f"{field} {hide_passwords(str(old))}"
+            for field, old, new in settings
+            if None not in (old, new) and old != new
+        ]
         if kept:
             yield Note(f"volume {name}", f"keeps its {', '.join(kept)}: it exists already")
 

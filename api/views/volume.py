@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.model.alert import AlertKind
+from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
@@ -19,6 +20,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         used_by: the containers that mount it.
+        mount_options: with ``<hidden>`` in place of a password.
         status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
             `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
         message: how to go on if the data is missing, or what happens to it if its node is away.
@@ -84,7 +86,7 @@ def volume_item(state: State, volume: Volume, used_by: list[str]) -> VolumeItem:
         path=volume.path,
         server=volume.server,
         filesystem=volume.filesystem,
-        mount_options=volume.mount_options,
+        mount_options=volume.mount_options and hide_passwords(volume.mount_options),
         without_quota=volume.without_quota,
         cloned_from=None if volume.cloned_from is None else short(volume.cloned_from),
         snapshot=volume.snapshot,

@@ -42,6 +42,7 @@ volume.py            volumes; backup.py: their scheduled backups
 node.py              nodes
 cloud_provider.py    cloud providers; cloud_machine.py: machines that the cluster creates there
 cloud_instance.py    what cloud providers answer; node_pool.py: node pools
+mount_passwords.py   the passwords in the mount options of volumes
 cluster.py           the cluster's identity and secrets; setting.py: its settings; join_token.py: tokens for new nodes
 namespace.py         namespaces; tenant.py: the tenants that they belong to
 user.py              users, API keys and revoked tokens; access.py: roles and groups

@@ -451,14 +451,18 @@ def _hidden(document: dict[str, Any]) -> dict[str, Any]:
     if document["kind"] != "Secret":
         return document
     hidden: dict[str, Any] = {
-        field: {
-            key: f"sha256 {hashlib.sha256(str(value).encode()).hexdigest()[:12]}"
-            for key, value in (document.get(field) or {}).items()
-        }
+        field: {key: _checksum(str(value)) for key, value in (document.get(field) or {}).items()}
         for field in ("data", "stringData")
         if field in document
     }
     return {**document, **hidden}
+
+
+def _checksum(value: str) -> str:
+    """The API has already replaced the values of an installed release by their checksums."""
+    if value.startswith("<hidden> "):
+        return value.removeprefix("<hidden> ")
+    return f"sha256 {hashlib.sha256(value.encode()).hexdigest()[:12]}"
 
 
 def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 from typing import Any
 
 import pytest
@@ -25,6 +26,7 @@ REPOSITORY = {
     "password": "password",
     "is_oci": False,
 }
+FIRST_PASSWORD = f"<hidden> sha256 {hashlib.sha256(b'random-1').hexdigest()[:12]}"
 RELEASE: dict[str, Any] = {"name": "my-release", "chart": "bitnami/nginx", "values": {"extra": True}}
 
 
@@ -68,7 +70,7 @@ async def test_the_life_of_a_release(admin: Any, world: Any) -> None:
     }
     release = await admin.get(path)
     assert (release["revision"], release["revisions"], release["version"]) == (2, [1, 2], "10")
-    assert release["objects"][1]["stringData"] == {"password": "random-1"}, "an upgrade keeps generated passwords"
+    assert release["objects"][1]["stringData"] == {"password": FIRST_PASSWORD}, "an upgrade keeps generated passwords"
     status, answer = await admin.send("POST", "/helm/releases/my-release/rollback?namespace=shop")
     assert (status, answer["revision"], answer["version"]) == (200, 3, "9.5.0")
     assert (await admin.get(path))["values"] == {"extra": True}

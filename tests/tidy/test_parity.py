@@ -44,6 +44,7 @@ GO_CLIENT = Path(__file__).parents[2] / "api/clients/go/pkg"
 EXCEPTIONS = {
     "Go: POST /apps/{app_name}/rollback: strategy": "the released method has no parameter for it; Client.Do sends it",
     "Go: POST /volumes/{volume_name}/clone: labels": "the released method has no parameter for it; Client.Do sends it",
+    "Go: PUT /users/{user_id}/password: keep_api_keys": "the released method has no parameter; Client.Do sends it",
     "Go: POST /volumes/{volume_name}/snapshots: labels": "the released method has no parameter; Client.Do sends it",
     "GraphQL: Container.index": "it follows from the id: report.1.… is the part 0",
 }

@@ -98,7 +98,8 @@ class HelmReleaseDetail(Struct, frozen=True, kw_only=True):
     """A release with what one of its revisions installed.
 
     Attributes:
-        values: those that the user gave.
+        values: those that the user gave. The values of its Secrets are ``<hidden>``, also in `notes` and `objects`; an
+            upgrade that sends this word keeps the value.
         objects: the Kubernetes objects of the chart, also its hooks.
         revisions: the numbers of the revisions that are kept.
         description: by the user, or what the revision came from.

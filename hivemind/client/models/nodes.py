@@ -75,6 +75,7 @@ class Volume(Struct, frozen=True, kw_only=True):
 
     Attributes:
         used_by: the containers that mount it.
+        mount_options: with ``<hidden>`` in place of a password.
         status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
             `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
         message: how to go on if the data is missing, or what happens to it if its node is away.

@@ -32,7 +32,7 @@ async def test_the_flags_of_scripts(hivemind: Hivemind) -> None:
     assert (last["revision"], last["status"], last["description"]) == (2, "deployed", "upgrade")
     assert await run("list -q -A -f ^we") == "web\n"
     assert await run("list --short --namespace shop --filter ^x --all") == ""
-    assert "random-1" in await run("get manifest web -n shop")
+    assert "password: <hidden> sha256" in await run("get manifest web -n shop")
     await run("uninstall web -n shop --wait --cascade foreground")
     await run("delete web -n shop --ignore-not-found")
     await run("repo rm local")

@@ -107,7 +107,8 @@ type HelmReleaseDetail struct {
 	Revision   int    `json:"revision"`
 	Updated    string `json:"updated"`
 	AppVersion string `json:"app_version"`
-	// Values: those that the user gave.
+	// Values: those that the user gave. The values of its Secrets are <hidden>, also in Notes and Objects; an upgrade
+	// that sends this word keeps the value.
 	Values map[string]any `json:"values"`
 	Notes  string         `json:"notes"`
 	// Objects: the Kubernetes objects of the chart, also its hooks.

@@ -13,15 +13,16 @@ type StoredVolume struct {
 	Labels    map[string]string `json:"labels"`
 	CreatedAt time.Time         `json:"created_at"`
 	// UsedBy: the containers that mount it.
-	UsedBy       []string `json:"used_by"`
-	NodeID       string   `json:"node_id"`
-	Path         string   `json:"path"`
-	Server       string   `json:"server"`
-	Filesystem   string   `json:"filesystem"`
-	MountOptions string   `json:"mount_options"`
-	WithoutQuota string   `json:"without_quota"`
-	ClonedFrom   string   `json:"cloned_from"`
-	Snapshot     bool     `json:"snapshot"`
+	UsedBy     []string `json:"used_by"`
+	NodeID     string   `json:"node_id"`
+	Path       string   `json:"path"`
+	Server     string   `json:"server"`
+	Filesystem string   `json:"filesystem"`
+	// MountOptions: with <hidden> in place of a password.
+	MountOptions string `json:"mount_options"`
+	WithoutQuota string `json:"without_quota"`
+	ClonedFrom   string `json:"cloned_from"`
+	Snapshot     bool   `json:"snapshot"`
 	// Status: of a local volume's data: empty before it has any, present, missing if its node does not find it,
 	// unreachable while its node is away, or unknown if its node has not reported it. Null for other types.
 	Status string `json:"status"`
