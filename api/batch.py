@@ -17,6 +17,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import trio
 from msgspec import UNSET, Struct, UnsetType
 
+from api import image_checks
 from api.access import Access
 from api.answer import JSON, Answer, encode
 from api.auth.reach import EVERYWHERE
@@ -28,14 +29,16 @@ from api.parameter import NAMESPACE
 from api.query import Query
 from api.route import Route
 from consensus.apply import apply_command
+from consensus.apply.origin import apply_entry
 from consensus.commands import AnyCommand, Batch
 from consensus.draft import Draft
-from consensus.entry import CommandId
+from consensus.entry import CommandId, Entry
 from consensus.model.expansion import MAX_ANSWER_BYTES
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.outcomes import AnyOutcome, Batched, Refusal
 from consensus.state import State
+from consensus.steps import finished
 
 
 class Operation(Struct, frozen=True, forbid_unknown_fields=True):
@@ -90,16 +93,9 @@ async def run_atomically(batch: Call, operations: Sequence[Operation], *, titles
     Raises:
         ApiError: an operation failed, and nothing was changed.
     """
-    prepared: list[_Prepared] = []
     titles = titles or [f"operation {number}" for number in range(len(operations))]
-    after = batch.state
     async with trio.open_nursery() as nursery:
-        for number, operation in enumerate(operations):
-            one = _Prepared(batch, operation, number, after, titles[number])
-            prepared.append(one)
-            nursery.start_soon(one.run)
-            await one.stopped.wait()
-            after = _state_after(after, one.proposed(), number, batch.now_s)
+        prepared = await _prepare_all(batch, operations, titles, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
         command = Batch(commands=[one.command for one in prepared if one.command is not None])
         outcome = await batch.submit(command, target=target, reach=tuple(one.reach for one in prepared))
@@ -110,6 +106,46 @@ async def run_atomically(batch: Call, operations: Sequence[Operation], *, titles
         for one, its_outcome in zip(prepared, outcome.outcomes, strict=True):
             one.resume(its_outcome)
     return [one.result for one in prepared]
+
+
+async def rehearse(batch: Call, operations: Sequence[Operation], titles: Sequence[str], *, applied: bool) -> None:
+    """Raises the ApiError that `run_atomically` would, and changes nothing.
+
+    `applied`: whether to look for the cluster's refusals, too, and not only for those of the handlers.
+    """
+    async with trio.open_nursery() as nursery:
+        prepared = await _prepare_all(batch, operations, titles, nursery)
+        nursery.cancel_scope.cancel()
+    if not applied:
+        return
+    command, reach = Batch(commands=[one.proposed() for one in prepared]), tuple(one.reach for one in prepared)
+    batch.image_warnings += await image_checks.check(batch.deps, batch.state, reach, command)
+    origin = Origin(
+        user_id=batch.identity.user_id,
+        address=batch.address,
+        action=batch.route.name,
+        reach=reach if any(reach) else (),
+    )
+    entry = Entry(id=CommandId("dry-run", 1), time_s=batch.now_s, command=command, origin=origin)
+    steps = apply_entry(Draft(batch.state, index=0, time_s=entry.time_s, command_id=entry.id), entry)
+    # In a thread, because hundreds of commands take longer than the event loop may be held.
+    _, outcome = await trio.to_thread.run_sync(finished, steps)
+    if isinstance(outcome, Refusal):
+        raise _nothing_done(refused(outcome), titles[outcome.operation or 0])
+
+
+async def _prepare_all(
+    batch: Call, operations: Sequence[Operation], titles: Sequence[str], nursery: trio.Nursery
+) -> list[_Prepared]:
+    """Runs each handler in `nursery` up to its command. Raises ApiError."""
+    prepared, after = [], batch.state
+    for number, operation in enumerate(operations):
+        one = _Prepared(batch, operation, number, after, titles[number])
+        prepared.append(one)
+        nursery.start_soon(one.run)
+        await one.stopped.wait()
+        after = _state_after(after, one.proposed(), number, batch.now_s)
+    return prepared
 
 
 def _nothing_done(error: ApiError, title: str) -> ApiError:

@@ -25,6 +25,8 @@ from api.deps import Deps
 from api.errors import InvalidRequest, NotFound, UnsupportedMediaType, refused
 from api.events.closing import Closing
 from api.events.frames import Frames
+from api.host_access.admission import admit
+from api.host_access.programs import Author
 from api.journal import Journal
 from api.latest import Latest
 from api.limits import RateLimits
@@ -281,7 +283,10 @@ class Call:
 
         `target`: the target in the audit log. `reach`: that of each command in a batch; by default the route's.
         """
-        reach = (self.origin_reach,) if reach is None else reach
+        if reach is None:
+            # Otherwise it is a batch, whose commands were admitted one by one, each in the state before it.
+            admit(self.state, self.author, command)
+            reach = (self.origin_reach,)
         origin = Origin(
             user_id=self.identity.user_id,
             address=self.address,
@@ -299,6 +304,10 @@ class Call:
             outcome = await (self._propose or self._propose_now)(command, self.identity.bind(origin, self.state))
         self._state_before = None
         return outcome
+
+    @property
+    def author(self) -> Author:
+        return Author(self.identity, self.reach)
 
     @property
     def origin_reach(self) -> OriginReach | None:

@@ -25,9 +25,13 @@ def closed_to_domains(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
     if not any(isinstance(spec, AppSpec) and spec.routes for spec in specs):
         return []
     return [
-        f"routes: the nodes cannot answer domains at port {port}, because an app publishes it"
+        f"routes: the nodes cannot answer domains at port {port}, because {noun} publishes it"
         for port in answered_ports(call.state)
-        if call.state.publisher_of(PublishedPort(port, "tcp")) is not None
+        for noun, publisher in (
+            ("an app", call.state.publisher_of(PublishedPort(port, "tcp"))),
+            ("a service", call.state.service_by_host_port.get((port, "tcp"))),
+        )
+        if publisher is not None
     ]
 
 

@@ -21,6 +21,7 @@ certificates.py     which certificate serves a domain; challenges.py: answers to
 image_policy.py     what security policies say of images
 indexes.py      rebuilds the indexes of a state
 tenancy.py      what each namespace and tenant uses
+confinement.py  keeps what users of single namespaces write off the process engine
 pipeline_turns.py   which runs of pipelines wait for others of their tenant
 data_uses.py    which specs use a secret or a config file
 domains.py      which apps have a domain, and which nodes answer it

@@ -114,6 +114,7 @@ from consensus.model.network import Network
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
 from consensus.model.origin import Origin
+from consensus.model.pipeline import Pipeline
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
@@ -143,6 +144,8 @@ VOLUME_COPIES = 4
 BOUND_CREDENTIALS = 4
 """From this level on, log entries name the credentials of their request, keys and join tokens end with the key or user
 that created them, names of keys are unique for each user, and the scopes of a tenant end with it."""
+CONFINED_WORKLOADS = 4
+"""From this level on, apps, jobs and pipelines note that their author's rights are limited."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -289,6 +292,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (BindVolume, "engine_name"): 4,
     (BindVolume, "moved"): 4,
     (Cluster, "earlier_ids"): 4,
+    (Pipeline, "author_rights"): 4,
+    (UpdatePipeline, "author_rights"): 4,
     (ApiKey, "parent_id"): 4,
     (ApiKey, "tenants"): 4,
     (AuditNote, "key_id"): 4,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import TypeVar
 
 import structlog
@@ -155,7 +156,11 @@ class Change:
     async def plan(self) -> None:
         """Sets `objects` to what would become of them. Raises ApiError."""
         wanted = self._objects()
-        done = await deploy(self._call, self.namespace, wanted, owner=self._owner, prune=True, dry_run=True)
+        plan = partial(deploy, self._call, self.namespace, owner=self._owner, dry_run=True)
+        for group in (*self._hooks_before, *self._hooks_after):
+            hooks = self._wanted([hook.document for hook in group]).labelled({HOOK: self._event})
+            await plan(replace(hooks, repeated=frozenset(hooks.jobs)), follows_hooks=True)
+        done = await plan(wanted, prune=True, follows_hooks=bool(self._hooks_before))
         self.objects = done.objects
 
     async def run(self) -> None:

@@ -16,7 +16,8 @@ from api.data_access import authorise_data_access
 from api.deps import PlannedReplica
 from api.engine_warnings import engine_warnings
 from api.errors import InternalError, refused
-from api.host_access import authorise_host_access
+from api.host_access.admission import authorise_spec
+from api.host_access.quota import refuse_replica_volumes
 from api.listing import Listing
 from api.noun import Noun
 from api.parameter import Kind, Parameter
@@ -105,7 +106,6 @@ async def deploy(call: Call) -> Answer:
     looks = updates and call.reach.holds(spec.namespace)
     name = call.key("apps", qualified(spec.namespace, spec.name)) if looks else ""
     before = call.state.apps.get(name)
-    authorise_host_access(call, spec, None if before is None else before.spec)
     if before is not None and not call.query.boolean(_DRY_RUN.name):
         call.identity.authorise_in(_TO_UPDATE, spec.namespace)
         done = await update(call, name, spec, before.spec)
@@ -127,6 +127,9 @@ async def deploy(call: Call) -> Answer:
 
 async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: bool) -> Answer:
     call.require(spec.namespace)
+    before = call.state.apps.get(call.key("apps", qualified(spec.namespace, spec.name))) if updates else None
+    authorise_spec(call.state, call.author, spec, None if before is None else before.spec, spec.update_strategy)
+    refuse_replica_volumes(call.state, spec)
     plan = call.deps.plan_deploy
     if plan is None:
         raise InternalError("this node has no scheduler")

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.access import Access, Need
+from api.access import Access
 from api.answer import Answer, Message
 from api.call import Call, refuse_problems
 from api.errors import InternalError, InvalidRequest
@@ -72,14 +72,16 @@ def _seal(call: Call) -> Callable[[bytes], bytes]:
 
 def _target(call: Call, given: DirectoryTarget | S3Body, known: BackupSpec | None) -> Target:
     if isinstance(given, DirectoryTarget):
-        # A user who may write to any directory of a host can take it over.
-        call.identity.authorise(Need(Access.ADMIN, "nodes:update"))
         return given
     sealed = None
     if given.secret_access_key is not None:
         sealed = _seal(call)(given.secret_access_key.encode())
     elif known is not None and isinstance(known.target, S3Target) and known.target.access_key_id == given.access_key_id:
         sealed = known.target.secret_key_sealed
+        moves = same_fields(S3Place, given) != same_fields(S3Place, known.target)
+        if sealed is not None and moves and not call.reach.everywhere:
+            # The key may be an admin's, and also open the backups of other namespaces.
+            raise InvalidRequest("target.secret_access_key: required with another endpoint, region, bucket or prefix")
     return S3Target(**same_fields(S3Place, given), secret_key_sealed=sealed)
 
 

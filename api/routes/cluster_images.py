@@ -13,7 +13,8 @@ from api.body import explain
 from api.byte_body import LongBody
 from api.call import Call
 from api.errors import InvalidRequest, Unavailable
-from api.host_access import require_host_access
+from api.host_access.admission import authorise_values
+from api.host_access.programs import Author
 from api.listing import Listing
 from api.noun import Noun
 from api.parameter import Parameter
@@ -122,8 +123,11 @@ async def build(call: Call) -> Stream:
         raise InvalidRequest(f"parameter {error}") from None
     if not request.images:
         raise InvalidRequest("parameter 'image': expected the name of the image, got none")
-    call.identity.authorise_in(Need(Access.OPERATE, "apps:create"), request.namespace)
-    require_host_access(call, ["options.network"] if request.options.network == "host" else [])
+    need = Need(Access.OPERATE, "apps:create")
+    call.identity.authorise_in(need, request.namespace)
+    author = Author(call.identity, call.identity.reach(need))
+    authorise_values(call.state, author, request.namespace, request.options, prefix="options.")
+    request = msgspec.structs.replace(request, confined=not author.reach.everywhere)
     call.note(f"build of {', '.join(request.images)}")
     return Stream(LongBody(builder.build(request, call.pieces), _line, call.services.closing), EVENTS)
 

@@ -7,18 +7,20 @@ from api.answer import Answer, Message, Stream
 from api.byte_body import Archive
 from api.call import Call
 from api.errors import InvalidRequest
+from api.host_access.programs import authorise_entry
 from api.parameter import Parameter
 from api.replica_containers import CONTAINER, chosen
 from api.route import Route
 from api.routes.containers import find_placed
 from api.subject import Subject
+from consensus.model.task import Task
 
 _TAR = "application/x-tar"
 
 
 async def read(call: Call) -> Stream:
     """Read a file or directory of a container as a tar archive."""
-    task, path = find_placed(call), _path(call)
+    task, path = _find(call), _path(call)
     container = chosen(call.state.spec_of(task), call.query.text("container"))
     pieces = call.deps.containers.read_files(task, path, container=container)
     call.note(f"files copied from {path}")
@@ -27,11 +29,18 @@ async def read(call: Call) -> Stream:
 
 async def write(call: Call) -> Answer:
     """Unpack a tar archive into an existing directory of a container."""
-    task, path = find_placed(call), _path(call)
+    task, path = _find(call), _path(call)
     container = chosen(call.state.spec_of(task), call.query.text("container"))
     await call.deps.containers.write_files(task, path, call.pieces, container=container)
     call.note(f"files copied to {path}")
     return Answer(Message(name=task.id, message=f"Files copied to {path}"))
+
+
+def _find(call: Call) -> Task:
+    """Raises ApiError."""
+    task = find_placed(call)
+    authorise_entry(call.state, call.author, task, f"container {task.id}")
+    return task
 
 
 def _path(call: Call) -> str:

@@ -15,7 +15,6 @@ from api.app_updates import record, update, warnings_of
 from api.call import Call, refuse_problems
 from api.data_access import authorise_data_access
 from api.errors import InvalidRequest, NotFound
-from api.host_access import authorise_host_access
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
@@ -43,7 +42,7 @@ from consensus.commands import (
 from consensus.model.app import App, Revision
 from consensus.model.app_spec import MAX_REPLICAS, AppSpec
 from consensus.model.container import env_problems, image_problems
-from consensus.model.deployment import Change, Deployment, DeploymentStatus
+from consensus.model.deployment import Change, Deployment
 from consensus.model.image import Architectures, Digest, digest_problems, image_fields, lacks_digest, with_digest
 from consensus.model.image_pin import images_without_digest
 from consensus.model.namespace import DEFAULT, short
@@ -150,6 +149,9 @@ async def create(call: Call) -> Answer:
     """Create a deployment of an app without starting it. Fields that are left out stay as the app has them."""
     body = await call.body(DeploymentBody)
     refuse_problems(body.problems())
+    if call.key("apps", body.app_name) not in call.state.apps:
+        # What the user may change depends on the app, which may be newer than this replica.
+        await call.services.latest.after(call.state)
     name = call.key("apps", body.app_name)
     app = call.state.apps.get(name)
     before = None if app is None else app.spec
@@ -195,11 +197,7 @@ async def execute(call: Call) -> Answer:
 
 async def rollback(call: Call) -> Answer:
     """Roll a deployment back."""
-    deployment = _deployment(call)
-    app, before = call.state.apps.get(deployment.app), call.state.specs.get((deployment.app, deployment.old_revision))
-    if deployment.status is DeploymentStatus.COMPLETED and app is not None and before is not None:
-        authorise_host_access(call, before, app.spec)
-    return await _act(call, RollbackDeployment(call.path["id"]), "Deployment rollback started")
+    return await _act(call, RollbackDeployment(_deployment(call).id), "Deployment rollback started")
 
 
 async def promote(call: Call) -> Answer:
@@ -218,7 +216,6 @@ async def update_app(call: Call) -> Answer:
     before = None if app is None else app.spec
     body = await call.body(AppSpec)
     await call.refuse(body.problems())
-    authorise_host_access(call, body, before)
     spec = await call.renewed(body, "app_name", before)
     done = await update(call, name, spec, before)
     return Answer(UpdateAnswer(short(name), done.deployment_id, "Application update started", done.warnings))
@@ -250,7 +247,6 @@ async def revert(call: Call) -> Answer:
     stored = call.state.specs[app.name, entry.revision]
     # It brings back the secrets and configs of that revision, too.
     spec = as_written(call.state, replace(stored, replicas=app.spec.replicas), pins=True)
-    authorise_host_access(call, stored, app.spec)
     if body.strategy is not None:
         # Its hooks may run other images, with the settings of either revision.
         authorise_data_access(call, app.spec)

@@ -7,6 +7,7 @@ import msgspec
 from api import exec_socket
 from api.access import Access
 from api.errors import InvalidRequest, NotFound, refused
+from api.host_access.programs import Author, authorise_entry
 from api.parameter import Kind, Parameter
 from api.replica_containers import CONTAINER, chosen
 from api.sockets import SocketCall, SocketRoute
@@ -58,11 +59,12 @@ async def forward_port(call: SocketCall) -> None:
 
 
 def _find(call: SocketCall) -> Task:
-    """Raises NotFound."""
+    """Raises NotFound, PermissionDenied."""
     container_id = call.path["container_id"]
     task = call.services.deps.replica.state.tasks.get(container_id)
     if task is None:
         raise NotFound(f"there is no container {container_id!r}")
+    authorise_entry(call.services.deps.replica.state, Author(call.identity, call.reach), task, f"container {task.id}")
     return task
 
 

@@ -14,7 +14,6 @@ from api.call import Call, refuse_problems
 from api.data_access import authorise_data_access
 from api.engine_warnings import engine_warnings
 from api.errors import Conflict, InternalError, NotFound
-from api.host_access import authorise_host_access
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
@@ -98,7 +97,6 @@ async def create(call: Call) -> Answer:
     """Create a job. Without a schedule it runs once, now."""
     spec = await call.new(await call.body(JobSpec))
     refuse_problems(spec.problems())
-    authorise_host_access(call, spec)
     authorise_data_access(call, spec)
     pins = await image_pins.resolve(call, image_pins.images_of(spec), spec.namespace)
     outcome = await call.propose(CreateJob(pins.spec(spec)))
@@ -121,7 +119,6 @@ async def update(call: Call) -> Answer:
     before = None if job is None else job.spec
     body = await call.body(JobSpec)
     refuse_problems(body.problems())
-    authorise_host_access(call, body, before)
     spec = await call.renewed(body, "name", before)
     authorise_data_access(call, spec)
     spec = image_pins.without_stale_digest(spec, before)

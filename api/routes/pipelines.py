@@ -41,9 +41,10 @@ from consensus.commands import (
     TriggerPipeline,
     UpdatePipeline,
 )
+from consensus.features import CONFINED_WORKLOADS
 from consensus.model.container_access import NodeUnreachable
 from consensus.model.namespace import DEFAULT, Name, Reference, short
-from consensus.model.pipeline import Pipeline, PipelineSpec, is_ref
+from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec, is_ref
 from consensus.model.pipeline_run import PipelineRun
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted
 
@@ -179,11 +180,19 @@ def _spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
     return PipelineSpec(**same_fields(PipelineSpec, body))
 
 
+def _rights(call: Call) -> AuthorRights:
+    if call.author.may_change_nodes or call.state.feature_level < CONFINED_WORKLOADS:
+        return "nodes"
+    return "cluster" if call.reach.everywhere else "namespaces"
+
+
 async def create(call: Call) -> Answer:
     """Create a pipeline, which builds, tests and deploys an app from a git repository."""
     body = await call.new(await call.body(PipelineBody))
     spec = _spec(call, body, body.namespace)
-    await call.propose(CreatePipeline(Pipeline(name=body.name, namespace=body.namespace, spec=spec)))
+    await call.propose(
+        CreatePipeline(Pipeline(name=body.name, namespace=body.namespace, spec=spec, author_rights=_rights(call)))
+    )
     warnings = [reason] if (reason := obstacle(call.state, body.namespace)) else []
     return Answer(PipelineAnswer(body.name, body.name, "Pipeline created successfully", warnings), status=201)
 
@@ -199,7 +208,9 @@ async def update(call: Call) -> Answer:
     body = await call.body(PipelineBody, answer=PipelineDetail)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
-    await call.propose(UpdatePipeline(name=known.name, spec=_spec(call, body, known.namespace)))
+    await call.propose(
+        UpdatePipeline(name=known.name, spec=_spec(call, body, known.namespace), author_rights=_rights(call))
+    )
     return Answer(Message(id=short(known.name), message="Pipeline updated successfully"))
 
 

@@ -11,9 +11,7 @@ from msgspec.structs import replace
 from api import data_body, image_pins
 from api.access import SEE_ENV, Access, Need
 from api.anonymous_data import loss_warnings
-from api.answer import encode
-from api.batch import Operation, run_atomically
-from api.body import decode
+from api.batch import Operation, rehearse, run_atomically
 from api.call import Call
 from api.engine_warnings import closed_to_domains, without_effect
 from api.errors import Conflict, InvalidRequest, refused
@@ -60,11 +58,13 @@ async def deploy(
     owner: Owner | None = None,
     prune: bool = False,
     dry_run: bool = False,
+    follows_hooks: bool = False,
     more: Mapping[str, Operation] = {},
 ) -> Deployed:
     """Creates, updates and deletes objects of `namespace`: all of them, or none. See `changes` for `owner` and `prune`.
 
-    `more` are further operations of the same change, by their names for messages.
+    `more` are further operations of the same change, by their names for messages. `follows_hooks`: whether
+    hooks, which a dry run leaves out, may first create what the objects need.
 
     Raises:
         ApiError: something that is wanted cannot be, or a change was refused. Nothing was done.
@@ -106,8 +106,9 @@ async def deploy(
     pins = await image_pins.resolve(call, images, namespace)
 
     planned = await trio.to_thread.run_sync(lambda: [each.with_body(pins.spec) for each in planned])
-    if dry_run:
-        await trio.to_thread.run_sync(_check_values, planned)
+    if dry_run and (changing := [each for each in planned if each.operation is not None]):
+        operations = [each.operation for each in changing if each.operation is not None]
+        await rehearse(call, operations, [f"{each.kind} {each.name}" for each in changing], applied=not follows_hooks)
     objects = list(map(_shown, planned)) if dry_run else await _carried_out(call, planned, more)
     specs = [each.spec for each in planned if each.spec is not None]
     # Networks that a file declares have a note; the other services are in the one of their stack.
@@ -117,16 +118,6 @@ async def deploy(
         *await loss_warnings(call, map(pins.spec, wanted.apps.values())),
     ]
     return Deployed(objects, [*map(str, wanted.notes), *pins.warnings, *call.image_warnings, *ignored])
-
-
-def _check_values(planned: Iterable[Planned]) -> None:
-    """Raises InvalidRequest for the values of apps and jobs that their operations would refuse."""
-    for each in planned:
-        if each.operation is not None and each.spec is not None:
-            try:
-                decode(encode(each.operation.body), type(each.spec))
-            except InvalidRequest as error:
-                raise InvalidRequest(f"{each.kind} {each.name}: {error.message}") from None
 
 
 async def _same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:

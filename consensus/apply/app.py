@@ -17,6 +17,7 @@ from consensus.apply.slots import free_slots, surplus, wanted_by_slot
 from consensus.apply.task import mint_task, retire
 from consensus.apply.volume import provide_volumes, volume_taken
 from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp
+from consensus.confinement import confines
 from consensus.draft import Draft
 from consensus.features import APP_EVENTS, TENANTS
 from consensus.followed_apps import following
@@ -57,6 +58,7 @@ def deploy(draft: Draft, command: DeployApp) -> AnyOutcome:
         updated_at_s=draft.time_s,
         history=(Revision(1, revision, draft.time_s, "deployed"),),
         data_versions=versions,
+        confined=confines(draft.state, draft.reach),
     )
     app = following(draft.state, app)
     draft.put_app(app)

@@ -20,6 +20,7 @@ from consensus.commands import (
     PromoteDeployment,
     RollbackDeployment,
 )
+from consensus.confinement import confines
 from consensus.draft import Draft
 from consensus.features import FIELDS_SINCE, REPEATED_ROLLBACKS
 from consensus.model.app import App
@@ -45,6 +46,9 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
         refusal = not_scalable(app) or out_of_bounds(app, change.replicas)
     if refusal is not None:
         return refusal
+    if not app.confined and confines(draft.state, draft.reach):
+        app = replace(app, confined=True)
+        draft.put_app(app)
     spec = change.spec
     strategy = command.strategy or (spec or app.spec).update_strategy or RollingUpdate()
     replicas = change.replicas

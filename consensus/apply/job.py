@@ -22,6 +22,7 @@ from consensus.commands import (
     TriggerJob,
     UpdateJob,
 )
+from consensus.confinement import confines
 from consensus.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.job import Job
@@ -53,6 +54,7 @@ def create(draft: Draft, command: CreateJob) -> AnyOutcome:
         created_at_s=draft.time_s,
         updated_at_s=draft.time_s,
         scheduled_until_s=draft.time_s,
+        confined=confines(draft.state, draft.reach),
     )
     draft.put_job(job)
     provide_volumes(draft, spec)
@@ -104,7 +106,8 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
         return refusal
     before = job
     revision = draft.put_spec(spec.task_spec)
-    job = replace(job, spec=spec, revision=revision, updated_at_s=draft.time_s)
+    confined = job.confined or confines(draft.state, draft.reach)
+    job = replace(job, spec=spec, revision=revision, updated_at_s=draft.time_s, confined=confined)
     if (spec.schedule, spec.time_zone, spec.suspended) != (
         before.spec.schedule,
         before.spec.time_zone,

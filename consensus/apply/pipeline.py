@@ -38,7 +38,7 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     known = draft.state.pipelines.get(command.name)
     if known is None:
         return not_found("pipeline", command.name)
-    row = replace(known, spec=command.spec, updated_at_s=draft.time_s)
+    row = replace(known, spec=command.spec, author_rights=command.author_rights, updated_at_s=draft.time_s)
     if row.spec.trigger_config != known.spec.trigger_config:
         # Due times of the new schedule before this change must not begin runs.
         row = replace(row, scheduled_until_s=draft.time_s)

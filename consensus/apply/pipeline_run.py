@@ -25,6 +25,7 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.event import EventType
+from consensus.model.host_access import host_access, is_delegated
 from consensus.model.node import Node, NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineDeployment
 from consensus.model.pipeline_run import (
@@ -245,15 +246,28 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
     config = pipeline.spec.deployment_config or PipelineDeployment()
     key = key_for(homes(draft.state, "apps"), pipeline.namespace, pipeline.app)
     if key in draft.state.apps:
-        outcome = _update(draft, key, config, command.image)
+        outcome = _beyond_author(pipeline, draft.state.apps[key].spec) or _update(draft, key, config, command.image)
     else:
         outcome = _first(draft, pipeline, config, command.image)
     if isinstance(outcome, Refusal):
         return outcome
+    if pipeline.author_rights == "namespaces" and key in draft.state.apps:
+        draft.put_app(replace(draft.state.apps[key], confined=True))
     deployment_id = outcome.deployment_id if isinstance(outcome, Recorded) else ""
     deployed = Deployed(image=command.image.name, digest=command.image.digest, deployment_id=deployment_id)
     draft.put(replace(_at(draft, run, DEPLOY), deployed=deployed))
     return Done()
+
+
+def _beyond_author(pipeline: Pipeline, spec: AppSpec) -> Refusal | None:
+    """A refusal if the app has got power over its node, which the pipeline's author may not use."""
+    powers = () if pipeline.author_rights == "nodes" or is_delegated(spec) else host_access(spec)
+    if not powers:
+        return None
+    return conflict(
+        f"app {spec.name!r} has access to its node ({', '.join(powers)}): an admin must save the pipeline, or give the"
+        " app the label hivemind.delegated=true"
+    )
 
 
 def _update(draft: Draft, key: str, config: PipelineDeployment, image: BuiltImage) -> AnyOutcome:

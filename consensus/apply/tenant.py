@@ -25,7 +25,7 @@ from consensus.commands import (
     UpdateTenant,
 )
 from consensus.draft import Draft
-from consensus.features import BOUND_CREDENTIALS
+from consensus.features import BOUND_CREDENTIALS, CONFINED_WORKLOADS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.event import EventType
@@ -234,6 +234,8 @@ def _overcomes(state: State, row: App | AppSpec | Job | Volume) -> Refusal | Non
         return None
     if isinstance(spec, Volume):
         wanted = ["type: hostpath"] if spec.type == "hostpath" else []
+        if spec.is_disguised_bind and state.feature_level >= CONFINED_WORKLOADS:
+            wanted.append("mount_options")
     else:
         wanted = list(host_access(spec))
     if tenant.isolation_level != "hard":

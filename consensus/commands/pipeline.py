@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command, CreateRow
-from consensus.model.pipeline import Pipeline, PipelineSpec
+from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, RunState
 
 
@@ -11,11 +11,12 @@ class CreatePipeline(CreateRow[Pipeline], frozen=True):
     """Adds a pipeline."""
 
 
-class UpdatePipeline(Command, frozen=True):
+class UpdatePipeline(Command, frozen=True, omit_defaults=True):
     """Replaces the whole spec. Steps that run already are not affected."""
 
     name: str
     spec: PipelineSpec
+    author_rights: AuthorRights = "nodes"
 
 
 class DeletePipeline(Command, frozen=True):

@@ -46,6 +46,8 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         data_versions: the newest versions of the app's secrets and configs when it was last deployed, by resource, such
             as ``secrets/db-password``. Only newer ones roll the app, so that a rollback to earlier ones lasts.
         followed: the versions of the apps after which this one restarts, when its replicas last started.
+        confined: whether a user of only some namespaces has written it. The process engine then runs it only on nodes
+            that trust its namespace.
     """
 
     spec: AppSpec
@@ -62,6 +64,7 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
     architectures: dict[int, str] = field(default_factory=dict)
     data_versions: dict[str, int] = field(default_factory=dict)
     followed: dict[str, str] = field(default_factory=dict)
+    confined: bool = False
 
     @property
     def name(self) -> str:

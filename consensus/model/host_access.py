@@ -5,12 +5,20 @@ The line is that of Kubernetes' Pod Security Standard "baseline": https://kubern
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.container_values import capability
+from consensus.model.engine_support import PROCESS
+from consensus.model.node import Node
 from consensus.model.workload import WorkloadSpec
+
+DELEGATED_LABEL = "hivemind.delegated"
+"""With the value ``true``, all who may change an app or job may do so although it has power over its node."""
+TRUST_LABEL = "hivemind.trusts"
+"""The label of a node with the process engine that names the namespaces whose users may run commands on it:
+``shop+blog``, or ``*`` for all."""
 
 _HARMLESS = frozenset((
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "SETFCAP",
@@ -37,5 +45,27 @@ def _of_container(container: ContainerSettings) -> Iterator[tuple[str, Any]]:
     yield "binds", container.binds
     yield "privileged", container.privileged
     yield "devices", container.devices
-    yield "cap_add", sorted({capability(name) for name in container.cap_add} - _HARMLESS)
-    yield "security_opt", [option for option in container.security_opt if not option.startswith(_RESTRICTIONS)]
+    yield "cap_add", added_capabilities(container.cap_add)
+    yield "security_opt", loosening_options(container.security_opt)
+
+
+def added_capabilities(names: Iterable[str]) -> list[str]:
+    """The capabilities among `names` that containers do not have by default."""
+    return sorted({capability(name) for name in names} - _HARMLESS)
+
+
+def loosening_options(options: Iterable[str]) -> list[str]:
+    """The security options that can give containers more rights."""
+    return [option for option in options if not option.startswith(_RESTRICTIONS)]
+
+
+def is_delegated(spec: WorkloadSpec) -> bool:
+    return spec.labels.get(DELEGATED_LABEL) == "true"
+
+
+def is_open_to_roles(node: Node, namespace: str) -> bool:
+    """Whether the node runs what users write whose rights are limited to namespaces, in `namespace`."""
+    if node.facts.engine != PROCESS:
+        return True
+    trusted = node.all_labels.get(TRUST_LABEL, "").replace(",", "+").split("+")
+    return namespace in trusted or "*" in trusted

@@ -42,12 +42,14 @@ class BuildRequest(Struct, frozen=True, kw_only=True):
     Attributes:
         images: the names that it gets, at least one.
         bases: the images that its Dockerfile names.
+        confined: whether its author has rights only in some namespaces, and so none to what the node itself reaches.
     """
 
     namespace: str
     images: list[str]
     options: BuildOptions = BuildOptions()
     bases: list[str] = field(default_factory=list)
+    confined: bool = False
 
 
 class BuildEvent(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -116,6 +116,8 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
         next_number: the number of the next run.
         scheduled_until_s: the last instant of the schedule that was started or skipped, in Unix seconds.
         skipped: why the last skipped run was skipped.
+        confined: whether a user of only some namespaces has written it. The process engine then runs it only on nodes
+            that trust its namespace.
     """
 
     spec: JobSpec
@@ -125,6 +127,7 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
     next_number: int = 1
     scheduled_until_s: float = 0.0
     skipped: str = ""
+    confined: bool = False
 
     @property
     def name(self) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
@@ -28,6 +28,8 @@ from consensus.model.urls import url_problems
 LEAST_POLL_S = 10.0
 Path = Annotated[str, Meta(min_length=1, max_length=1024)]
 Url = Annotated[str, Meta(min_length=1, max_length=2048)]
+AuthorRights = Literal["nodes", "cluster", "namespaces"]
+"""What the author of a pipeline may change: also nodes, apps of all namespaces, or only those of some."""
 
 
 class PipelineBuild(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -231,6 +233,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         deliveries: the ids of the latest requests to the webhook.
         scheduled_until_s: the last instant of the schedule that has begun a run, in Unix seconds.
         newest: the newest commit of the branch, or the newest tag, that a run was begun for.
+        author_rights: of the user who last wrote the spec. Runs do nothing that this user could not do.
     """
 
     name: str
@@ -243,6 +246,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     deliveries: list[str] = field(default_factory=list)
     newest: str = ""
     scheduled_until_s: float = 0.0
+    author_rights: AuthorRights = "nodes"
 
     @property
     def app(self) -> str:

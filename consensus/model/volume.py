@@ -71,6 +71,12 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.type in ("nfs", "network")
 
     @property
+    def is_disguised_bind(self) -> bool:
+        """Whether the volume names a server, but its options make the kernel mount a directory of the node."""
+        options = (self.mount_options or "").split(",")
+        return self.is_remote and ("bind" in options or "rbind" in options or self.filesystem == "overlay")
+
+    @property
     def is_writable_by_several(self) -> bool:
         """Whether two containers can write to the same data. Snapshots are read-only, and ephemeral volumes belong to
         one container each."""

@@ -13,6 +13,7 @@ from consensus.model.affinity import Term, affinity_labels, parse_affinity
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import DeploymentStatus
+from consensus.model.host_access import is_open_to_roles
 from consensus.model.node import Node, NodeStatus
 from consensus.model.workload import intolerable
 from consensus.state import State
@@ -47,6 +48,7 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
         if _may_stay(node, spec, terms)
         and node.belongs_to(state.node_tenant(spec.namespace))
         and (node.filters_packets or not state.is_isolated(spec.namespace))
+        and (not app.confined or is_open_to_roles(node, spec.namespace))
         and (_may_begin(node, spec) or (node.id in current and (node.holds_tasks or _is_waited_for(node, waits=waits))))
     )
 

@@ -1,6 +1,7 @@
-"""The images that a Dockerfile builds on. Pure.
+"""What a Dockerfile makes the engine fetch: images, a frontend and URLs. Pure.
 
-Source: the Dockerfile reference, "FROM", "COPY --from" and "Understand how ARG and FROM interact".
+Source: the Dockerfile reference, "Parser directives", "FROM", "COPY --from", "RUN --mount", "ADD" and "Understand how
+ARG and FROM interact".
 """
 
 from __future__ import annotations
@@ -8,8 +9,19 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
+from consensus.model.image import repository
+
 _VARIABLE = re.compile(r"\$(?:\{(?P<braced>\w+)(?::-(?P<default>[^}]*))?\}|(?P<plain>\w+))")
-_COPY_FROM = re.compile(r"--from=(\S+)")
+_SOURCE = re.compile(r"(?:--|,|--mount=)from=([^\s,]+)", re.IGNORECASE)
+_QUOTES = str.maketrans("", "", "\"'\\`")
+_ESCAPE = re.compile(r"(?:[ \t]*#.*\n)*?[ \t]*#[ \t]*escape[ \t]*=[ \t]*`", re.IGNORECASE)
+_SYNTAX = re.compile(r"^\s*(?:#|//)\s*syntax\s*=\s*(\S+)", re.IGNORECASE | re.MULTILINE)
+_FRONTENDS = frozenset(map(repository, ("docker/dockerfile", "docker/dockerfile-upstream")))
+_REMOTE = re.compile(r"://|@[^\s/]+:|\.git(#|$)")
+_MAY_BE_REMOTE = re.compile(r"((h|ht|htt|https?|g|gi|git|s|ss|ssh)(:/?)?|[^/]*@[^/]*)?\$")
+_LOADS = re.compile(r"\[[^\]]*\] (?:load metadata for|FROM) (\S+)")
+_ADDS = re.compile(r"\[[^\]]*\] (?:ONBUILD )?ADD\s(.*)", re.IGNORECASE | re.DOTALL)
+NO_URLS = "the node itself would fetch this; use COPY for files of the context, and RUN with curl or git for URLs"
 
 
 def base_images(dockerfile: str, args: Mapping[str, str | None]) -> list[str]:
@@ -22,39 +34,90 @@ def base_images(dockerfile: str, args: Mapping[str, str | None]) -> list[str]:
     images: dict[str, None] = {}
     for instruction, rest in _instructions(dockerfile):
         if instruction == "ARG" and not stages:
-            name, equals, default = rest.partition("=")
-            value = args.get(name)
-            if value is not None or equals:
-                known[name] = default.strip("\"'") if value is None else value
+            for name, equals, default in (word.partition("=") for word in rest.split()):
+                value = args.get(name)
+                if value is not None or equals:
+                    known[name] = _expanded(default, known) if value is None else value
         elif instruction == "FROM":
             words = [word for word in _expanded(rest, known).split() if not word.startswith("--")]
             if words and words[0].lower() not in stages:
                 images[words[0]] = None
             # A stage without a name ends the ARGs before the first FROM, too.
             stages.add(words[2].lower() if len(words) == 3 else "")
-        elif instruction == "COPY":
-            sources = (name for name in _COPY_FROM.findall(rest) if name.lower() not in stages and not name.isdecimal())
-            images |= dict.fromkeys(sources)
+        elif instruction in ("COPY", "RUN"):
+            flags = " ".join(_split_flags(rest)[0])
+            named = _SOURCE.findall(_expanded(flags, known))
+            images |= dict.fromkeys(name for name in named if name.lower() not in stages and not name.isdecimal())
     return [image for image in images if image != "scratch" and "$" not in image]
 
 
+def find_obstacle(dockerfile: str, args: Mapping[str, str | None]) -> str:
+    """Why a user with rights in only some namespaces may not build the Dockerfile; "" if they may.
+
+    Another frontend can use every image of the node. The engine fetches the URLs of ADD in the node's own network, and
+    follows their redirects.
+    """
+    if not dockerfile.strip():
+        return "expected the Dockerfile as a regular file of at most 1 MiB, which the context has once"
+    if dockerfile.removeprefix("\ufeff").lstrip().startswith(("{", "#!")):
+        return "expected a Dockerfile that begins with a directive, a comment or an instruction"
+    for frontend in filter(None, (*_SYNTAX.findall(dockerfile.removeprefix("\ufeff")), args.get("BUILDKIT_SYNTAX"))):
+        if not is_usual_frontend(frontend):
+            return f"syntax: expected docker/dockerfile, got {frontend[:200]!r}"
+    for instruction, rest in _instructions(dockerfile):
+        for source in _list_sources(rest) if instruction == "ADD" else ():
+            if _REMOTE.search(source) or _MAY_BE_REMOTE.match(source):
+                return f"ADD {source[:200]}: {NO_URLS}"
+    return ""
+
+
+def is_usual_frontend(image: str) -> bool:
+    return repository(image) in _FRONTENDS
+
+
+def find_loaded_image(step: str) -> str:
+    """The image that a step of BuildKit with this name loads; "" for other steps."""
+    match = _LOADS.match(step)
+    return "" if match is None else match[1]
+
+
+def fetches_url(step: str) -> bool:
+    """Whether a step of BuildKit with this name is an ADD from a URL."""
+    match = _ADDS.match(step)
+    return match is not None and any(map(_REMOTE.search, _list_sources(match[1])))
+
+
+def _list_sources(rest: str) -> list[str]:
+    return [word.strip("[],") for word in _split_flags(rest.translate(_QUOTES).replace(",", ", "))[1]][:-1]
+
+
+def _split_flags(rest: str) -> tuple[list[str], list[str]]:
+    """The flags of an instruction, and its other words."""
+    words = rest.split()
+    count = next((i for i, word in enumerate(words) if not word.startswith("--")), len(words))
+    return words[:count], words[count:]
+
+
 def _instructions(dockerfile: str) -> Iterator[tuple[str, str]]:
-    """Instructions in capitals, and the rest of their lines."""
-    whole = ""
-    for line in dockerfile.removeprefix("\ufeff").splitlines():
-        text = line.strip()
-        if text.startswith("#") or not text:
+    """Instructions in capitals, and the rest of their lines. ONBUILD stands for the instruction after it."""
+    dockerfile = dockerfile.removeprefix("\ufeff")
+    escape, whole = "`" if _ESCAPE.match(dockerfile) else "\\", ""
+    for line in (*dockerfile.split("\n"), "\0"):
+        text = line.rstrip()
+        if text.lstrip().startswith("#") or not text:
             continue
-        if text.endswith("\\"):
-            whole += text[:-1] + " "
+        if text.endswith(escape):
+            whole += text[:-1]
             continue
-        name, _, rest = (whole + text).strip().partition(" ")
-        whole = ""
-        yield name.upper(), rest.strip()
+        words, whole = (whole + text.strip("\0")).split(), ""
+        while words and words[0].upper() == "ONBUILD":
+            del words[0]
+        if words:
+            yield words[0].upper(), " ".join(words[1:])
 
 
 def _expanded(text: str, known: Mapping[str, str]) -> str:
     def value(match: re.Match[str]) -> str:
         return known.get(match["braced"] or match["plain"]) or match["default"] or match[0]
 
-    return _VARIABLE.sub(value, text)
+    return _VARIABLE.sub(value, text.translate(_QUOTES))

@@ -9,9 +9,10 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from consensus.model.container_access import EngineRefusal
 from consensus.model.image_build import BuildEvent, BuildRequest
 from consensus.state import State
-from runtime.builds.base_images import base_images
+from runtime.builds.base_images import base_images, find_obstacle
 from runtime.builds.node import NodeBuilder
 from runtime.builds.places import place
 from runtime.builds.staging import staged
@@ -56,6 +57,8 @@ class BuildGateway:
         node_id = place(self._state(), request.namespace, self._node_id, is_busy=self._local.is_busy)
         async with staged(self._blobs, context) as pieces:
             text = await pieces.text(request.options.dockerfile)
+            if request.confined and (obstacle := find_obstacle(text, request.options.args)):
+                raise EngineRefusal(f"{request.options.dockerfile}: {obstacle}")
             request = replace(request, bases=base_images(text, request.options.args))
             send, receive = trio.open_memory_channel[BuildEvent](_EVENTS)
 

@@ -12,14 +12,15 @@ from consensus.model.cluster_image import tagged
 from consensus.model.image import digest_in
 from consensus.model.image_build import BuildEvent, BuildOptions, BuildRequest
 from consensus.model.node import ConditionKind
+from runtime.builds.base_images import NO_URLS, fetches_url, find_loaded_image, is_usual_frontend
 from runtime.engine.base import PullPolicy
 from runtime.engine.docker.builds import BuildFailed, DockerBuilds
 from runtime.engine.docker.step_cgroups import StepCgroups, StepLimits
-from runtime.engine.errors import EngineError, LoginUnavailable
+from runtime.engine.errors import EngineError, ImageNotFound, LoginUnavailable
 from runtime.engine.registry_login import RegistryLogins
 from runtime.node.conditions import NodeConditions
 from runtime.registry.door import Door
-from runtime.registry.paths import name_at
+from runtime.registry.paths import image_at, name_at
 from runtime.tasks.image_pulls import ImageKeeper, ImagePulls, ImageRequest
 
 log = structlog.get_logger()
@@ -117,8 +118,24 @@ class NodeBuilder:
             await show(f"the steps have no limits of CPU and memory: {obstacle}")
         names = [name_at(self._door.address, request.namespace, image) for image in request.images]
         options, held = await self._with_bases(request, show)
+        if request.confined and any(map(is_usual_frontend, held)):
+            raise BuildFailed("an image of the namespace may not stand for the frontend docker/dockerfile")
+        for image in (*request.bases, *options.cache_from):
+            if tagged(image) not in held:
+                await self._check_image(engine, image, request.namespace)
+
+        async def check_step(step: str) -> None:
+            # The engine may read the Dockerfile otherwise than `base_images`, and base images can have ONBUILD.
+            if image := find_loaded_image(step):
+                await self._check_image(engine, image, request.namespace)
+            elif request.confined and fetches_url(step):
+                raise BuildFailed(f"{step}: {NO_URLS}")
+
+        if engine.has_buildkit:
+            # Otherwise all builds of the node share the directories of `RUN --mount=type=cache`.
+            options = replace(options, args={**options.args, "BUILDKIT_CACHE_MOUNT_NS": request.namespace})
         async with engine.named(held):
-            built = await engine.build(context, options, names[0], limits, show)
+            built = await engine.build(context, options, names[0], limits, show, check_step)
         await engine.tag(built.image_id, names[1:])
         for image, name in zip(request.images, names, strict=True):
             await show(f"storing {image} in the cluster")
@@ -128,6 +145,23 @@ class NodeBuilder:
         for name in names:
             await self._keeper.note_pull(pulled, request.namespace, name, login=True)
         return digest_in(self._pulls.name_on_engine(request.images[0], request.namespace))
+
+    async def _check_image(self, engine: DockerBuilds, image: str, namespace: str) -> None:
+        """Raises BuildFailed if the engine has `image`, and containers of `namespace` could not use it."""
+        if image.startswith(f"{self._door.address}/"):
+            found = image_at(image.removeprefix(f"{self._door.address}/"))
+            if found is None or found[0] != namespace:
+                raise BuildFailed(f"no access to {image}: it belongs to another namespace")
+            return
+        try:
+            present = await engine.image(image)
+        except ImageNotFound:
+            return  # The engine asks the registry, without a login.
+        if self._keeper.must_ask(present, namespace, image):
+            try:
+                await self._pulls.ensure(ImageRequest(image, namespace, "always"), lambda _: None)
+            except EngineError as error:
+                raise BuildFailed(f"no access to {image}: {error}") from error
 
     async def _with_bases(
         self, request: BuildRequest, show: Callable[[str], Awaitable[None]]

@@ -7,6 +7,7 @@ import tarfile
 import zlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import PurePosixPath
 from typing import BinaryIO
 
 import trio
@@ -28,7 +29,10 @@ class Staged(AsyncIterator[bytes]):
         self._pieces = LocalFile(file, 0)
 
     async def text(self, name: str) -> str:
-        """The text file `name` in the archive; "" if there is none. Call this before the first piece is read."""
+        """The text file `name` in the archive; "" if there is none, or if the engine might unpack another one there.
+
+        Call this before the first piece is read.
+        """
         try:
             return await trio.to_thread.run_sync(self._text, name)
         finally:
@@ -37,8 +41,7 @@ class Staged(AsyncIterator[bytes]):
     def _text(self, name: str) -> str:
         try:
             with tarfile.open(fileobj=self._file, tarinfo=BoundedMember) as tar:
-                wanted = posixpath.normpath(name)
-                entry = next((each for each in tar if posixpath.normpath(each.name) == wanted), None)
+                entry = _find(tar, name)
                 file = None if entry is None or entry.size > _LARGEST_TEXT else tar.extractfile(entry)
                 return "" if file is None else file.read().decode(errors="replace")
         except (tarfile.TarError, EOFError, KeyError, zlib.error):
@@ -46,6 +49,18 @@ class Staged(AsyncIterator[bytes]):
 
     async def __anext__(self) -> bytes:
         return await anext(self._pieces)
+
+
+def _find(tar: tarfile.TarFile, name: str) -> tarfile.TarInfo | None:
+    def normal(path: str) -> str:
+        return posixpath.normpath(f"/{path.lstrip('/')}")
+
+    entries = [(normal(each.name), each) for each in tar]
+    links = {path for path, each in entries if each.issym()}
+    if links and any(str(parent) in links for path, _ in entries for parent in PurePosixPath(path).parents):
+        return None
+    found = [each for path, each in entries if path == normal(name)]
+    return found[0] if len(found) == 1 and not found[0].islnk() else None
 
 
 @asynccontextmanager

@@ -16,7 +16,7 @@ from consensus.model.namespace import short
 from consensus.model.node import ConditionKind
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import CLONE, IMAGE, BuiltImage, Commit, PipelineRun
-from runtime.builds.base_images import base_images
+from runtime.builds.base_images import base_images, find_obstacle
 from runtime.engine.docker.workspaces import DockerWorkspaces
 from runtime.engine.errors import EngineError
 from runtime.pipelines import caches, workspace
@@ -138,7 +138,11 @@ class Execution:
         tag = _NOT_IN_TAG.sub("-", commit.tag or self._spec.branch).lstrip(".-")[:128] or "latest"
         image = f"{short(self._pipeline.app)}:{tag}"
         args: dict[str, str | None] = {**self._variables(commit), **options.build_args}
+        confined = self._pipeline.author_rights == "namespaces"
+        if confined and (obstacle := find_obstacle(context.dockerfile, args)):
+            raise StepFailed(f"{IMAGE}: {name}: {obstacle}")
         request = BuildRequest(
+            confined=confined,
             namespace=self._pipeline.namespace,
             images=[image],
             options=BuildOptions(dockerfile=name, args=args),

@@ -192,7 +192,8 @@ class Seeded:
         return bodies[route.path] if "{" not in route.path else bodies.get(route.path, {})
 
     def _backup(self) -> dict[str, Any]:
-        return {"volume": self.volume, "schedule": "@daily", "target": {"type": "s3", "bucket": "store"}}
+        target = {"type": "s3", "bucket": "store", "access_key_id": "key", "secret_access_key": "sealed-value"}
+        return {"volume": self.volume, "schedule": "@daily", "target": target}
 
 
 class _Keys(dict[str, str]):

@@ -39,10 +39,11 @@ async def test_an_operator_may_restrict_containers(world: Any, make_client: Any)
     assert (await olga.send("POST", "/deploy", {**APP, **harmless}))[0] == 201
 
 
-async def test_an_operator_may_update_an_app_that_has_access_already(world: Any, make_client: Any, admin: Any) -> None:
+async def test_an_operator_may_update_a_delegated_app_with_access(world: Any, make_client: Any, admin: Any) -> None:
     olga = make_client(world, await world.login("olga"))
-    await admin.send("POST", "/deploy", {**APP, "binds": [BIND]})
-    update = {**APP, "image": "nginx:2", "binds": [BIND]}
+    app = {**APP, "binds": [BIND], "labels": {"hivemind.delegated": "true"}}
+    await admin.send("POST", "/deploy", app)
+    update = {**app, "image": "nginx:2"}
     assert (await olga.send("PUT", "/apps/web", update))[0] == 200
     status, error = await olga.send("PUT", "/apps/web", {**update, "binds": [BIND, {**BIND, "mount_path": "/more"}]})
     assert (status, error["message"].partition(":")[0]) == (403, "binds")

@@ -262,6 +262,7 @@ class Balancer:
             taken_ports=self._taken_ports,
             tenant=self._state.node_tenant(app.spec.namespace),
             isolated=self._state.is_isolated(app.spec.namespace),
+            confined=app.confined,
         )
         targets = self._fitting.get(demand)
         if targets is None:

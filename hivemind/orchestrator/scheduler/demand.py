@@ -32,6 +32,7 @@ class Demand(Struct, frozen=True):
         process_lacks: the settings that the process engine does not have.
         tenant: the tenant that the node belongs to, as of `State.node_tenant`.
         isolated: whether the node must enforce the isolation of networks.
+        confined_to: the namespace that a node with the process engine must trust; "" if it need not.
     """
 
     cpu: float = 0.0
@@ -52,6 +53,7 @@ class Demand(Struct, frozen=True):
     process_lacks: tuple[str, ...] = ()
     tenant: str | None = None
     isolated: bool = False
+    confined_to: str = ""
 
     def hopeful(self) -> Demand:
         """The same, but nodes that have not looked for a path yet are taken to have it: they only look for the paths of
@@ -70,6 +72,7 @@ class Demand(Struct, frozen=True):
         taken_ports: frozenset[HostPort] = frozenset(),
         tenant: str | None = None,
         isolated: bool = False,
+        confined: bool = False,
     ) -> Demand:
         """The demand of a task with `spec`.
 
@@ -95,6 +98,7 @@ class Demand(Struct, frozen=True):
             process_lacks=process_lacks(spec),
             tenant=tenant,
             isolated=isolated,
+            confined_to=spec.namespace if confined else "",
         )
 
 

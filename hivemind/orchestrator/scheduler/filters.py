@@ -11,6 +11,7 @@ from typing import Protocol
 
 from consensus.model.affinity import Term, affinity_labels
 from consensus.model.engine_support import PROCESS
+from consensus.model.host_access import TRUST_LABEL, is_open_to_roles
 from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus
 from consensus.model.quantity import size_text
 from consensus.model.workload import Toleration, intolerable
@@ -201,6 +202,19 @@ class HonoursSettings:
         return f"{count} with the process engine, which has no {' and no '.join(self._lacking)}"
 
 
+class TrustsNamespace:
+    """Rejects nodes with the process engine on which the users of `namespace` may not run commands."""
+
+    def __init__(self, namespace: str) -> None:
+        self._namespace = namespace
+
+    def check(self, candidate: Candidate) -> bool:
+        return is_open_to_roles(candidate.node, self._namespace)
+
+    def explain(self, count: int) -> str:
+        return f"{count} with the process engine and without {self._namespace} in the label {TRUST_LABEL}"
+
+
 class HasVolumes:
     """Rejects nodes without the data of the task's local volumes. `pinned`: the nodes with the data, by volume."""
 
@@ -299,6 +313,8 @@ def lasting_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]
         filters.append(HasHostPorts(demand.host_ports))
     if demand.process_lacks:
         filters.append(HonoursSettings(demand.process_lacks))
+    if demand.confined_to:
+        filters.append(TrustsNamespace(demand.confined_to))
     if demand.architectures:
         filters.append(RunsImage(demand.architectures))
     if isinstance(terms, str):

@@ -8,6 +8,7 @@ from itertools import chain
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.confinement import is_confined
 from consensus.model.node import HostPort, Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
@@ -101,6 +102,7 @@ def pending_tasks(state: State) -> list[tuple[Task, PendingTask]]:
                 taken_ports=taken,
                 tenant=state.node_tenant(spec.namespace),
                 isolated=state.is_isolated(spec.namespace),
+                confined=is_confined(state, task.app),
             )
             if spec.all_volumes:
                 demand = demands[key] = replace(

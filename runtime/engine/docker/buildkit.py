@@ -78,6 +78,7 @@ class BuildLog:
     def __init__(self) -> None:
         self._steps: dict[str, _Step] = {}
         self._failed: _Step | None = None
+        self._announced: list[str] = []
 
     def lines(self, document: dict[str, Any]) -> list[str]:
         """The lines that `document` adds. Raises TraceInvalid."""
@@ -92,6 +93,11 @@ class BuildLog:
         # The builder before BuildKit, and Podman's.
         text = document.get("stream") or document.get("status") or ""
         return [line for line in str(text).splitlines() if line.strip()]
+
+    def take_new_steps(self) -> list[str]:
+        """The names of the steps that BuildKit has announced since the last call, whether they have begun or not."""
+        names, self._announced = self._announced, []
+        return names
 
     def failure(self, reason: str) -> str:
         """`reason`, with the step that failed and the end of its output."""
@@ -115,7 +121,9 @@ class BuildLog:
     def _of_vertex(self, vertex: dict[int, Value]) -> Iterator[str]:
         """Fields: 1 digest, 3 name, 4 cached, 5 started, 6 completed, 7 error."""
         step = self._step(_text(vertex, 1))
-        step.name = _text(vertex, 3) or step.name
+        if (name := _text(vertex, 3)) not in ("", step.name):
+            step.name = name
+            self._announced.append(name)
         begins = not step.shown and (5 in vertex or vertex.get(4))
         if begins:
             step.shown = True

@@ -33,11 +33,18 @@ class DockerBuilds(DockerPushes):
         return self._docker.api >= _SINCE_BUILDKIT and not self._docker.is_podman
 
     async def build(
-        self, context: AsyncIterator[bytes], options: BuildOptions, name: str, limits: StepLimits, show: Show
+        self,
+        context: AsyncIterator[bytes],
+        options: BuildOptions,
+        name: str,
+        limits: StepLimits,
+        show: Show,
+        check_step: Callable[[str], Awaitable[None]] | None = None,
     ) -> ImageRef:
         """Build `context`, a tar archive, as the image `name`. Cancelling the call cancels the build.
 
-        BuildKit ignores the limits: see `step_cgroups`.
+        BuildKit ignores the limits: see `step_cgroups`. `check_step` gets the name of each of its steps before the
+        output, and may end the build by raising BuildFailed.
 
         Raises:
             BuildFailed: a step failed, or the Dockerfile is wrong.
@@ -70,7 +77,11 @@ class DockerBuilds(DockerPushes):
         try:
             async with self._docker.images.build(context, **params) as documents:
                 async for document in documents:
-                    for line in log.lines(document):
+                    lines = log.lines(document)
+                    for step in log.take_new_steps():
+                        if check_step is not None:
+                            await check_step(step)
+                    for line in lines:
                         await show(line)
         except DockerConnectionError as error:
             raise EngineUnavailable(error.message) from error

@@ -25,6 +25,7 @@ from tests.support.images import BUSYBOX_IMAGE
 
 pytestmark = pytest.mark.docker
 
+_KEEPER: Any = SimpleNamespace(must_ask=lambda *_: False)
 _LIMITS = StepLimits(cpu_cores=0.5, memory_bytes=64 * 1024**2)
 
 
@@ -61,7 +62,7 @@ async def test_steps_are_ended_that_need_more_memory_than_they_may_have(docker_h
 
     door, unused = SimpleNamespace(address="127.0.0.1:1", problem=""), None
     async with Docker(docker_host) as docker:
-        parts: Any = (DockerEngine(docker).builds, door, unused, unused, NoLogins(), NodeConditions())
+        parts: Any = (DockerEngine(docker).builds, door, _KEEPER, unused, NoLogins(), NodeConditions())
         builder = NodeBuilder("n1", *parts, lambda _: _LIMITS, most_s=200.0)
         await builder.build(BuildRequest(namespace="default", images=["large:1"]), _context(steps), emit)
     assert "exit code 137: it was killed" in events[-1].error, events
@@ -73,7 +74,7 @@ async def test_builds_that_hang_or_fill_a_disk_are_ended(docker_host: str) -> No
     seconds = str(1000 + secrets.randbelow(1_000_000))
     async with Docker(docker_host) as docker:
         unused: Any = None
-        parts = (DockerEngine(docker).builds, door, unused, unused, NoLogins(), conditions)
+        parts = (DockerEngine(docker).builds, door, _KEEPER, unused, NoLogins(), conditions)
         events: list[BuildEvent] = []
 
         async def emit(event: BuildEvent) -> None:

@@ -1,0 +1,293 @@
+"""Every field has a decision about who may set it, and every door holds to it."""
+
+from __future__ import annotations
+
+from typing import Any, get_args
+
+import msgspec
+import pytest
+
+from api.auth.identity import Identity
+from api.auth.reach import EVERYWHERE
+from api.errors import Conflict
+from api.host_access.admission import CHECKS, admit
+from api.host_access.fields import RULES
+from api.host_access.programs import Author
+from consensus import commands
+from consensus.features import LEVEL, _fields
+from consensus.model.app_spec import AppSpec
+from consensus.model.backup import BackupSpec
+from consensus.model.image_build import BuildOptions
+from consensus.model.job import JobSpec
+from consensus.model.pipeline import PipelineSpec
+from consensus.model.service import ServiceChange
+from consensus.model.side_container import SideContainer
+from consensus.model.volume import Volume
+from hivemind.orchestrator.dry_run import dry_run
+from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+
+ROOTS = (AppSpec, JobSpec, Volume, BackupSpec, ServiceChange, PipelineSpec, BuildOptions)
+APP = {"name": "web", "namespace": "shop", "image": "nginx"}
+SIDE = {"name": "side", "image": "busybox"}
+RESTRICTED = {
+    "privileged": True,
+    "devices": ["/dev/sda"],
+    "binds": [{"host_path": "/etc", "mount_path": "/host"}],
+    "cap_add": ["SYS_ADMIN"],
+    "security_opt": ["no-new-privileges=false"],
+    "ulimits": {"rtprio": 99},
+    "oom_score_adj": -1000,
+    "network_mode": "host",
+    "pid": "host",
+    "ipc": "host",
+    "networks": ["blog_back"],
+    "labels": {"hivemind.address": "10.0.0.1"},
+    "ports": [{"container_port": 80, "host_port": 4483}],
+}
+NFS = {"name": "shop/v", "type": "nfs", "server": "nas.test", "path": "/export/shop"}
+CIFS = {**NFS, "type": "network", "filesystem": "cifs"}
+
+
+def inside(*roots: type) -> set[type]:
+    found, waiting = set(roots), list(roots)
+    while waiting:
+        new = {kind for field in _fields(waiting.pop()) for kind in field.structs} - found
+        found |= new
+        waiting += new
+    return found
+
+
+def test_every_field_has_a_decision() -> None:
+    fields = {f"{kind.__name__}.{name}" for kind in inside(*ROOTS) for name in kind.__struct_fields__}
+    decided = {f"{kind.__name__}.{name}" for kind, rules in RULES.items() for name in rules}
+    assert fields == decided, "decide in api/host_access/fields.py who may set these"
+
+
+def test_every_command_with_a_spec_is_checked() -> None:
+    kinds = set(get_args(commands.AnyCommand)) - {commands.Batch}
+    with_spec = {kind for kind in kinds if issubclass(kind, ROOTS) or inside(kind) & set(ROOTS)}
+    assert commands.DeployApp in with_spec
+    assert with_spec <= CHECKS.keys(), "add a check in api/host_access/admission.py"
+
+
+def test_every_restricted_field_has_a_sample() -> None:
+    rules = {**RULES[AppSpec], **RULES[JobSpec], **RULES[SideContainer]}
+    assert {name for name, rule in rules.items() if rule.power or rule.reserved} == RESTRICTED.keys()
+
+
+class Shop:
+    """A cluster with `sue`, a member of namespace `shop`, and an app of namespace `blog`."""
+
+    world: Any
+    admin: Any
+    sue: Any
+
+    async def refuses(self, field: str, method: str, path: str, body: Any = None, status: int = 403) -> None:
+        before = self.world.machine.state
+        got, error = await self.sue.send(method, path, body)
+        assert (got, field in error.get("message", "")) == (status, True), (path, body, error)
+        after = self.world.machine.state
+        for table in ("apps", "jobs", "volumes", "services", "deployments", "backup_schedules", "pipelines"):
+            assert getattr(after, table) == getattr(before, table)
+
+    async def add_process_node(self, node_id: str) -> None:
+        known = self.world.machine.state.nodes["node-1"].facts
+        facts = msgspec.structs.replace(known, engine="process", address="10.0.0.1" + node_id[-1])
+        await self.world.propose(commands.AddNode(node_id=node_id, facts=facts))
+        await self.world.propose(commands.StartNode(node_id=node_id, boot_id="b2", facts=facts))
+
+
+async def done(client: Any, method: str, path: str, body: Any = None) -> Any:
+    status, data = await client.send(method, path, body)
+    assert status < 300, (path, data)
+    return data
+
+
+@pytest.fixture
+async def shop(make_world: Any, make_client: Any) -> Shop:
+    made = Shop()
+    world = made.world = make_world()
+    await world.found(feature_level=LEVEL)
+    made.admin = make_client(world, await world.login())
+    everything = {"resource": "*", "verb": "*", "scope": "namespace/shop"}
+    await done(made.admin, "POST", "/roles", {"name": "shop", "permissions": [everything]})
+    await world.propose(commands.UpdateUser(user_id="vera", role="shop"))
+    made.sue = make_client(world, await world.login("vera"))
+    await done(made.admin, "POST", "/deploy", {"name": "blog/db", "image": "db", "networks": ["blog_back"]})
+    return made
+
+
+@pytest.mark.parametrize("name", RESTRICTED)
+async def test_every_door_refuses_every_restricted_field(shop: Shop, name: str) -> None:
+    await done(shop.sue, "POST", "/deploy", APP)
+    await done(shop.sue, "POST", "/jobs", {**APP, "name": "job"})
+    given = {name: RESTRICTED[name]}
+    places = [given]
+    if name in RULES[SideContainer]:
+        places += [{kind: [{**SIDE, **given}]} for kind in ("sidecars", "init_containers")]
+    for place in places:
+        app, new = {**APP, **place}, {**APP, **place, "name": "new"}
+        doors = [("PUT", "/apps/web", app)]
+        doors += [("POST", f"/deploy{query}", new) for query in ("", "?dry_run=true")]
+        doors += [("POST", f"/deploy?update=true{query}", app) for query in ("", "&dry_run=true")]
+        if name in RULES[JobSpec]:
+            doors += [("POST", "/jobs", new), ("PUT", "/jobs/job", {**app, "name": "job"})]
+        for method, path, body in doors:
+            await shop.refuses(name, method, path, body)
+            if "dry_run" not in path:
+                operations = [{"method": method, "path": path, "body": body}]
+                await shop.refuses(name, "POST", "/batch", {"operations": operations, "atomic": True})
+    await done(shop.admin, "POST", "/deploy", {**APP, **given, "name": "new"})
+
+
+@pytest.mark.parametrize("dry", [False, True])
+async def test_stacks_and_manifests_refuse_in_dry_runs_too(shop: Shop, dry: bool) -> None:
+    service = {"image": "nginx", "privileged": True}
+    await shop.refuses("privileged", "PUT", "/stacks/shop", {"compose": {"services": {"web": service}}, "dry_run": dry})
+    container = {"name": "web", "image": "nginx", "securityContext": {"privileged": True}}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": {"containers": [container]}}
+    await shop.refuses("privileged", "POST", "/manifests", {"objects": [pod], "namespace": "shop", "dry_run": dry})
+    await done(shop.admin, "POST", "/services", {"name": "blog/s", "ports": [{"port": 80, "host_port": 8080}]})
+    compose = {"services": {"web": {"image": "nginx", "ports": [{"target": 80, "published": "8080"}]}}}
+    await shop.refuses("8080", "PUT", "/stacks/shop", {"compose": compose, "dry_run": dry}, 409)
+
+
+@pytest.mark.parametrize(
+    ("field", "volume"),
+    [
+        ("filesystem", {**CIFS, "filesystem": "none", "server": "etc", "mount_options": "bind"}),
+        ("filesystem", {**CIFS, "filesystem": "ext4", "server": "dev", "path": "/sda1"}),
+        ("mount_options", {**CIFS, "mount_options": "password=x,,rbind"}),
+        ("mount_options", {**NFS, "mount_options": "addr=127.0.0.1"}),
+        ("mount_options", {**NFS, "mount_options": "sec=krb5"}),
+        ("server", {**CIFS, "server": "etc/x,bind"}),
+        *(("server", {**NFS, "server": host}) for host in ("localhost", "127.1", "10.0.0.1", "::ffff:127.0.0.1")),
+        ("path", {**NFS, "path": "/export"}),
+        ("type", {"name": "shop/v", "type": "hostpath", "path": "/etc"}),
+    ],
+)
+async def test_volumes_that_reach_a_node_are_for_admins(shop: Shop, field: str, volume: Any) -> None:
+    await done(shop.admin, "POST", "/volumes/create", {**NFS, "name": "blog/v", "path": "/export/blog"})
+    await shop.refuses(field, "POST", "/volumes/create", volume)
+    await done(shop.admin, "POST", "/volumes/create", volume)
+
+
+async def test_members_create_usual_network_volumes(shop: Shop) -> None:
+    await done(shop.sue, "POST", "/volumes/create", {**NFS, "mount_options": "nfsvers=4.1,hard,noatime"})
+    await done(shop.sue, "POST", "/volumes/create", {**CIFS, "name": "w", "mount_options": "username=a,password=b"})
+
+
+async def test_a_stored_bind_in_disguise_gets_no_new_users(shop: Shop) -> None:
+    bind = {"type": "network", "filesystem": "none", "server": "etc", "path": "/ssh", "mount_options": "bind"}
+    await shop.world.propose(commands.CreateVolume(Volume(name="v", namespace="shop", created_at_s=0, **bind)))
+    await shop.refuses("volumes[0]", "POST", "/jobs", {**APP, "volumes": [{"name": "v", "mount_path": "/v"}]})
+
+
+async def test_a_hard_tenant_gets_no_bind_in_disguise(shop: Shop) -> None:
+    tenant = await done(shop.admin, "POST", "/tenants", {"name": "t", "namespaces": ["shop"]})
+    state = shop.world.machine.state
+    hard = msgspec.structs.replace(state.tenants[tenant["id"]], isolation_level="hard")
+    author = Author(
+        Identity(user_id="admin", username="admin", role="admin", grants=(), credentials_version=1), EVERYWHERE
+    )
+    volume = Volume(
+        name="v", namespace="shop", created_at_s=0, type="network", filesystem="none", server="a", path="/b"
+    )
+    with pytest.raises(Conflict, match=r"filesystem: .* hard"):
+        admit(
+            msgspec.structs.replace(state, tenants=state.tenants.set(hard.id, hard)),
+            author,
+            commands.CreateVolume(volume),
+        )
+
+
+async def test_services_have_the_guards_of_apps(shop: Shop) -> None:
+    service = {"name": "s", "ports": [{"port": 80}]}
+    for address in ("127.0.0.1", "169.254.1.1", "10.244.1.2", "10.0.0.1", "172.17.0.1"):
+        await shop.refuses("ip_address", "POST", "/services", {**service, "endpoints": [{"ip_address": address}]})
+    for port in (80, 4483, 7946):
+        await shop.refuses("host_port", "POST", "/services", {"name": "s", "ports": [{"port": 80, "host_port": port}]})
+    await done(shop.sue, "POST", "/services", {**service, "endpoints": [{"ip_address": "192.0.2.7"}]})
+    await done(shop.admin, "PUT", "/services/s", {"endpoints": [{"ip_address": "127.0.0.1"}]})
+    await done(shop.sue, "PUT", "/services/s", {"prefer": "local"})
+    await shop.refuses("ip_address", "PUT", "/services/s", {"ports": [{"port": 5432, "host_port": 9000}]})
+    site = {"name": "blog/site", "image": "a", "ports": [{"container_port": 80}], "routes": [{"domain": "blog.test"}]}
+    await done(shop.admin, "POST", "/deploy", site)
+    status, error = await shop.admin.send("POST", "/services", {"name": "t", "ports": [{"port": 1, "host_port": 80}]})
+    assert (status, "answers domains" in error["message"]) == (409, True)
+
+
+async def test_backups_get_neither_the_credentials_nor_the_sockets_of_a_node(shop: Shop) -> None:
+    await done(shop.sue, "POST", "/volumes/create", {"name": "v"})
+    schedule, s3 = {"name": "b", "volume": "v", "schedule": "@daily"}, {"type": "s3", "bucket": "backups"}
+    key = {"access_key_id": "a", "secret_access_key": "b"}
+    await shop.refuses("credentials", "POST", "/backup-schedules", {**schedule, "target": s3})
+    local = {**s3, **key, "endpoint": "http://127.0.0.1:9000"}
+    await shop.refuses("endpoint", "POST", "/backup-schedules", {**schedule, "target": local})
+    await done(shop.sue, "POST", "/backup-schedules", {**schedule, "target": {**s3, **key}})
+    moved = {**schedule, "target": {**s3, "bucket": "others", "access_key_id": "a"}}
+    await shop.refuses("secret_access_key", "PUT", "/backup-schedules/b", moved, 400)
+
+
+async def test_a_member_does_not_choose_what_a_privileged_app_runs(shop: Shop) -> None:
+    await done(shop.admin, "POST", "/config-files", {"name": "shop/run", "content": "a"})
+    app = {**APP, "privileged": True, "configs": [{"name": "run"}], "volumes": [{"name": "v", "mount_path": "/v"}]}
+    task = (await done(shop.admin, "POST", "/deploy", app))["container_ids"][0]
+    await shop.world.run([task])
+    for name, value in {"image": "other", "command": ["sh"], "env": {"A": "b"}, "sidecars": [SIDE]}.items():
+        await shop.refuses(name, "PUT", "/apps/web", {**app, name: value})
+    hooks = {"type": "rolling-update", "hooks": {"rollback": {"command": "sh"}}}
+    await shop.refuses("hooks", "PUT", "/apps/web", {**APP, "update_strategy": hooks})
+    for name, change in {
+        "image": {"image": "b"},
+        "env": {"environment": {"A": "b"}},
+        "hooks": {"strategy": hooks},
+    }.items():
+        await shop.refuses(name, "POST", "/deployments", {"app_name": "web", **change})
+    await shop.refuses(
+        "delegated", "POST", "/deployments", {"app_name": "web", "labels": {"hivemind.delegated": "true"}}
+    )
+    await shop.refuses("content", "PUT", "/config-files/run", {"content": "b"})
+    await shop.refuses(
+        "health_check", "PUT", "/services/web", {"health_check": {"protocol": "command", "command": "a"}}
+    )
+    await shop.refuses("privileged", "GET", f"/containers/{task}/files?path=/etc")
+    pipeline = {"name": "web", "repository_url": "https://git.test/a/b", "deployment_config": {}}
+    await shop.refuses("deployment_config", "POST", "/cicd/pipelines", pipeline)
+    await done(shop.sue, "POST", "/scale", {"name": "web", "replicas": 2})
+    await done(shop.sue, "POST", "/restart", {"name": "web"})
+    await done(shop.sue, "PUT", "/apps/web", {**app, "replicas": 3})
+    await done(shop.sue, "DELETE", "/apps/web")
+
+
+async def test_an_admin_admits_a_namespace_to_a_network(shop: Shop) -> None:
+    await shop.refuses("networks", "POST", "/deploy", {**APP, "networks": ["blog_not_yet"]})
+    await done(shop.admin, "POST", "/deploy", {**APP, "name": "first", "networks": ["blog_back"]})
+    await done(shop.sue, "POST", "/deploy", {**APP, "networks": ["blog_back", "my_own"]})
+
+
+async def test_the_process_engine_runs_commands_of_members_only_if_it_trusts_them(shop: Shop) -> None:
+    await shop.add_process_node("node-2")
+    app = {**APP, "command": ["id"], "replicas": 4}
+
+    def nodes() -> set[str | None]:
+        spec = msgspec.convert(app, AppSpec)
+        plan: Any = dry_run(shop.world.machine.state, spec, NodeMetrics(), 0.0, reach=frozenset({"shop"}))
+        return {each.placement.node_id for each in plan.replicas}
+
+    assert nodes() == {"node-1"}
+    await done(shop.admin, "DELETE", "/nodes/node-1?force=true")
+    await shop.refuses("hivemind.trusts=shop", "POST", "/jobs", {**APP, "command": ["id"]})
+    await done(shop.admin, "PATCH", "/nodes/node-2/labels", {"labels": {"hivemind.trusts": "blog+shop"}})
+    assert nodes() == {"node-2"}
+    await done(shop.sue, "POST", "/jobs", {**APP, "command": ["id"]})
+
+
+async def test_volumes_of_replicas_count_for_the_quota(shop: Shop) -> None:
+    tenant = {"name": "t", "namespaces": ["shop"], "resource_quotas": {"storage_limit": "2G"}}
+    await done(shop.admin, "POST", "/tenants", tenant)
+    app = {**APP, "volumes": [{"name": "data", "mount_path": "/data", "per_replica": True}]}
+    await shop.refuses("storage", "POST", "/deploy", {**app, "replicas": 5}, 409)
+    await done(shop.sue, "POST", "/deploy", {**app, "replicas": 2})
+    await shop.refuses("storage", "POST", "/scale", {"name": "web", "replicas": 3}, 409)
+    await done(shop.sue, "POST", "/scale", {"name": "web", "replicas": 1})
