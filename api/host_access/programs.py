@@ -6,7 +6,7 @@ Whoever chooses the program of such a container has its power. There are two kin
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,7 +20,7 @@ from api.host_access.values import Scene
 from consensus.apply.naming import as_written
 from consensus.features import CONFINED_WORKLOADS
 from consensus.model.app_spec import AppSpec
-from consensus.model.engine_support import process_lacks
+from consensus.model.engine_support import PROCESS, process_lacks
 from consensus.model.host_access import DELEGATED_LABEL, TRUST_LABEL, is_delegated, is_open_to_roles
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
@@ -139,6 +139,20 @@ def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str
     may_get_there = state.feature_level < CONFINED_WORKLOADS and not state.is_isolated(namespace)
     if used or len(closed) == len(nodes) or (may_get_there and (has_hooks or not process_lacks(spec))):
         raise _unconfined(what, used or closed[min(closed)], namespace)
+
+
+def explain_engines(state: State, namespaces: Collection[str]) -> str:
+    """What nodes with the process engine mean for the users of `namespaces`, as sentences; "" if there are none."""
+    nodes = [
+        node for node in state.nodes.values() if node.facts.engine == PROCESS and node.status is not NodeStatus.LEFT
+    ]
+    if not nodes or not namespaces:
+        return ""
+    return (
+        f"On nodes with the process engine ({listed(sorted(node.id for node in nodes))}), commands have all rights of"
+        " the daemon's user. Its users run commands there only if the node has their namespace in a label, as in"
+        f" {TRUST_LABEL}={'+'.join(sorted(namespaces))}"
+    )
 
 
 def _is_stored(state: State, spec: WorkloadSpec) -> bool:

@@ -11,6 +11,7 @@ from api.access import RESOURCES, VERBS, Access
 from api.answer import Answer, Message
 from api.auth import grants
 from api.call import Call, refuse_problems
+from api.host_access.programs import explain_engines
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
@@ -18,6 +19,7 @@ from api.subject import Subject
 from consensus.commands import CreateRole, DeleteRole, UpdateRole
 from consensus.model.access import ANY, OwnRole, Permission
 from consensus.model.user import Role
+from consensus.namespaces import of_scope
 from consensus.state import State
 from consensus.timestamp import iso_utc
 
@@ -104,6 +106,13 @@ async def get_role(call: Call) -> Answer:
     return call.details_of(ROLE)
 
 
+def _note(call: Call, role: OwnRole) -> str:
+    """What the process engine means for a role that may write in single namespaces; it continues a message."""
+    scopes = (of_scope(call.state, each.scope) for each in role.permissions if each.verb != "read")
+    note = explain_engines(call.state, {namespace for scope in scopes for namespace in scope or ()})
+    return f". {note}" if note else ""
+
+
 async def create_role(call: Call) -> Answer:
     """Create a role."""
     body = await call.body(RoleBody)
@@ -111,7 +120,7 @@ async def create_role(call: Call) -> Answer:
     role = OwnRole(name=body.name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
     delegation.require_rights(call, grants.of_permissions(call.state, body.permissions), what=f"role {body.name}")
     await call.propose(CreateRole(role=role))
-    return Answer(Message(name=body.name, message="Role created successfully"), status=201)
+    return Answer(Message(name=body.name, message=f"Role created successfully{_note(call, role)}"), status=201)
 
 
 async def update_role(call: Call) -> Answer:
@@ -123,7 +132,7 @@ async def update_role(call: Call) -> Answer:
         delegation.require_rights(call, grants.of_roles(call.state, [name]), what=f"role {name}")
     delegation.authorise_grant(call, grants.of_permissions(call.state, body.permissions), what=f"role {name}")
     await call.propose(UpdateRole(role=role))
-    return Answer(Message(name=name, message="Role updated successfully"))
+    return Answer(Message(name=name, message=f"Role updated successfully{_note(call, role)}"))
 
 
 async def delete_role(call: Call) -> Answer:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any, get_args
 
 import msgspec
@@ -13,8 +14,9 @@ from api.errors import Conflict
 from api.host_access.admission import CHECKS, admit
 from api.host_access.fields import RULES
 from api.host_access.programs import Author
+from api.routes import all_routes
 from consensus import commands
-from consensus.features import LEVEL, _fields
+from consensus.features import LEVEL, _fields, _structs_in
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec
 from consensus.model.image_build import BuildOptions
@@ -27,6 +29,10 @@ from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 
 ROOTS = (AppSpec, JobSpec, Volume, BackupSpec, ServiceChange, PipelineSpec, BuildOptions)
+ON_NODES = (
+    "deploy apps scale restart stacks manifests helm cicd jobs containers services volumes kept-copies backup-schedules"
+    " images security/scan"
+)
 APP = {"name": "web", "namespace": "shop", "image": "nginx"}
 SIDE = {"name": "side", "image": "busybox"}
 RESTRICTED = {
@@ -68,6 +74,17 @@ def test_every_command_with_a_spec_is_checked() -> None:
     with_spec = {kind for kind in kinds if issubclass(kind, ROOTS) or inside(kind) & set(ROOTS)}
     assert commands.DeployApp in with_spec
     assert with_spec <= CHECKS.keys(), "add a check in api/host_access/admission.py"
+
+
+def test_every_field_of_a_request_has_a_decision() -> None:
+    """Requests for operations on nodes, as far as they are no specs. Their fields are in host_requests.txt."""
+    prefixes = tuple(f"/{word}" for word in ON_NODES.split())
+    bodies = [route.body for route in all_routes() if route.body is not None and route.path.startswith(prefixes)]
+    kinds = inside(*(kind for body in bodies for kind in _structs_in(body))) - RULES.keys()
+    found = {f"{kind.__module__}.{kind.__name__}: {' '.join(sorted(kind.__struct_fields__))}" for kind in kinds}
+    lines = Path(__file__).with_name("host_requests.txt").read_text().splitlines()
+    decided = {line for line in lines if line and not line.startswith("#")}
+    assert found == decided, "decide who may set the new fields, and list them under their reason in host_requests.txt"
 
 
 def test_every_restricted_field_has_a_sample() -> None:
@@ -276,6 +293,8 @@ async def test_the_process_engine_runs_commands_of_members_only_if_it_trusts_the
         return {each.placement.node_id for each in plan.replicas}
 
     assert nodes() == {"node-1"}
+    role = {"name": "more", "permissions": [{"resource": "*", "verb": "*", "scope": "namespace/shop"}]}
+    assert "hivemind.trusts=shop" in (await done(shop.admin, "POST", "/roles", role))["message"]
     await done(shop.admin, "DELETE", "/nodes/node-1?force=true")
     await shop.refuses("hivemind.trusts=shop", "POST", "/jobs", {**APP, "command": ["id"]})
     await done(shop.admin, "PATCH", "/nodes/node-2/labels", {"labels": {"hivemind.trusts": "blog+shop"}})

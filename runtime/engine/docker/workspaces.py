@@ -19,6 +19,7 @@ from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.docker_api.exec import Stream
 from runtime.engine.docker_api.multiplexed import LineParser
 from runtime.engine.errors import ImageNotFound, PathNotFound
+from runtime.labels import CLUSTER, NODE
 
 Show = Callable[[Sequence[str]], Awaitable[None]]
 """Takes lines of the output."""
@@ -74,7 +75,8 @@ class DockerWorkspace:
         self._name = name
         self._place = f"/{place}"
         self._mount = {"Type": "volume", "Source": name, "Target": self._place, "VolumeOptions": {"NoCopy": True}}
-        self._common: dict[str, Any] = {"Image": image, "Labels": {LABEL: node_id}}
+        # Containers inherit the labels of their image, which could make the agent take them for replicas.
+        self._common: dict[str, Any] = {"Image": image, "Labels": {LABEL: node_id, CLUSTER: "", NODE: ""}}
 
     async def create_holder(self) -> DockerContainer:
         """A container that is never started: the engine reads and writes the files through it."""
