@@ -80,8 +80,9 @@ def _explain(findings: Iterable[Finding]) -> str:
     for finding in findings:
         by_reason.setdefault(finding.reason, []).append(finding.path)
     return "; ".join(
-        f"{listed(paths)}: {f'{reason}, so this needs' if reason else 'containers with access to their node need'}"
-        f" {PERMISSION}"
+        f"{listed(paths)}: {reason}, so this needs permission {PERMISSION}"
+        if reason
+        else f"{listed(paths)}: containers with access to their node need permission {PERMISSION}"
         for reason, paths in list(by_reason.items())[:3]
     )
 

@@ -30,7 +30,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.state import State
 
 CHANGE_NODES = Need(Access.ADMIN, "nodes:update")
-PERMISSION = f"permission {CHANGE_NODES.permission}, which role {CHANGE_NODES.access.role} has"
+PERMISSION = f"{CHANGE_NODES.permission}, which role {CHANGE_NODES.access.role} has"
 _SHOWN = 5
 
 
@@ -116,8 +116,8 @@ def _authorise_power(state: State, author: Author, spec: WorkloadSpec, what: str
 
 def _guarded(what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
     return PermissionDenied(
-        f"{what}: {short(spec.name)!r} has access to its node ({listed(powers)}), so this needs {PERMISSION}; an admin"
-        f" can allow it to others with its label {DELEGATED_LABEL}=true"
+        f"{what}: {short(spec.name)!r} has access to its node ({listed(powers)}), so this needs permission"
+        f" {PERMISSION}; an admin can allow it to others with its label {DELEGATED_LABEL}=true"
     )
 
 

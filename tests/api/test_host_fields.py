@@ -7,6 +7,7 @@ from typing import Any, get_args
 
 import msgspec
 import pytest
+from quart.testing.connections import WebsocketResponseError
 
 from api.auth.identity import Identity
 from api.auth.reach import EVERYWHERE
@@ -22,9 +23,11 @@ from consensus.model.backup import BackupSpec
 from consensus.model.image_build import BuildOptions
 from consensus.model.job import JobSpec
 from consensus.model.pipeline import PipelineSpec
+from consensus.model.pipeline_run import BuiltImage
 from consensus.model.service import ServiceChange
 from consensus.model.side_container import SideContainer
 from consensus.model.volume import Volume
+from consensus.outcomes import Done
 from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 
@@ -310,3 +313,30 @@ async def test_volumes_of_replicas_count_for_the_quota(shop: Shop) -> None:
     await done(shop.sue, "POST", "/deploy", {**app, "replicas": 2})
     await shop.refuses("storage", "POST", "/scale", {"name": "web", "replicas": 3}, 409)
     await done(shop.sue, "POST", "/scale", {"name": "web", "replicas": 1})
+
+
+async def test_a_member_does_not_enter_a_privileged_container(shop: Shop) -> None:
+    (task,) = await shop.world.deploy("shop/web", replicas=1, privileged=True)
+    token = shop.sue.headers["Authorization"].removeprefix("Bearer ")
+    for action in ("exec?command=sh", "port-forward?port=22"):
+        with pytest.RaisesGroup(
+            pytest.RaisesExc(WebsocketResponseError, match="403"), allow_unwrapped=True, flatten_subgroups=True
+        ):
+            async with shop.world.app.test_client().websocket(
+                f"/api/containers/{task}/{action}&token={token}"
+            ) as socket:
+                await socket.receive()
+
+
+async def test_a_pipeline_does_not_deploy_an_app_that_has_got_power_since(shop: Shop) -> None:
+    pipeline = {"name": "web", "repository_url": "https://git.test/a/b", "deployment_config": {}}
+    await done(shop.sue, "POST", "/cicd/pipelines", pipeline)
+    await done(shop.admin, "POST", "/deploy", {**APP, "privileged": True})
+    await done(shop.sue, "POST", "/cicd/pipelines/web/trigger")
+    (run,) = shop.world.machine.state.pipeline_runs
+    await shop.world.propose(commands.AssignPipelineRun(run_id=run, node_id="node-1"))
+    image = BuiltImage(name="web:main", digest="sha256:" + "a" * 64, architectures=[])
+    deploy = commands.DeployPipelineRun(run_id=run, attempt=1, image=image)
+    assert "privileged" in (await shop.world.propose(deploy)).message
+    await done(shop.admin, "PUT", "/cicd/pipelines/web", pipeline)
+    assert await shop.world.propose(deploy) == Done()
