@@ -14,6 +14,7 @@ from typing import Literal
 
 from msgspec import Struct, field
 
+from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import DEFAULT
 from consensus.model.quantity import Memory, memory_bytes
 
@@ -111,4 +112,4 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
         for name in ("server", "filesystem", "mount_options"):
             text = getattr(self, name)
             if text is not None and (not text or any(c.isspace() or c == "\0" for c in text)):
-                yield name, f"expected text without spaces, got {text!r}"
+                yield name, f"expected text without spaces, got {hide_passwords(text)!r}"

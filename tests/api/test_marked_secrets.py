@@ -117,6 +117,13 @@ async def test_viewers_read_no_variables_and_nobody_reads_secrets(world: World) 
     assert find(of_viewer, SECRET, "random-1", VARIABLE) == set()
 
 
+async def test_a_refusal_does_not_quote_a_mount_password(admin: Client) -> None:
+    """Refusals go into traces."""
+    body = {"name": "other", **CIFS, "mount_options": f"password={SECRET} x"}
+    status, error = await admin.send("POST", "/volumes/create", body)
+    assert (status, SECRET in error["message"]) == (400, False)
+
+
 async def test_hidden_values_of_a_release_can_be_sent_back(world: World, admin: Client) -> None:
     values = (await admin.get("/helm/releases/chart"))["values"]
     assert values == {"password": "<hidden>"}

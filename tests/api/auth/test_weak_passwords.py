@@ -8,11 +8,14 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from structlog.testing import capture_logs
 
 from api.auth.weak_passwords import find_weakness
 from api.routes import all_routes
 from consensus import commands
 from consensus.features import LEVEL
+from hivemind.lifecycle import obtain
+from hivemind.lifecycle.errors import StartupError
 from tests.api.conftest import Client, World
 from tests.api.test_access import basic
 
@@ -63,6 +66,14 @@ async def test_every_route_that_sets_a_password_refuses_a_weak_one() -> None:
         status, error = await admin.send(name.partition(" ")[0], path, {**body, "password": "12345678"})
         assert (status, error["message"].partition(":")[0]) == (400, "password")
     assert world.machine.state.users is before
+
+
+def test_a_cluster_is_founded_with_no_weak_password_but_that_of_the_reference() -> None:
+    with pytest.raises(StartupError, match="admin_password: expected"):
+        obtain._check_admin_password("admin123")
+    with capture_logs() as logs:
+        obtain._check_admin_password("password")
+    assert [record["event"] for record in logs] == ["admin_password_weak"]
 
 
 async def test_a_stored_weak_password_still_logs_in(world: Any) -> None:
