@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Iterable, Mapping, Set
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 import trio
@@ -28,7 +28,7 @@ from api.journal import Journal
 from api.latest import Latest
 from api.limits import RateLimits
 from api.memo import Memo
-from api.proxies import client_address
+from api.proxies import client_address, travels_in_clear
 from api.request import Request
 from api.route import Route, RouteTable
 from api.routes import all_routes, all_sockets
@@ -125,10 +125,11 @@ class Api(QuartTrio):
     def _completed(self, reply: Reply, request: Request, caller: Caller | None) -> Reply:
         for name, value in self.dispatcher.headers(caller).items():
             reply.headers.setdefault(name, value)
-        cors.allow(reply.headers, request.headers.get("origin"), self._origins(request.headers.get("origin")))
+        origin = request.headers.get("origin")
+        cors.allow(reply.headers, origin, self._origins(origin, request.scope))
         return reply
 
-    def _origins(self, origin: str | None) -> Set[str]:
+    def _origins(self, origin: str | None, scope: Mapping[str, Any]) -> Set[str]:
         """The origins whose pages may use this API: those of the setting, and other nodes' dashboards.
 
         When a node ends, its open pages go on with another one. Without the setting, the result is empty for requests
@@ -137,30 +138,37 @@ class Api(QuartTrio):
         configured = self._settings.cors_origins
         if origin is None or origin in configured:
             return configured
-        members = cors.origins_of_members(self._deps.replica.state, self._settings.scheme)
-        return configured | {origin} if origin in members else configured
+        return configured | {origin} if origin in self._members(scope) else configured
 
     async def _answer(self, request: Request, caller: Caller) -> Reply:
+        if request.path.startswith(PREFIX):
+            # ACME servers ask by plain HTTP, and the answer is no secret.
+            return await acme_challenges.answer(self._challenges, request)
+        self._require_tls(request.scope)
         if request.path.startswith("/docs"):
             await self._load_manual()
-        file = static.answer(self._files, request, self._members)
+        file = static.answer(self._files, request, partial(self._members, request.scope))
         if file is not None:
             return file
         if registry.is_registry(request.path):
             return await registry.reply(self.dispatcher, request, caller)
-        if request.path.startswith(PREFIX):
-            return await acme_challenges.answer(self._challenges, request)
-        permission = cors.preflight(request.method, request.headers, self._origins(request.headers.get("origin")))
+        origins = self._origins(request.headers.get("origin"), request.scope)
+        permission = cors.preflight(request.method, request.headers, origins)
         if permission is not None:
             return permission
         is_probe = self._probes.find("GET", request.path.removeprefix("/api")) is not None
         self.dispatcher.admit(caller, cost=0 if is_probe else 1)
         if self._installer is not None and request.path in (install.SCRIPT, install.PROGRAM):
-            return await install.answer(self._installer, request)
+            return await install.answer(self._installer, request, self._settings.trusted_proxies)
         return await self.dispatcher.answer(request, caller, *self._found(request))
 
-    def _members(self) -> Iterable[str]:
-        return sorted(cors.origins_of_members(self._deps.replica.state, self._settings.scheme))
+    def _require_tls(self, scope: Mapping[str, Any]) -> None:
+        """Raises PermissionDenied for plain HTTP from another machine, if the settings refuse it."""
+        if self._settings.requires_tls and travels_in_clear(scope, self._settings.trusted_proxies):
+            raise PermissionDenied("this node refuses plain HTTP from other machines (`tls: required`): use https://")
+
+    def _members(self, scope: Mapping[str, Any]) -> Iterable[str]:
+        return sorted(cors.origins_of_members(self._deps.replica.state, scope))
 
     async def _load_manual(self) -> None:
         """Adds the manual's pages to the files, once."""
@@ -174,9 +182,10 @@ class Api(QuartTrio):
 
     async def _admit_websocket(self) -> None:
         g.caller = Caller(client_address(websocket.scope, self._settings.trusted_proxies))
+        self._require_tls(websocket.scope)
         self.dispatcher.admit(g.caller)
         origin, host = websocket.headers.get("Origin"), websocket.headers.get("Host")
-        if not cors.may_connect(origin, host, self._settings.cors_origins and self._origins(origin)):
+        if not cors.may_connect(origin, host, self._settings.cors_origins and self._origins(origin, websocket.scope)):
             raise PermissionDenied(f"web pages of {origin} may not connect: the origin is not in --cors-origins")
 
     async def _complete_websocket(self, response: Response | None) -> Response | None:

@@ -6,6 +6,7 @@ Browsers open WebSockets without a preflight request, so the server checks their
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
+from typing import Any
 from urllib.parse import urlsplit
 
 from api.answer import Reply
@@ -20,8 +21,12 @@ _REMEMBER_S = 7200
 """The longest time for which browsers cache the answer to a preflight request."""
 
 
-def origins_of_members(state: State, scheme: str) -> frozenset[str]:
-    """The origins of all nodes' APIs, where the dashboard comes from."""
+def origins_of_members(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
+    """The origins of all nodes' APIs, where the dashboard comes from.
+
+    They have the scheme of the request in the ASGI `scope`, so that a page that came by TLS never goes on without it.
+    """
+    scheme = "https" if scope["scheme"] in ("https", "wss") else "http"
     return frozenset(f"{scheme}://{_host(node.facts.address)}:{node.facts.api_port}" for node in state.nodes.values())
 
 

@@ -351,7 +351,8 @@ class Settings(Struct, frozen=True, kw_only=True):
     Attributes:
         requests_per_ip_per_minute: None: unlimited; `requests_per_user_per_hour` likewise.
         trusted_proxies: proxies whose headers are trusted to name the client's address.
-        scheme: of the API's own URLs: ``http`` or ``https``.
+        scheme: of the URLs that the API gives to other programs: ``http`` while it answers that, else ``https``.
+        requires_tls: whether plain HTTP from other machines is refused.
         cors_origins: other origins whose web pages may use this API in a browser.
     """
 
@@ -365,6 +366,7 @@ class Settings(Struct, frozen=True, kw_only=True):
     heartbeat_s: float = 15.0
     trusted_proxies: tuple[Network, ...] = ()
     scheme: str = "http"
+    requires_tls: bool = False
     cors_origins: frozenset[str] = frozenset()
 
 
@@ -402,6 +404,8 @@ class Deps(Struct, frozen=True, kw_only=True):
         static: the dashboard's files by path; no path is below ``/api``.
         manual: makes the files below ``/docs``; called in a worker thread, at the first request for one.
         installer: gives new machines the program.
+        public_key_pin: returns the hash of the key in this node's certificate, as curl's ``--pinnedpubkey`` takes it;
+            None without TLS.
         now_s: returns unix time.
     """
 
@@ -441,6 +445,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     static: Mapping[str, StaticFile] = field(default_factory=dict)
     manual: Callable[[], Mapping[str, StaticFile]] = dict
     installer: Installer | None = None
+    public_key_pin: Callable[[], str | None] = lambda: None
     now_s: Callable[[], float] = time.time
     previous_token_key: Callable[[], bytes | None] = lambda: None
     fingerprint_key: Callable[[], bytes] = lambda: b""

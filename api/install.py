@@ -6,10 +6,12 @@ They are outside of ``/api``, since people type the first into their shells, and
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 from api.answer import Reply, whole
 from api.errors import InvalidRequest, MethodNotAllowed
 from api.install_gateway import Installer
+from api.proxies import Network, client_scheme
 from api.request import Request
 
 SCRIPT = "/install"
@@ -19,7 +21,7 @@ _HOST = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?")
 _NONCE = re.compile(r"[0-9a-f]{32,64}")
 
 
-async def answer(installer: Installer, request: Request) -> Reply:
+async def answer(installer: Installer, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
     """The reply to a request for one of the two paths.
 
     Raises:
@@ -31,7 +33,7 @@ async def answer(installer: Installer, request: Request) -> Reply:
         host = request.headers.get("host", "")
         if _HOST.fullmatch(host) is None:
             raise InvalidRequest(f"the header Host: expected a name or an address, got {host!r}")
-        script = installer.script(str(request.scope["scheme"]), host)
+        script = installer.script(client_scheme(request.scope, trusted_proxies), host)
         return whole(200, script, "text/x-shellscript; charset=utf-8", {"Cache-Control": "no-store"})
     nonce = request.query().text("nonce") or ""
     if nonce and _NONCE.fullmatch(nonce) is None:

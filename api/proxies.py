@@ -1,4 +1,4 @@
-"""Finds the client's address of requests that come through reverse proxies. Pure.
+"""Finds the client's address and scheme of requests that come through reverse proxies. Pure.
 
 Each proxy appends the address from which it received the request to `Forwarded` (RFC 7239) or `X-Forwarded-For`.
 Clients can forge the beginning of these lists, so they are read from the end, and only as far as trusted proxies wrote
@@ -17,6 +17,8 @@ Network = IPv4Network | IPv6Network
 NO_ADDRESS = "<local>"
 
 _FORWARDED, _X_FORWARDED_FOR = b"forwarded", b"x-forwarded-for"
+_X_FORWARDED_PROTO = b"x-forwarded-proto"
+_SECURE = frozenset({"https", "wss"})
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"?')
 _SEPARATORS = str.maketrans("", "", ",;")
 _PORT = re.compile(r"(?<=[\]0-9]):\d{1,5}$")
@@ -34,9 +36,35 @@ def client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
     if not trusted or not _is_trusted(peer, trusted):
         return str(peer)
     headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
-    lists = [list(_forwarded(headers)), list(_x_forwarded_for(headers))]
+    lists = [list(_forwarded(headers, "for")), list(_listed(headers, _X_FORWARDED_FOR))]
     named = {_client(peer, hops, trusted) for hops in lists if hops}
     return str(named.pop() if len(named) == 1 else peer)
+
+
+def client_scheme(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
+    """``https`` if the client has used TLS, else ``http``. A trusted proxy says so in its headers."""
+    peer = _read(str(scope["client"][0])) if scope.get("client") else None
+    if peer is not None and _is_trusted(peer, trusted):
+        headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
+        lists = [list(_forwarded(headers, "proto")), list(_listed(headers, _X_FORWARDED_PROTO))]
+        if named := {hops[-1].lower() for hops in lists if hops and hops[-1]}:
+            return "https" if named <= _SECURE else "http"
+    return "https" if scope["scheme"] in _SECURE else "http"
+
+
+def travels_in_clear(scope: Mapping[str, Any], trusted: Sequence[Network]) -> bool:
+    """Whether the request has crossed a network without TLS: to this node, or to a trusted proxy before it."""
+    if not scope.get("client"):
+        return False
+    if scope["scheme"] not in _SECURE and not _is_this_machine(str(scope["client"][0]), scope):
+        return True
+    return client_scheme(scope, trusted) == "http" and not _is_this_machine(client_address(scope, trusted), scope)
+
+
+def _is_this_machine(text: str, scope: Mapping[str, Any]) -> bool:
+    """A program that connects to an address of its own machine has that address as its source."""
+    address, own = _read(text), _read(str(scope["server"][0])) if scope.get("server") else None
+    return address is not None and (address.is_loopback or address == own)
 
 
 def _client(peer: Address, hops: Sequence[str], trusted: Sequence[Network]) -> Address:
@@ -64,18 +92,18 @@ def _read(text: str) -> Address | None:
     return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
 
 
-def _x_forwarded_for(headers: Iterable[tuple[bytes, bytes]]) -> Iterator[str]:
-    for text in _lines(headers, _X_FORWARDED_FOR):
+def _listed(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:
+    for text in _lines(headers, name):
         yield from (part.strip() for part in text.split(","))
 
 
-def _forwarded(headers: Iterable[tuple[bytes, bytes]]) -> Iterator[str]:
+def _forwarded(headers: Iterable[tuple[bytes, bytes]], parameter: str) -> Iterator[str]:
     for text in _lines(headers, _FORWARDED):
         # Quoted strings may contain separators, for example in the Host that the client sent.
         plain = _QUOTED.sub(lambda quoted: quoted[1].translate(_SEPARATORS), text)
         for element in plain.split(","):
             pairs = [pair.partition("=") for pair in element.split(";")]
-            yield next((value.strip() for name, _, value in pairs if name.strip().lower() == "for"), "")
+            yield next((value.strip() for name, _, value in pairs if name.strip().lower() == parameter), "")
 
 
 def _lines(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:

@@ -158,7 +158,7 @@ class Conversation:
             },
             node=deps.cluster.node_id,
             version=deps.settings.version,
-            servers=sorted(origins_of_members(deps.replica.state, deps.settings.scheme)),
+            servers=sorted(origins_of_members(deps.replica.state, self._scope)),
         )
 
     def _take(self, data: str | bytes, nursery: trio.Nursery) -> None:

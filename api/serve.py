@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import logging
-import ssl
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import structlog
 import trio
@@ -15,7 +14,7 @@ from hypercorn.utils import wrap_app
 from msgspec import Struct
 
 from api.app import Api
-from api.hypercorn_fixes.connection import Connection, ConnectionLimits, Stream
+from api.hypercorn_fixes.connection import Connection, ConnectionLimits, Tls
 
 log = structlog.get_logger()
 BACKLOG = 512
@@ -53,7 +52,7 @@ class ServeConfig(Struct, frozen=True, kw_only=True):
 class _Server:
     """Accepts connections and keeps track of the open ones."""
 
-    def __init__(self, app: Api, config: ServeConfig) -> None:
+    def __init__(self, app: Api, config: ServeConfig, tls: Tls | None) -> None:
         hypercorn_config = Config()
         # By default hypercorn closes a connection after 1000 requests without announcing it.
         hypercorn_config.keep_alive_max_requests = sys.maxsize
@@ -67,6 +66,7 @@ class _Server:
         self._hypercorn_config = hypercorn_config
         self._app = wrap_app(app, hypercorn_config.wsgi_max_body_size, "asgi")
         self._config = config
+        self._tls = tls
         self._limits = ConnectionLimits(
             idle_timeout_s=config.idle_timeout_s,
             head_timeout_s=config.head_timeout_s,
@@ -77,7 +77,7 @@ class _Server:
         self.context = WorkerContext(None)
         self.connections: dict[Connection, None] = {}
 
-    async def handle(self, stream: Stream) -> None:
+    async def handle(self, stream: trio.SocketStream) -> None:
         if len(self.connections) >= self._config.max_connections:
             oldest = next((connection for connection in self.connections if connection.is_idle), None)
             if oldest is None:
@@ -85,7 +85,7 @@ class _Server:
                 return
             self.connections.pop(oldest)
             oldest.finish()
-        connection = Connection(self._app, self._hypercorn_config, self.context, self._limits, stream)
+        connection = Connection(self._app, self._hypercorn_config, self.context, self._limits, stream, self._tls)
         self.connections[connection] = None
         try:
             await connection.run()
@@ -102,16 +102,16 @@ async def serve(
     bind: Sequence[tuple[str, int]],
     shutdown: trio.Event,
     config: ServeConfig | None = None,
-    tls: Callable[[], ssl.SSLContext] | None = None,
+    tls: Tls | None = None,
     task_status: trio.TaskStatus[list[tuple[str, int]]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serves until `shutdown`, then finishes the requests in flight and returns, after about `config.grace_s` at most.
 
-    `tls` returns the TLS context for each new connection, so that certificates can change. `task_status` reports the
-    bound addresses. Raises OSError if an address cannot be bound.
+    Without `tls`, the port speaks only plain HTTP. `task_status` reports the bound addresses. Raises OSError if an
+    address cannot be bound.
     """
     config = config or ServeConfig()
-    server = _Server(app, config)
+    server = _Server(app, config, tls)
     listeners: list[trio.SocketListener] = []
     for host, port in bind:
         # In trio, "::" binds IPv6 only, whereas None binds all addresses of both families.
@@ -127,8 +127,7 @@ async def serve(
         async with trio.open_nursery() as connections:
             async with trio.open_nursery() as accepting:
                 for listener in listeners:
-                    secured = listener if tls is None else _TlsListener(listener, tls)
-                    accepting.start_soon(_accept, server, secured, connections)
+                    accepting.start_soon(_accept, server, listener, connections)
                 task_status.started([(str(host), int(port)) for host, port in addresses])
                 await shutdown.wait()
                 accepting.cancel_scope.cancel()
@@ -142,24 +141,7 @@ async def serve(
         timer.cancel_scope.cancel()
 
 
-class _TlsListener(trio.abc.Listener[trio.SSLStream[trio.SocketStream]]):
-    def __init__(self, listener: trio.SocketListener, context: Callable[[], ssl.SSLContext]) -> None:
-        self._listener = listener
-        self._context = context
-
-    async def accept(self) -> trio.SSLStream[trio.SocketStream]:
-        stream = await self._listener.accept()
-        return trio.SSLStream(stream, self._context(), server_side=True, https_compatible=True)
-
-    async def aclose(self) -> None:
-        await self._listener.aclose()
-
-
-async def _accept(
-    server: _Server,
-    listener: trio.SocketListener | _TlsListener,
-    connections: trio.Nursery,
-) -> None:
+async def _accept(server: _Server, listener: trio.SocketListener, connections: trio.Nursery) -> None:
     await trio.serve_listeners(server.handle, [listener], handler_nursery=connections)
 
 

@@ -45,6 +45,8 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         safe_mode: the daemon starts without its optional parts.
         reserved_memory: in bytes.
         trivy: a name in PATH or a path; ``off``: this node scans no images.
+        tls: ``optional``: TLS and plain HTTP; ``required``: plain HTTP only from this machine; ``auto``: only TLS;
+            ``off``: only plain HTTP. With `tls_cert`, the port speaks only TLS.
         first_start: names of the given settings that matter only when founding or joining a cluster.
     """
 
@@ -72,7 +74,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     cors_origins: frozenset[str] = frozenset()
     leader_wait_s: float = 5.0
     token_key_lifetime_s: float = 30 * 86400.0
-    tls: str = "off"
+    tls: str = "optional"
     tls_cert: Path | None = None
     tls_key: Path | None = None
     tls_client_ca: Path | None = None
@@ -92,9 +94,23 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     first_start: tuple[str, ...] = ()
 
     @property
+    def speaks_tls(self) -> bool:
+        return self.tls != "off" or self.tls_cert is not None
+
+    @property
+    def answers_plain(self) -> bool:
+        """Whether the API answers plain HTTP, at least from this machine."""
+        return self.tls != "auto" and self.tls_cert is None
+
+    @property
+    def public_scheme(self) -> str:
+        """The scheme for other machines: ``http`` while the API answers that, since it needs no CA."""
+        return "http" if self.answers_plain and self.tls != "required" else "https"
+
+    @property
     def own_url(self) -> str:
         """The API's address for programs on this machine."""
-        scheme = "http" if self.tls == "off" and self.tls_cert is None else "https"
+        scheme = "http" if self.answers_plain else "https"
         host = {"0.0.0.0": "127.0.0.1", "::": "[::1]"}.get(self.bind) or (
             f"[{self.bind}]" if ":" in self.bind else self.bind
         )
@@ -111,7 +127,9 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         if self.tls == "auto" and self.tls_cert is not None:
             raise ConfigError("tls is auto, and tls_cert is set: expected one of them")
         if self.tls_client_ca is not None and self.tls != "auto" and self.tls_cert is None:
-            raise ConfigError("tls_client_ca is set without TLS: expected tls_cert and tls_key, or tls auto")
+            raise ConfigError(
+                "tls_client_ca is set, and clients may come without TLS: expected tls_cert and tls_key, or tls auto"
+            )
 
     def validate_first_start(self) -> None:
         """Raises ConfigError for settings with which a node can neither found nor join a cluster."""
@@ -140,7 +158,9 @@ SECRETS = ("token", "cluster_secret", "admin_password")
 
 _BY_NAME = {setting.name: setting for setting in SETTINGS}
 _FILE_ALIASES = {"labels": "label", "credential_helpers": "credential_helper"}
-_CLIENT_VARIABLES = {f"HIVEMIND_{name}" for name in ("CONFIG", "SERVER", "TOKEN", "USERNAME", "PASSWORD")}
+_CLIENT_VARIABLES = {
+    f"HIVEMIND_{name}" for name in ("CONFIG", "SERVER", "TOKEN", "USERNAME", "PASSWORD", "CA_FINGERPRINT")
+}
 _TASK_VARIABLES = ("HIVEMIND_PORT_", "HIVEMIND_VOLUME_", "HIVEMIND_ADDRESS", "HIVEMIND_TEST_")
 
 

@@ -299,7 +299,13 @@ SETTINGS: tuple[Setting, ...] = (
     ),
     Setting("leader_wait", _seconds, "seconds", "How long a request waits for a leader before it fails (503)."),
     Setting("token_key_lifetime", _seconds, "seconds", "Age at which the key that signs tokens is replaced (30 days)."),
-    Setting("tls", _one_of("off", "auto"), "off or auto", "TLS for the API with a certificate of the cluster's CA."),
+    Setting(
+        "tls",
+        _one_of("optional", "required", "auto", "off"),
+        "optional, required, off or auto",
+        "TLS for the API by the cluster's CA: beside plain HTTP (optional), with plain HTTP only from this machine"
+        " (required), without plain HTTP (auto), or not at all (off).",
+    ),
     Setting("tls_cert", Path, "a PEM file", "The API's certificate and its chain; reloaded when it changes."),
     Setting("tls_key", Path, "a PEM file", "The key of that certificate."),
     Setting("tls_client_ca", Path, "a PEM file", "Clients must show a certificate of this CA."),

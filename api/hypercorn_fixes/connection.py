@@ -8,6 +8,9 @@ arrives now and then. Here sending, receiving a head and being idle have deadlin
 from __future__ import annotations
 
 import math
+import socket
+import ssl
+from collections.abc import Awaitable, Callable
 
 import trio
 from hypercorn.config import Config
@@ -24,7 +27,23 @@ RECEIVE_BYTES = 64 * 1024
 SEND_BYTES = 64 * 1024
 LINGER_S = 1.0
 
+_TLS_HANDSHAKE = b"\x16"
+"""The first byte of a TLS connection (RFC 8446, section 5.1). No HTTP request begins with it."""
+
 Stream = trio.SocketStream | trio.SSLStream[trio.SocketStream]
+
+
+class Tls(Struct, frozen=True, kw_only=True):
+    """How a port speaks TLS.
+
+    Attributes:
+        context: returns the context for a new connection, so that certificates can change. It may wait for the first
+            certificate.
+        also_plain: whether the port also answers clients that begin without TLS.
+    """
+
+    context: Callable[[], Awaitable[ssl.SSLContext]]
+    also_plain: bool
 
 
 class ConnectionLimits(Struct, frozen=True, kw_only=True):
@@ -49,14 +68,22 @@ class Connection:
     """Serves one client connection; `run` returns when it is closed."""
 
     def __init__(
-        self, app: AppWrapper, config: Config, context: WorkerContext, limits: ConnectionLimits, stream: Stream
+        self,
+        app: AppWrapper,
+        config: Config,
+        context: WorkerContext,
+        limits: ConnectionLimits,
+        stream: trio.SocketStream,
+        tls: Tls | None,
     ) -> None:
         self._app = app
         self._config = config
         self._context = context
         self._limits = limits
-        self._stream = stream
-        self._socket = stream.transport_stream.socket if isinstance(stream, trio.SSLStream) else stream.socket
+        self._stream: Stream = stream
+        self._socket = stream.socket
+        self._tls = tls
+        self._opening = trio.CancelScope()
         self._send_lock = trio.Lock()
         self._receiving = trio.CancelScope()
         self._idle = True
@@ -76,10 +103,21 @@ class Connection:
                 self._protocol.release()
                 self._protocol = None
 
+    async def _open(self, tls: Tls) -> None:
+        """Do the TLS handshake, unless the client begins with plain HTTP and may do so."""
+        if tls.also_plain and await self._socket.recv(1, socket.MSG_PEEK) != _TLS_HANDSHAKE:
+            return
+        assert isinstance(self._stream, trio.SocketStream)
+        self._stream = trio.SSLStream(self._stream, await tls.context(), server_side=True, https_compatible=True)
+        await self._stream.do_handshake()
+
     async def _run(self) -> None:
-        if isinstance(self._stream, trio.SSLStream):
-            with trio.fail_after(self._limits.head_timeout_s):
-                await self._stream.do_handshake()
+        if self._tls is not None:
+            self._opening.deadline = trio.current_time() + self._limits.head_timeout_s
+            with self._opening:
+                await self._open(self._tls)
+            if self._opening.cancel_called:
+                return
         async with AppTasks() as task_group:
             self._protocol = Http11(
                 self._app,
@@ -108,6 +146,7 @@ class Connection:
     def finish(self) -> None:
         """For the shutdown: closes now if no request is in flight, else after the response (`context.terminated`)."""
         if self._idle:
+            self._opening.cancel()
             self._set_deadline(0)
 
     def abort(self) -> None:

@@ -16,7 +16,11 @@ from consensus.timestamp import iso_utc
 
 
 class ClusterAnswer(Struct, frozen=True, kw_only=True):
-    """The cluster as the answering node sees it."""
+    """The cluster as the answering node sees it.
+
+    Attributes:
+        public_key_pin: the hash of the key in the node's certificate, for curl's ``--pinnedpubkey``; null without TLS.
+    """
 
     id: str
     node_id: str
@@ -30,6 +34,7 @@ class ClusterAnswer(Struct, frozen=True, kw_only=True):
     version: str
     feature_level: int
     created_at: str
+    public_key_pin: str | None
 
 
 def cluster_answer(state: State, deps: Deps) -> ClusterAnswer:
@@ -51,6 +56,7 @@ def cluster_answer(state: State, deps: Deps) -> ClusterAnswer:
         version=deps.settings.version,
         feature_level=state.feature_level,
         created_at=iso_utc(state.cluster.created_at_s),
+        public_key_pin=deps.public_key_pin(),
     )
 
 

@@ -1,7 +1,7 @@
 """The API's server, and what the API needs from other parts of the node.
 
 server.py          listens, with or without TLS
-tls.py             certificate files that may change while the daemon runs; certificate.py: makes the node's own
+tls.py             its certificates, which change while the daemon runs; certificate.py: makes the node's own
 nodes.py           histories of nodes, and requests to leave
 upkeep.py          handing over the leadership, and backups of the state
 planning.py        where a deploy would place its replicas

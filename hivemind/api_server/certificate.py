@@ -1,11 +1,14 @@
-"""``--tls auto``: a certificate for this node's API, signed by the cluster's CA."""
+"""A certificate for this node's API, signed by the cluster's CA."""
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import ipaddress
+import re
 import socket
 from collections.abc import Iterable
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from cryptography import x509
@@ -15,9 +18,11 @@ from msgspec import Struct
 
 from consensus import durable
 from hivemind.certificates.cluster_signed import LIFETIME, signed
-from hivemind.peer.ca import ClusterCA
+from hivemind.client.pinning import API_NAME
+from hivemind.peer.ca import CLOCK_SKEW_S, ClusterCA
 
 RENEW_BEFORE = LIFETIME / 3
+_HOST_NAME = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 
 
 class CertificateFiles(Struct, frozen=True):
@@ -28,32 +33,63 @@ class CertificateFiles(Struct, frozen=True):
 
 
 def names_of(node_id: str, addresses: Iterable[str]) -> tuple[str, ...]:
-    """The names by which clients may reach this node: its id, its host's name, localhost, and its addresses."""
-    known = [a for a in addresses if not ipaddress.ip_address(a).is_unspecified]
-    return tuple(dict.fromkeys([node_id, socket.gethostname(), "localhost", *known, "127.0.0.1", "::1"]))
+    """The names in this node's certificate: its id, its host's name, localhost, its addresses, and `API_NAME`."""
+    parsed = (ipaddress.ip_address(address.partition("%")[0]) for address in addresses)
+    known = [str(address) for address in parsed if not address.is_unspecified]
+    # The kernel accepts host names that no certificate can have.
+    hosts = [name for name in (socket.gethostname(),) if _HOST_NAME.fullmatch(name)]
+    return tuple(dict.fromkeys([node_id, *hosts, "localhost", *known, "127.0.0.1", "::1", API_NAME]))
 
 
-def still_good(files: CertificateFiles, names: Iterable[str], *, now: datetime) -> bool:
-    """Whether the files have a certificate for these names that need not be renewed yet."""
+def still_good(files: CertificateFiles, ca_pem: str, names: Iterable[str], *, now: datetime) -> bool:
+    """Whether the files have a certificate of this CA for these names, with its key, that need not be renewed yet."""
     try:
-        certificate = x509.load_pem_x509_certificate(files.certificate.read_bytes())
+        certificate, *issuers = x509.load_pem_x509_certificates(files.certificate.read_bytes())
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (OSError, ValueError, x509.ExtensionNotFound):
         return False
     covered = {*extension.get_values_for_type(x509.DNSName), *map(str, extension.get_values_for_type(x509.IPAddress))}
-    return files.key.exists() and covered >= set(names) and certificate.not_valid_after_utc - RENEW_BEFORE > now
+    key = _read_key(files.key)
+    return (
+        key is not None
+        and key.public_key() == certificate.public_key()
+        and issuers == [x509.load_pem_x509_certificate(ca_pem.encode())]
+        and covered >= set(names)
+        and certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc - RENEW_BEFORE
+    )
 
 
 def write(files: CertificateFiles, ca: ClusterCA, names: tuple[str, ...], *, now: datetime) -> None:
-    """Writes a new key and a certificate for `names`. Each file is replaced atomically."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    certificate = signed(ca, key.public_key(), names, now)
-    key_pem = key.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )
-    files.key.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    durable.write(files.key, key_pem)
+    """Write a certificate for `names`, atomically. An existing key stays, because install commands pin it."""
+    key = _read_key(files.key)
+    if key is None:
+        key = ec.generate_private_key(ec.SECP256R1())
+        key_pem = key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
+        files.key.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        durable.write(files.key, key_pem)
+    certificate = signed(ca, key.public_key(), names, now, clock_skew=timedelta(seconds=CLOCK_SKEW_S))
     durable.write(files.certificate, certificate.public_bytes(serialization.Encoding.PEM) + ca.certificate_pem.encode())
+
+
+def public_key_pin(certificate_file: Path) -> str:
+    """The hash of the key in the file's first certificate, as curl's ``--pinnedpubkey`` takes it.
+
+    Raises OSError, ValueError.
+    """
+    key = x509.load_pem_x509_certificate(certificate_file.read_bytes()).public_key()
+    der = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
+    return f"sha256//{base64.b64encode(hashlib.sha256(der).digest()).decode()}"
+
+
+def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
+    """None if the file is missing or damaged."""
+    try:
+        key = serialization.load_pem_private_key(path.read_bytes(), password=None)
+    except (OSError, ValueError, TypeError):
+        return None
+    return key if isinstance(key, ec.EllipticCurvePrivateKey) else None
 
 
 def utc_now() -> datetime:

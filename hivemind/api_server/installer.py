@@ -1,6 +1,6 @@
 """What new machines get from this node: the install script, and the program that the node runs.
 
-Both are for everybody who reaches the API, since Hivemind's source is open and neither has anything of the cluster.
+Both are for everybody who reaches the API, since Hivemind's source is open and neither has a secret of the cluster.
 """
 
 from __future__ import annotations
@@ -48,7 +48,9 @@ class Installer:
     def script(self, scheme: str, host: str) -> bytes:
         """The install script for a machine that reaches this node as `host`, which may have a port."""
         name = re.sub(r":\d+$", "", host)
-        return script(f"{scheme}://{host}", f"{name}:{self._peer_port}").encode()
+        cluster = self._machine.state.cluster
+        ca = cluster.ca_certificate_pem.decode() if cluster is not None and scheme == "https" else ""
+        return script(f"{scheme}://{host}", f"{name}:{self._peer_port}", ca).encode()
 
     async def program(self, nonce: str) -> Program:
         """Raises Unavailable if the program cannot be packed."""

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from api import deps as api_deps
 from api.app import create_app
+from api.hypercorn_fixes.connection import Tls
 from api.serve import ServeConfig, serve
-from hivemind.api_server.certificate import CertificateFiles
-from hivemind.api_server.tls import OwnCertificate, TlsFiles
+from hivemind.api_server.tls import ApiCertificates
 from hivemind.config import DaemonConfig
 from runtime.registry.door import Door
 from runtime.supervision.containment import contain
@@ -26,19 +26,21 @@ class ApiServer:
     """Serves from `run` until `shutdown`.
 
     Args:
-        own_certificate: the node's own, by the cluster's CA, for ``--tls auto``; None for all other settings.
+        certificates: None if the port speaks no TLS.
         door: the registry on loopback, which asks the API who its users are.
     """
 
     def __init__(
-        self, config: DaemonConfig, deps: api_deps.Deps, own_certificate: OwnCertificate | None, door: Door
+        self, config: DaemonConfig, deps: api_deps.Deps, certificates: ApiCertificates | None, door: Door
     ) -> None:
         self._config = config
+        if certificates is not None:
+            deps = replace(deps, public_key_pin=certificates.public_key_pin)
         # Before the node takes part in gossip, which must not wait for it.
         self._app = create_app(replace(deps, contain=contain))
-        self._own_certificate = own_certificate
+        self._certificates = certificates
         self._door = door
-        self._tls: TlsFiles | None = None
+        self._tls = None if certificates is None else Tls(context=certificates.context, also_plain=config.answers_plain)
         self.shutdown = trio.Event()
         self._running = trio.Lock()
 
@@ -48,19 +50,7 @@ class ApiServer:
         Raises:
             StartupError: the files cannot be used.
         """
-        config, own = self._config, self._own_certificate
-        parts = []
-        if own is not None:
-            await own.ready()
-            parts.append(Part("api-certificate", own.run, optional=False))
-            files = own.files
-        elif config.tls_cert is not None and config.tls_key is not None:
-            files = CertificateFiles(config.tls_cert, config.tls_key)
-        else:
-            return []
-        self._tls = TlsFiles(files, config.tls_client_ca)
-        await trio.to_thread.run_sync(self._tls.load)
-        return [*parts, Part("tls-files", self._tls.run, optional=False)]
+        return [] if self._certificates is None else await self._certificates.prepare()
 
     async def run(self, started: Callable[[], None]) -> None:
         """Serve, and call `started` once the port is open. Raises OSError where the address cannot be bound."""
@@ -71,7 +61,7 @@ class ApiServer:
                 bind=[(self._config.bind, self._config.api_port)],
                 shutdown=self.shutdown,
                 config=ServeConfig(grace_s=GRACE_S),
-                tls=None if self._tls is None else self._tls.context,
+                tls=self._tls,
                 task_status=StartSignal(started),
             )
 

@@ -1,8 +1,9 @@
-"""TLS for the API's port, from files that may be replaced while the daemon runs."""
+"""TLS for the API's port: with a certificate of the cluster's CA, or with files that may be replaced at any time."""
 
 from __future__ import annotations
 
 import ssl
+from collections.abc import Callable
 from pathlib import Path
 
 import structlog
@@ -11,10 +12,13 @@ import trio
 from consensus.machine import Machine
 from hivemind.api_server import certificate
 from hivemind.api_server.certificate import CertificateFiles
+from hivemind.client.pinning import API_NAME
 from hivemind.config import DaemonConfig
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.ca import ClusterCA
+from hivemind.peer.identity import Identity
+from runtime.supervision.supervisor import Part
 
 log = structlog.get_logger()
 
@@ -25,9 +29,23 @@ OWN_LOOK_S = 3600.0
 
 class TlsFiles:
     """The TLS context of new connections. `run` replaces it when a file has changed, and keeps it if the new files are
-    broken."""
+    broken.
 
-    def __init__(self, files: CertificateFiles, client_ca: Path | None) -> None:
+    Args:
+        pinned: returns the context for clients that ask for `API_NAME`, or None if they get these files, too.
+
+    Attributes:
+        public_key_pin: the hash of the certificate's key; None until the files are loaded.
+    """
+
+    def __init__(
+        self,
+        files: CertificateFiles,
+        client_ca: Path | None,
+        pinned: Callable[[], ssl.SSLContext | None] | None = None,
+    ) -> None:
+        self.public_key_pin: str | None = None
+        self._pinned = pinned
         self._files = files
         self._client_ca = client_ca
         self._context: ssl.SSLContext | None = None
@@ -43,7 +61,7 @@ class TlsFiles:
         try:
             self._seen = self._state()
             self._context = self._make()
-        except (OSError, ssl.SSLError) as error:
+        except (OSError, ValueError) as error:
             paths = ", ".join(map(str, self._paths()))
             raise StartupError(f"TLS: expected a certificate, its key and PEM files ({paths}): {error}") from error
 
@@ -58,7 +76,7 @@ class TlsFiles:
             if now == self._seen:
                 return
             self._context = self._make()
-        except (OSError, ssl.SSLError) as error:
+        except (OSError, ValueError) as error:
             log.warning("tls_reload_failed", error=str(error))
             return
         self._seen = now
@@ -78,38 +96,89 @@ class TlsFiles:
         if self._client_ca is not None:
             context.verify_mode = ssl.CERT_REQUIRED
             context.load_verify_locations(self._client_ca)
+        if self._pinned is not None:
+            context.sni_callback = self._choose
+        self.public_key_pin = certificate.public_key_pin(self._files.certificate)
         return context
 
+    def _choose(self, connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: object) -> None:
+        if name == API_NAME and self._pinned is not None and (context := self._pinned()) is not None:
+            connection.context = context
 
-class OwnCertificate:
-    """``--tls auto``: files with a certificate by the cluster's CA, renewed in time."""
 
-    def __init__(self, config: DaemonConfig, node_id: str, machine: Machine, member_keys: MemberKeys) -> None:
+class ApiCertificates:
+    """The certificates of the API's port.
+
+    The node has one of the cluster's CA, which it renews in time. With `tls_cert`, only clients that pin the CA get it.
+    """
+
+    def __init__(self, config: DaemonConfig, identity: Identity, machine: Machine, member_keys: MemberKeys) -> None:
         folder = config.data_dir / "api-tls"
-        self.files = CertificateFiles(folder / "certificate.pem", folder / "key.pem")
-        self._names = certificate.names_of(node_id, [config.advertise, config.bind])
+        self._files = CertificateFiles(folder / "certificate.pem", folder / "key.pem")
+        self._names = certificate.names_of(identity.node_id, [config.advertise, config.bind])
+        self._ca_pem = identity.ca_pems[0]
         self._machine = machine
         self._member_keys = member_keys
+        self._client_ca = config.tls_client_ca
+        self._own = TlsFiles(self._files, config.tls_client_ca)
+        self._has_own = trio.Event()
+        self._given: TlsFiles | None = None
+        if config.tls_cert is not None and config.tls_key is not None:
+            given = CertificateFiles(config.tls_cert, config.tls_key)
+            self._given = TlsFiles(given, config.tls_client_ca, self._own_context)
+        self._waits = config.tls == "auto"
 
-    async def ready(self) -> None:
-        """Returns when the files have a valid certificate. A new one needs the CA's key, from this node's replica."""
-        if await trio.to_thread.run_sync(self._good):
-            return
-        while self._machine.state.cluster is None:
-            await self._machine.watch.changed(self._machine.watch.index)
-        await trio.to_thread.run_sync(self._write)
+    async def prepare(self) -> list[Part]:
+        """Load the files that the settings name, and return the parts that keep all certificates current.
 
-    async def run(self) -> None:
+        Raises:
+            StartupError: the files cannot be used.
+        """
+        parts = [Part("api-certificate", self._keep_own, optional=False)]
+        if self._given is not None:
+            await trio.to_thread.run_sync(self._given.load)
+            parts.append(Part("tls-files", self._given.run, optional=False))
+        elif self._waits:
+            await self._renew()
+        if self._client_ca is not None:
+            parts.append(Part("tls-client-ca", self._follow_client_ca, optional=False))
+        return parts
+
+    async def context(self) -> ssl.SSLContext:
+        """The context for a new connection. A node that has just joined waits for the CA's key to sign with."""
+        if self._given is not None:
+            return self._given.context()
+        await self._has_own.wait()
+        return self._own.context()
+
+    def public_key_pin(self) -> str | None:
+        """The hash of the key that clients such as curl see; None until there is a certificate."""
+        return (self._given or self._own).public_key_pin
+
+    def _own_context(self) -> ssl.SSLContext | None:
+        return self._own.context() if self._has_own.is_set() else None
+
+    async def _follow_client_ca(self) -> None:
+        await self._has_own.wait()
+        await self._own.run()
+
+    async def _keep_own(self) -> None:
         while True:
+            await self._renew()
             await trio.sleep(OWN_LOOK_S)
-            await self.ready()
 
-    def _good(self) -> bool:
-        return certificate.still_good(self.files, self._names, now=certificate.utc_now())
+    async def _renew(self) -> None:
+        """Return when the node has a valid certificate. A new one needs the CA's key, from this node's replica."""
+        if not await trio.to_thread.run_sync(self._is_good):
+            while (cluster := self._machine.state.cluster) is None:
+                await self._machine.watch.changed(self._machine.watch.index)
+            await trio.to_thread.run_sync(self._write, cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed)
+        await trio.to_thread.run_sync(self._own.load)
+        self._has_own.set()
 
-    def _write(self) -> None:
-        cluster = self._machine.state.cluster
-        if cluster is None:
-            return
-        ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *self._member_keys.all)
-        certificate.write(self.files, ca, self._names, now=certificate.utc_now())
+    def _is_good(self) -> bool:
+        return certificate.still_good(self._files, self._ca_pem, self._names, now=certificate.utc_now())
+
+    def _write(self, ca_pem: str, sealed_key: bytes) -> None:
+        ca = ClusterCA.unseal(ca_pem, sealed_key, *self._member_keys.all)
+        certificate.write(self._files, ca, self._names, now=certificate.utc_now())

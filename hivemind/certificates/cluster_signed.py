@@ -1,6 +1,7 @@
 """Certificates that the cluster's own CA signs.
 
-The peer channel does not accept them: that requires a certificate with a URI of node and cluster.
+The peer channel does not accept them: that requires a certificate with a URI of node and cluster. Clients that pin the
+CA accept only those for `API_NAME`, which is no valid domain of an app.
 """
 
 from __future__ import annotations
@@ -20,7 +21,14 @@ LIFETIME = timedelta(days=90)
 CLOCK_SKEW = timedelta(minutes=5)
 
 
-def signed(ca: ClusterCA, key: ec.EllipticCurvePublicKey, names: Sequence[str], now: datetime) -> x509.Certificate:
+def signed(
+    ca: ClusterCA,
+    key: ec.EllipticCurvePublicKey,
+    names: Sequence[str],
+    now: datetime,
+    *,
+    clock_skew: timedelta = CLOCK_SKEW,
+) -> x509.Certificate:
     """A server certificate for `names`, which are domains and addresses."""
     issuer = x509.load_pem_x509_certificate(ca.certificate_pem.encode())
     signer = serialization.load_pem_private_key(ca.key_pem.encode(), password=None)
@@ -32,7 +40,7 @@ def signed(ca: ClusterCA, key: ec.EllipticCurvePublicKey, names: Sequence[str], 
         .issuer_name(issuer.subject)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - CLOCK_SKEW)
+        .not_valid_before(now - clock_skew)
         .not_valid_after(now + LIFETIME)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)

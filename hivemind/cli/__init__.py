@@ -1,6 +1,7 @@
 """The command line, with a module for each noun. All commands except `daemon` and some of `admin` use the API.
 
 main.py                 ``hivemind``, the root of all commands; command_table.py: their list, in the order of the help
+link.py                 TLS and the pinned CA of a command; install_source.py: where new machines get the program
 lazy_commands.py        imports commands when they are needed
 run.py                  ``run``; run_once.py: ``run --rm``
 shortcuts.py            ``logs``, ``inspect`` and ``stats`` for resources of several kinds

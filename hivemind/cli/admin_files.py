@@ -160,11 +160,10 @@ def inspect(path: Path, output: str) -> None:
 @data_dir_option(
     "--data-dir", required=False, text="Data directory of a running or stopped node (default: as for `daemon`)."
 )
-def ca(data_dir: Path | None) -> None:
-    """Print the cluster's CA certificate, which clients need for nodes with --tls auto.
-
-    Example: hivemind admin ca > ca.pem; export SSL_CERT_FILE=ca.pem HIVEMIND_SERVER=https://HOST:4483
-    """
+@click.option("--fingerprint", is_flag=True, help="Print only its fingerprint, for `hivemind login`.")
+def ca(data_dir: Path | None, fingerprint: bool) -> None:
+    """Print the cluster's CA certificate, by which clients recognise its nodes."""
+    from hivemind.client import pinning
     from hivemind.config import default_data_dir
     from hivemind.peer.errors import IdentityBroken, IdentityMissing
     from hivemind.peer.identity import Identity
@@ -176,7 +175,9 @@ def ca(data_dir: Path | None) -> None:
     except IdentityBroken as error:
         _fail(error)
     else:
-        click.echo("".join(identity.ca_pems), nl=False)
+        click.echo(
+            pinning.fingerprint(identity.ca_pems[0]) if fingerprint else "".join(identity.ca_pems), nl=fingerprint
+        )
 
 
 @contextmanager

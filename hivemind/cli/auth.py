@@ -6,8 +6,10 @@ import os
 from functools import partial
 
 import click
+from msgspec.structs import replace
 
 from hivemind.cli import contexts
+from hivemind.cli.link import FINGERPRINT_VARIABLE, link_for_login
 from hivemind.cli.password_input import asked_password, password_on_stdin, password_stdin_option
 from hivemind.cli.session import Session, session_options
 from hivemind.client import ApiError
@@ -18,12 +20,26 @@ from hivemind.client import ApiError
 @click.option("--username", "-u", envvar="HIVEMIND_USERNAME", default="admin", show_default=True)
 @click.option("--password", "-p", envvar="HIVEMIND_PASSWORD", help="Prompted for if not given.")
 @click.option("--context", "name", help="Name under which to save the cluster (default: the server's host).")
+@click.option(
+    "--ca-fingerprint",
+    envvar=FINGERPRINT_VARIABLE,
+    help="Accept only the cluster with this CA; `hivemind admin ca --fingerprint` on a node prints it.",
+)
 @password_stdin_option
 @partial(session_options, with_context=False)
 def login(
-    session: Session, registry: str | None, username: str, password: str | None, password_stdin: bool, name: str | None
+    session: Session,
+    registry: str | None,
+    username: str,
+    password: str | None,
+    password_stdin: bool,
+    name: str | None,
+    ca_fingerprint: str | None,
 ) -> None:
-    """Log in, and save the server and the token for all commands. `hivemind context` changes between clusters."""
+    """Log in, and save the server and the token for all commands. `hivemind context` changes between clusters.
+
+    The first login pins the cluster's CA. From then on, all commands use TLS and accept only the nodes of this cluster.
+    """
     if registry is not None:
         raise click.UsageError(
             f"expected no argument: `hivemind registry login {registry}` is for image registries, and `hivemind login"
@@ -31,12 +47,13 @@ def login(
         )
     if password_stdin:
         password = password_on_stdin()
+    link = link_for_login(session.servers, ca_fingerprint)
     secret = password or asked_password("Password")
     body = {"username": username, "password": secret}
 
-    data = session.ask(lambda client: client.post("/auth/login", body), anonymous=True)
-    contexts.log_in(name, session.server, data["token"])
-    click.echo(f"Logged in to {session.server} as {data['username']} until {data['expires_at']}")
+    data = replace(session, given_link=link).ask(lambda client: client.post("/auth/login", body), anonymous=True)
+    contexts.log_in(name, session.server, data["token"], link.ca)
+    click.echo(f"Logged in to {','.join(link.servers)} as {data['username']} until {data['expires_at']}")
 
 
 @click.command()

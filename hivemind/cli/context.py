@@ -10,7 +10,7 @@ from hivemind.cli import contexts
 from hivemind.cli.rows import Row, list_options
 from hivemind.cli.session import Session
 
-_COLUMNS = {"NAME": "name", "CURRENT": "current", "SERVER": "server", "LOGGED IN": "logged_in"}
+_COLUMNS = {"NAME": "name", "CURRENT": "current", "SERVER": "server", "LOGGED IN": "logged_in", "PINNED": "pinned"}
 
 
 @click.group()
@@ -24,7 +24,13 @@ def ls(session: Session) -> list[Row]:
     """List the clusters that `login` has saved."""
     saved = contexts.load()
     return [
-        {"name": name, "current": name == saved.current, "server": each.server, "logged_in": each.token is not None}
+        {
+            "name": name,
+            "current": name == saved.current,
+            "server": each.server,
+            "logged_in": each.token is not None,
+            "pinned": each.ca is not None,
+        }
         for name, each in saved.contexts.items()
     ]
 
@@ -40,7 +46,7 @@ def use(name: str) -> None:
 @context.command()
 @click.argument("name", nargs=-1, required=True)
 def rm(name: Sequence[str]) -> None:
-    """Forget clusters. Their tokens stay valid until they expire, unless you log out first."""
+    """Forget clusters and their pinned CAs. Their tokens stay valid until they expire, unless you log out first."""
     for each in name:
         contexts.remove(each)
         click.echo(f"Removed {each}")

@@ -1,4 +1,4 @@
-"""The clusters that `login` has saved, in ~/.hivemind/contexts.json: servers and tokens.
+"""The clusters that `login` has saved, in ~/.hivemind/contexts.json: servers, tokens and pinned CAs.
 
 The token of the current one is also in ~/.hivemind/token, where other clients read it.
 """
@@ -19,10 +19,17 @@ _API_PORT = 4483
 
 
 class Context(Struct, frozen=True):
-    """A cluster. `server` is as in `Session`. `token` is None after a logout."""
+    """A cluster.
+
+    Attributes:
+        server: as in `Session`, and as the user typed it.
+        token: None after a logout.
+        ca: the pinned CA certificate (PEM). With one, all requests use TLS, whatever the scheme of `server` is.
+    """
 
     server: str
     token: str | None = None
+    ca: str | None = None
 
 
 class Contexts(Struct, frozen=True):
@@ -62,11 +69,18 @@ def load() -> Contexts:
         raise click.UsageError(f"{_path()}: {error}; repair or delete the file") from error
 
 
-def log_in(name: str | None, server: str, token: str) -> None:
+def log_in(name: str | None, server: str, token: str, ca: str | None) -> None:
     """Saves a context, by default under the name of the server's host, and makes it the current one."""
     name = name or _host(server)
     saved = load()
-    _save(Contexts(name, {**saved.contexts, name: Context(server, token)}))
+    _save(Contexts(name, {**saved.contexts, name: Context(server, token, ca)}))
+
+
+def pin(context: Context, ca: str) -> None:
+    """Saves `ca` (PEM) in a context that has none."""
+    saved = load()
+    pinned = {name: replace(each, ca=ca) if each == context else each for name, each in saved.contexts.items()}
+    _write(_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2))
 
 
 def log_out() -> None:

@@ -63,12 +63,13 @@ async def _run(
     code = 0
     size = _size() if terminal else None
     opened = open_exec(
-        session.servers,
+        session.link.servers,
         session.credentials,
         container_id,
         command,
         size=size,
         namespace=session.namespace,
+        ca=session.link.ca,
         **settings,
     )
     async with opened as running, trio.open_nursery() as nursery:

@@ -14,7 +14,7 @@ from typing import Any, NoReturn
 
 import click
 
-from hivemind.client import ApiError, ClientError, ServerUnreachable
+from hivemind.client import ApiError, ClientError, ServerUnreachable, UntrustedServer
 from hivemind.exception_groups import first_error
 
 
@@ -41,6 +41,10 @@ _BY_STATUS = {
 }
 
 
+_IF_UNTRUSTED = (
+    "hivemind: somebody may be intercepting the connection. If the cluster was set up anew, run `hivemind admin ca"
+    " --fingerprint` on a node, and here `hivemind login --ca-fingerprint FINGERPRINT`"
+)
 _SERVICE_OF_APPS = re.compile(r"service '\S+' is that of (\S+): it goes with its last app")
 _BUSY = re.compile(r"deployment '(\S+)' of app '(\S+)' (?:goes on; wait for it|is paused; promote it) or roll it back")
 _MOUNTED = re.compile(r"(is used by (\S+)\.\d+\.[0-9a-f]{10}): scale its apps to 0 first")
@@ -151,4 +155,6 @@ class ExitCodes(click.Group):
         click.echo(f"hivemind: {as_typed(str(problem))}", err=True)
         if isinstance(problem, ApiError) and problem.status == 401:
             click.echo("hivemind: log in with `hivemind login`, or set HIVEMIND_TOKEN", err=True)
+        if isinstance(problem, UntrustedServer):
+            click.echo(_IF_UNTRUSTED, err=True)
         sys.exit(exit_code(problem))

@@ -86,15 +86,16 @@ def _registry(session: Session, credentials: Credentials) -> Iterator[RegistryLo
     """The login for a registry on loopback that stores images in the cluster."""
     from runtime.engine.registry_login import RegistryLogin
 
-    server = session.ask(_answering, anonymous=True) if len(session.servers) > 1 else session.servers[0]
-    address = _registry_here(server, credentials)
+    link = session.link
+    server = session.ask(_answering, anonymous=True) if len(link.servers) > 1 else link.servers[0]
+    address = _registry_here(server, credentials, link.ca)
     if address:
         given = credentials if isinstance(credentials, Basic) else Basic(TOKEN_USER, credentials.token)
         yield RegistryLogin(place=address, username=given.username, password=given.password, source="")
         return
     from hivemind.cli.registry_bridge import bridge
 
-    with bridge(server, credentials) as address:
+    with bridge(server, credentials, link.ca) as address:
         yield RegistryLogin(place=address, username="", password="", source="")
 
 
@@ -104,14 +105,14 @@ async def _answering(client: AsyncRequests) -> str:
     return client.server
 
 
-def _registry_here(server: str, credentials: Credentials) -> str:
+def _registry_here(server: str, credentials: Credentials, ca: str | None) -> str:
     """The address on loopback of the registry of the server's node, if that is this machine; otherwise ""."""
     from hivemind.client.plain import is_plain
-    from hivemind.client.trust import authorities
+    from hivemind.client.trust import trusted
 
-    if not is_plain([server]):
+    if not is_plain([server], ca):
         return ""
-    tls = authorities() if server.startswith("https:") else None
+    tls = trusted(ca) if server.startswith("https:") else None
     expected = _place_of(server, {"Authorization": credentials.header}, tls)
     address = expected.partition(" ")[0]
     # Without the credentials: the server may be reached by a tunnel, and another program may listen here.

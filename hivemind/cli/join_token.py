@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
 import click
 
+from hivemind.cli.exits import remark
+from hivemind.cli.install_source import find_source
 from hivemind.cli.output import show
 from hivemind.cli.session import Session, session_options
 from hivemind.cli.verbs import add_list, add_request
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
     "ID": "id",
@@ -28,8 +25,9 @@ _COLUMNS = {
 @click.group(invoke_without_command=True)
 @click.option("--once", is_flag=True, help="Create a token for one node, instead of printing the cluster's own.")
 @click.option("--ttl", help="The same for a token that expires after this time, such as 1h.")
+@click.option("--command", is_flag=True, help="Print the whole command that installs and joins another machine.")
 @session_options
-def token(session: Session, once: bool, ttl: str | None) -> None:
+def token(session: Session, once: bool, ttl: str | None, command: bool) -> None:
     """Print the token that new nodes need to join, or manage join tokens.
 
     \b
@@ -38,33 +36,37 @@ def token(session: Session, once: bool, ttl: str | None) -> None:
     hivemind cluster token --once --ttl 1h            one for a single node, which expires
     """
     subcommand = click.get_current_context().invoked_subcommand
-    if subcommand is not None and (once or ttl is not None):
-        raise click.UsageError(f"--once and --ttl do not go with {subcommand!r}")
+    if subcommand is not None and (once or command or ttl is not None):
+        raise click.UsageError(f"--once, --ttl and --command do not go with {subcommand!r}")
     if subcommand is None:
         if once or ttl is not None:
             body = {"expires_in": ttl, "uses": 1 if once else None}
             text = session.ask(lambda client: client.post("/cluster/join-tokens", body))["token"]
         else:
             text = session.ask(lambda client: client.get("/cluster/token"))["token"]
-        click.echo(text)
-        _explain(session, text)
+        click.echo(_install_command(session, text) if command else text)
+        if not command:
+            _explain(session, text)
 
 
 def _explain(session: Session, text: str) -> None:
     """Tells a person, but no script, how to use the token."""
-    if not sys.stdout.isatty():
-        return
+    if sys.stdout.isatty():
+        command = _install_command(session, text)
+        click.echo(f"\nTo install Hivemind on another machine and join it:\n\n    {command}", err=True)
 
-    async def own_address(client: AsyncRequests) -> str:
-        node_id = (await client.get("/cluster"))["node_id"]
-        return str((await client.get(f"/nodes/{node_id}"))["address"])
 
-    # The server may be a loopback address.
-    address, url = session.ask(own_address), urlsplit(session.servers[0])
-    host = f"[{address}]" if ":" in address else address
-    port = f":{url.port}" if url.port else ""
-    command = f"curl -fsS {url.scheme}://{host}{port}/install | sh -s -- --token {text}"
-    click.echo(f"\nTo install Hivemind on another machine and join it:\n\n    {command}", err=True)
+def _install_command(session: Session, text: str) -> str:
+    """The command that installs Hivemind on another machine and joins it with the token `text`."""
+    source = session.ask(find_source)
+    if source.public_key_pin is not None:
+        # -k skips only the check of the CA, which the new machine does not know. curl always checks the pin.
+        options = f"-fsSk --pinnedpubkey {source.public_key_pin}"
+    else:
+        options = "-fsS"
+        if source.url.startswith("http:"):
+            remark("warning: this node speaks no TLS, so others on the network can change the install script")
+    return f"curl {options} {source.url}/install | sh -s -- --token {text}"
 
 
 @token.command()

@@ -6,10 +6,10 @@ import shlex
 import subprocess
 import sys
 from typing import TYPE_CHECKING, Any
-from urllib.parse import urlsplit
 
 import click
 
+from hivemind.cli.install_source import InstallSource, find_source
 from hivemind.cli.session import Session, session_options
 
 if TYPE_CHECKING:
@@ -40,18 +40,16 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
     if destination.startswith("-"):
         raise click.UsageError(f"expected [USER@]HOST, got {destination!r}")
 
-    async def prepare(client: AsyncRequests) -> tuple[dict[str, Any], dict[str, Any]]:
-        own = await client.get(f"/nodes/{(await client.get('/cluster'))['node_id']}")
+    async def prepare(client: AsyncRequests) -> tuple[InstallSource, dict[str, Any]]:
+        source = await find_source(client)
         body = {"expires_in": _LIFETIME, "uses": 1, "description": f"node add {destination}"[:200]}
-        return own, await client.post("/cluster/join-tokens", body)
+        return source, await client.post("/cluster/join-tokens", body)
 
-    node, token = session.ask(prepare)
-    host = f"[{node['address']}]" if ":" in node["address"] else node["address"]
-    server = f"{urlsplit(session.servers[0]).scheme}://{host}:{node['api_port']}"
+    source, token = session.ask(prepare)
     options = [*(("-p", str(port)) if port else ()), *(("-i", identity) if identity else ())]
     # By standard input, so that no list of processes shows the token.
     text = _CHECKS + f"HIVEMIND_JOIN_TOKEN={shlex.quote(token['token'])}\nexport HIVEMIND_JOIN_TOKEN\n"
-    text += script(server, f"{host}:{node['peer_port']}")
+    text += script(source.url, source.join)
     command = ["ssh", *options, "--", destination, "sudo -n sh -s" if sudo else "sh -s"]
     try:
         done = subprocess.run(command, input=text.encode(), check=False)

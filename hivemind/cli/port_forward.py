@@ -103,7 +103,9 @@ async def _connection(session: Session, name: str, port: int, local: trio.Socket
     from hivemind.exception_groups import first_error
 
     try:
-        opened = open_port(session.servers, session.credentials, name, port, namespace=session.namespace)
+        opened = open_port(
+            session.link.servers, session.credentials, name, port, namespace=session.namespace, ca=session.link.ca
+        )
         async with opened as remote, trio.open_nursery() as nursery:
 
             async def send() -> None:

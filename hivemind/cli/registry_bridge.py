@@ -26,17 +26,17 @@ _RETURNED = frozenset({"content-type", "location", "range", "docker-content-dige
 
 
 @contextmanager
-def bridge(server: str, credentials: Credentials) -> Iterator[str]:
-    """The address of the registry, which runs in a thread until the end of the block."""
+def bridge(server: str, credentials: Credentials, ca: str | None) -> Iterator[str]:
+    """The address of the registry, which runs in a thread until the end of the block. `ca` is as for `Client`."""
     with start_blocking_portal("trio") as portal:
-        running, address = portal.start_task(_serve, server, credentials)
+        running, address = portal.start_task(_serve, server, credentials, ca)
         try:
             yield str(address)
         finally:
             running.cancel()
 
 
-async def _serve(server: str, credentials: Credentials, *, task_status: trio.TaskStatus[str]) -> None:
+async def _serve(server: str, credentials: Credentials, ca: str | None, *, task_status: trio.TaskStatus[str]) -> None:
     try:
         listeners = await trio.open_tcp_listeners(_PORT, host="127.0.0.1")
     except OSError:
@@ -44,7 +44,7 @@ async def _serve(server: str, credentials: Credentials, *, task_status: trio.Tas
     async with httpx2.AsyncClient(
         base_url=server,
         headers={"Authorization": credentials.header},
-        verify=trusted_by_clients_of([server]),
+        verify=trusted_by_clients_of([server], ca),
         timeout=httpx2.Timeout(None, connect=5.0),
     ) as cluster:
         task_status.started(f"127.0.0.1:{listeners[0].socket.getsockname()[1]}")

@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hivemind.cli.contexts import find, load, saved_token
+from hivemind.cli.link import Link, find_link
 from hivemind.client import Basic, Token
 
 if TYPE_CHECKING:
@@ -33,7 +34,7 @@ TYPED = "hivemind.typed"
 """The key in click's `meta` of the words that the user typed."""
 
 
-class Session(Struct, frozen=True):
+class Session(Struct, frozen=True, dict=True):
     """The options that all commands share.
 
     Attributes:
@@ -42,6 +43,7 @@ class Session(Struct, frozen=True):
         output: `table`, `json`, `yaml`, or one of `TEMPLATES` with its fields.
         namespace: the namespace of new resources, and of names without a namespace.
         namespace_by_flag: whether `namespace` comes from --namespace, and not from HIVEMIND_NAMESPACE.
+        given_link: replaces the link that follows from the saved contexts.
     """
 
     server: str
@@ -50,6 +52,7 @@ class Session(Struct, frozen=True):
     namespace: str | None = None
     namespace_by_flag: bool = False
     server_is_given: bool = True
+    given_link: Link | None = None
 
     @property
     def credentials(self) -> Credentials | None:
@@ -66,11 +69,18 @@ class Session(Struct, frozen=True):
     def servers(self) -> list[str]:
         return [server.strip() for server in self.server.split(",") if server.strip()]
 
+    @functools.cached_property
+    def link(self) -> Link:
+        """The URLs and the CA for all connections to the cluster. Raises as `find_link`."""
+        credentials = self.credentials
+        return self.given_link or find_link(self.servers, credentials.token if isinstance(credentials, Token) else None)
+
     def client(self, *, anonymous: bool = False) -> Client:
         # Imported here, like trio below, so that `--help` does not wait for them.
         from hivemind.client import Client
 
-        return Client(*self.servers, credentials=None if anonymous else self.credentials, namespace=self.namespace)
+        credentials = None if anonymous else self.credentials
+        return Client(*self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca)
 
     def of_spec(self, spec: Mapping[str, Any]) -> Session:
         """The session for requests about the resource that `spec` describes.
@@ -92,10 +102,12 @@ class Session(Struct, frozen=True):
         """
         from hivemind.client.plain import PlainClient, finished, is_plain
 
-        if not is_plain(self.servers):
+        if not is_plain(self.link.servers, self.link.ca):
             return self.run(work, anonymous=anonymous)
         credentials = None if anonymous else self.credentials
-        with PlainClient(*self.servers, credentials=credentials, namespace=self.namespace) as client:
+        with PlainClient(
+            *self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca
+        ) as client:
             return finished(work(client))
 
     def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:

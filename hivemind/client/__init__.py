@@ -12,6 +12,11 @@ with SyncClient("http://10.0.0.1:4483") as client:
     for app in client.apps(sort="created_at").items:
         …
 
+With the cluster's CA, a client uses TLS and accepts only the cluster's nodes:
+
+ca = fetch_ca("https://10.0.0.1:4483", fingerprint="l3jv…")  # as `hivemind admin ca --fingerprint` prints it
+client = SyncClient("https://10.0.0.1:4483", "https://10.0.0.2:4483", ca=ca)
+
 A failed request is repeated at the next server. Writes carry an Idempotency-Key, so a repeated one takes effect once.
 
 An update replaces a whole spec. To change one setting, change the spec that the cluster has; settings that only a newer
@@ -25,7 +30,7 @@ plain.py        a client for short commands, with http_connection.py: its socket
 _async/         the operations and the transport; _sync/: the same for `SyncClient`, generated from it
 models/         the types of the answers
 specs.py        what can be deployed or run
-credentials.py  tokens and passwords; trust.py: accepted certificates
+credentials.py  tokens and passwords; trust.py: accepted certificates; pinning.py: those of one cluster's nodes
 address.py      URLs and their queries; named_paths.py: where they have a namespace
 failover.py     whether, where and when a failed request is tried again; pause.py: waits for that
 answers.py      decodes answers; sse.py: Server-Sent Events; multiplexed.py: streams of stdout and stderr
@@ -40,12 +45,13 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 from hivemind.client.credentials import Basic, Credentials, Token
-from hivemind.client.errors import ApiError, ClientError, ServerUnreachable, UnexpectedAnswer
+from hivemind.client.errors import ApiError, ClientError, ServerUnreachable, UnexpectedAnswer, UntrustedServer
 
 if TYPE_CHECKING:
     from hivemind.client.answers import Response
     from hivemind.client.client import Client
     from hivemind.client.models import Page
+    from hivemind.client.pinning import fetch_ca
     from hivemind.client.sse import ClientEvent
     from hivemind.client.sync_client import SyncClient
 
@@ -62,6 +68,8 @@ __all__ = [
     "SyncClient",
     "Token",
     "UnexpectedAnswer",
+    "UntrustedServer",
+    "fetch_ca",
 ]
 
 _MODULES = {
@@ -70,6 +78,7 @@ _MODULES = {
     "ClientEvent": "sse",
     "Page": "models",
     "Response": "answers",
+    "fetch_ca": "pinning",
 }
 
 

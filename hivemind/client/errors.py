@@ -2,6 +2,7 @@
 
 ClientError
 ├── ServerUnreachable   no server answered
+│   └── UntrustedServer one answered, but did not prove that it is a node of the pinned cluster
 ├── UnexpectedAnswer    the answer does not fit its model
 └── ApiError            the API answered with an error: status, code and message
 """
@@ -23,6 +24,27 @@ class ServerUnreachable(ClientError):
     def __init__(self, message: str, *, refused: bool = False) -> None:
         super().__init__(message)
         self.refused = refused
+
+
+class UntrustedServer(ServerUnreachable):
+    """The server did not prove that it is a node of the cluster whose CA is pinned. It has received no request."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, refused=True)
+
+
+def untrusted(server: str, error: BaseException) -> UntrustedServer | None:
+    """The error for a failed connection to a pinned cluster; None unless the TLS handshake was the cause."""
+    import ssl
+
+    cause: BaseException | None = error
+    while cause is not None and not isinstance(cause, ssl.SSLError):
+        cause = cause.__cause__ or cause.__context__
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        return UntrustedServer(f"{server} has no valid certificate of the pinned CA: {cause.verify_message}")
+    if cause is not None and cause.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
+        return UntrustedServer(f"{server} speaks no TLS, and a pinned cluster is never asked by plain HTTP")
+    return None
 
 
 def perhaps_tls(server: str, reason: str) -> str:

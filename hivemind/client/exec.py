@@ -5,9 +5,9 @@ The first byte of a binary message is the channel. Text messages are JSON. See a
 
 from __future__ import annotations
 
-import ssl
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from urllib.parse import urlsplit
 
 import msgspec
 import trio
@@ -16,7 +16,8 @@ from trio_websocket import ConnectionClosed, ConnectionRejected, HandshakeError,
 
 from hivemind.client.address import address, path_part
 from hivemind.client.credentials import Credentials
-from hivemind.client.errors import ApiError, ServerUnreachable
+from hivemind.client.errors import ApiError, ServerUnreachable, untrusted
+from hivemind.client.trust import trusted, urls_for
 
 CONNECT_TIMEOUT_S = 10.0
 _TOO_MANY_REQUESTS = 429
@@ -100,12 +101,13 @@ async def open_exec(
     env: Mapping[str, str] = {},
     user: str | None = None,
     workdir: str | None = None,
+    ca: str | None = None,
 ) -> AsyncIterator[ExecSession]:
     """Start `command` through the first of `servers` that answers. Leaving the context closes the connection.
 
     With `size` the command gets a terminal of that size. `container` names an init container or a sidecar.
     `namespace` is that of a short `container_id`, such as ``web-1``. `user` and `workdir` are by default those of the
-    container.
+    container. `ca` pins the cluster, as for `Client`.
 
     Raises:
         ApiError: the API refused.
@@ -119,7 +121,7 @@ async def open_exec(
     if size is not None:
         query |= {"tty": "true", "columns": str(size.columns), "rows": str(size.rows)}
     path = address("", f"/containers/{path_part(container_id)}/exec", query, namespace)
-    async with _opened(servers, credentials, path) as session:
+    async with _opened(servers, credentials, path, ca) as session:
         yield session
 
 
@@ -130,47 +132,66 @@ def open_port(
     port: int,
     *,
     namespace: str | None = None,
+    ca: str | None = None,
 ) -> AbstractAsyncContextManager[ExecSession]:
     """Connect to a TCP port of a container. The session's stdin goes to the port, and its stdout comes from there.
 
     The arguments and errors are those of `open_exec`.
     """
     path = f"/containers/{path_part(container_id)}/port-forward"
-    return _opened(servers, credentials, address("", path, {"port": str(port)}, namespace))
+    return _opened(servers, credentials, address("", path, {"port": str(port)}, namespace), ca)
 
 
 @asynccontextmanager
-async def _opened(servers: Sequence[str], credentials: Credentials | None, path: str) -> AsyncIterator[ExecSession]:
+async def _opened(
+    servers: Sequence[str], credentials: Credentials | None, path: str, ca: str | None
+) -> AsyncIterator[ExecSession]:
+    servers = urls_for(servers, ca)
     problem: Exception | None = None
     give_up_at, left = trio.current_time() + _RETRY_FOR_S, list(servers)
     # The loop also takes the servers that are added meanwhile.
     for server in left:
         async with AsyncExitStack() as stack:
             try:
-                socket = await stack.enter_async_context(_connected(server, path, credentials))
+                if ca is not None:
+                    await _verify(server, ca)
+                socket = await stack.enter_async_context(_connected(server, path, credentials, ca))
             except ConnectionRejected as rejected:
                 if rejected.status_code == _TOO_MANY_REQUESTS and trio.current_time() < give_up_at:
                     await trio.sleep(_PAUSE_S)
                     left.append(server)
                     continue
                 raise _refusal(rejected) from None
-            except (OSError, HandshakeError) as error:
-                problem = error
+            except (OSError, HandshakeError, trio.BrokenResourceError, trio.TooSlowError) as error:
+                problem = (None if ca is None else untrusted(server, error)) or error
                 continue
             yield ExecSession(socket)
             return
+    if isinstance(problem, ServerUnreachable):
+        raise problem
     reason = str(problem) or "the connection was refused"
     raise ServerUnreachable(f"none of the servers {', '.join(servers)} answers: {reason}")
 
 
+async def _verify(server: str, ca: str) -> None:
+    """Try a TLS handshake, because trio-websocket hides why its own has failed, and leaves the socket open.
+
+    Raises OSError, trio.BrokenResourceError, trio.TooSlowError.
+    """
+    url = urlsplit(server)
+    with trio.fail_after(CONNECT_TIMEOUT_S):
+        async with await trio.open_tcp_stream(url.hostname or "", url.port or 443) as stream:
+            await trio.SSLStream(stream, trusted(ca)).do_handshake()
+
+
 def _connected(
-    server: str, path: str, credentials: Credentials | None
+    server: str, path: str, credentials: Credentials | None, ca: str | None
 ) -> AbstractAsyncContextManager[WebSocketConnection]:
     secure, _, rest = server.rstrip("/").removesuffix("/api").partition("://")
     headers = [] if credentials is None else [(b"Authorization", credentials.header.encode())]
     return open_websocket_url(
         f"{'wss' if secure == 'https' else 'ws'}://{rest}{path}",
-        ssl_context=ssl.create_default_context() if secure == "https" else None,
+        ssl_context=trusted(ca) if secure == "https" else None,
         extra_headers=headers,
         connect_timeout=CONNECT_TIMEOUT_S,
     )

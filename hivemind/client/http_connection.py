@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -47,7 +48,7 @@ class HttpConnection:
         if parts.scheme == "unix":
             self._socket = _connected_to_file(parts.path, timeout_s)
         else:
-            self._socket = _connected(host, parts.port or (443 if parts.scheme == "https" else 80), timeout_s)
+            self._socket = connect_to(host, parts.port or (443 if parts.scheme == "https" else 80), timeout_s)
         if parts.scheme == "https":
             assert tls is not None
             try:
@@ -101,7 +102,15 @@ class HttpConnection:
         return event
 
 
-def _connected(host: str, port: int, timeout_s: float) -> socket.socket:
+def has_proxy() -> bool:
+    """Whether the environment names a proxy, which `HttpConnection` would not use."""
+    return any(
+        value and name.lower().endswith("_proxy") and name.lower() != "no_proxy" for name, value in os.environ.items()
+    )
+
+
+def connect_to(host: str, port: int, timeout_s: float) -> socket.socket:
+    """Open a TCP connection to the first address of `host` that answers. Raises Unconnected."""
     try:
         # As bytes, since Python imports its tables for international names for any text.
         found = socket.getaddrinfo(host.encode("ascii"), port, type=socket.SOCK_STREAM)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import time
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterator, Mapping, Sequence
@@ -18,9 +17,9 @@ from hivemind.client._async.output import AsyncPieces
 from hivemind.client._async.requests import CONNECT_TIMEOUT_S, AsyncRequests
 from hivemind.client.address import address
 from hivemind.client.answers import Answer, checked
-from hivemind.client.errors import ServerUnreachable, perhaps_tls
-from hivemind.client.http_connection import HttpConnection, Unconnected
-from hivemind.client.trust import are_known, authorities
+from hivemind.client.errors import ServerUnreachable, perhaps_tls, untrusted
+from hivemind.client.http_connection import HttpConnection, Unconnected, has_proxy
+from hivemind.client.trust import are_known, trusted
 
 if TYPE_CHECKING:
     import ssl
@@ -32,16 +31,14 @@ _GZIP = 31
 """zlib's number for the format."""
 
 
-def is_plain(servers: Sequence[str]) -> bool:
+def is_plain(servers: Sequence[str], ca: str | None = None) -> bool:
     """Whether `PlainClient` can reach `servers`. Proxies and rare forms of URLs need `Client`."""
-    if any(
-        value and name.lower().endswith("_proxy") and name.lower() != "no_proxy" for name, value in os.environ.items()
-    ):
+    if has_proxy():
         return False
     urls = [urlsplit(server) for server in servers]
     if not all(url.netloc.isascii() and "@" not in url.netloc for url in urls):
         return False
-    return all(url.scheme == "http" for url in urls) or are_known()
+    return ca is not None or all(url.scheme == "http" for url in urls) or are_known()
 
 
 def finished(work: Coroutine[Any, Any, T]) -> T:
@@ -113,7 +110,7 @@ class PlainClient(AsyncRequests):
         if self._connection is None or self._connected_to != server or not self._connection.is_reusable:
             self._disconnect()
             if self._tls is None and server.lower().startswith("https:"):
-                self._tls = authorities()
+                self._tls = trusted(self._ca)
             self._connection, self._connected_to = HttpConnection(server, CONNECT_TIMEOUT_S, self._tls), server
         return self._connection
 
@@ -129,6 +126,8 @@ class PlainClient(AsyncRequests):
             yield
         except (OSError, h11.ProtocolError) as error:
             self._disconnect()
+            if self._ca is not None and (refusal := untrusted(server, error)) is not None:
+                raise refusal from error
             reason = str(error) or type(error).__name__
             if isinstance(error, h11.ProtocolError):
                 reason = perhaps_tls(server, reason)

@@ -12,16 +12,36 @@ if TYPE_CHECKING:
     import ssl
 
 
-def trusted_by_clients_of(servers: Sequence[str]) -> bool | ssl.SSLContext:
-    """The argument `verify` of httpx: `authorities`, or none if no server uses TLS.
+def trusted_by_clients_of(servers: Sequence[str], ca: str | None = None) -> bool | ssl.SSLContext:
+    """The argument `verify` of httpx: the pinned `ca`, else `authorities`, or none if no server uses TLS.
 
     Loading those of the system takes 30 ms of CPU, a third of the cost of a command such as `hivemind node ls`.
     """
     import ssl
 
+    if ca is not None:
+        return trusted(ca)
     if any(server.lower().startswith("https:") for server in servers):
         return authorities() if are_known() else True
     return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+
+
+def trusted(ca: str | None) -> ssl.SSLContext:
+    """Trusts the nodes of the cluster whose CA is `ca` (PEM), or without one `authorities`. Raises ClientError."""
+    if ca is None:
+        return authorities()
+    from hivemind.client.pinning import pinned_context
+
+    return pinned_context(ca)
+
+
+def urls_for(servers: Sequence[str], ca: str | None) -> Sequence[str]:
+    """The URLs that a client uses. With a pinned `ca`, all of them have TLS, so that no failover loses it."""
+    if ca is None:
+        return servers
+    from hivemind.client.pinning import secured
+
+    return [secured(server) for server in servers]
 
 
 def are_known() -> bool:

@@ -1,13 +1,15 @@
 #!/bin/sh
 # Installs Hivemind on this machine, or upgrades or removes it. Every node serves this script with its own address:
 #
-#   curl -fsS http://NODE:4483/install | sh -s -- --token TOKEN
+#   curl -fsSk --pinnedpubkey PIN https://NODE:4483/install | sh -s -- --token TOKEN
 #
+# `hivemind cluster token` on a node prints this command.
 # @…@ is replaced by the node. Everything is in functions, so that a download that breaks off does nothing.
 set -eu
 
 server='@SERVER@'
 join='@JOIN@'
+ca='@CA@'
 folder=/usr/local/lib/hivemind
 link=/usr/local/bin/hivemind
 settings=/etc/hivemind/config.yaml
@@ -171,7 +173,7 @@ install_program() {
 }
 
 unpack() {
-  HIVEMIND_JOIN_TOKEN=$token "$python" - "$@" <<'END_OF_PYTHON'
+  HIVEMIND_JOIN_TOKEN=$token HIVEMIND_CA=$ca "$python" - "$@" <<'END_OF_PYTHON'
 @UNPACK@
 END_OF_PYTHON
 }

@@ -6,13 +6,14 @@ from functools import cache
 from importlib.resources import files
 
 
-def script(server: str = "", join: str = "") -> str:
+def script(server: str = "", join: str = "", ca: str = "") -> str:
     """
     Args:
         server: the address of the node that gives the program; empty if the user names a source.
         join: HOST:PORT of the member that admits new nodes.
+        ca: the cluster's CA certificate (PEM), by which the script verifies that node.
     """
-    return _template().replace("@SERVER@", server).replace("@JOIN@", join)
+    return _template().replace("@SERVER@", server).replace("@JOIN@", join).replace("@CA@", ca)
 
 
 @cache

@@ -6,13 +6,15 @@
 
 It prints the program's folder, which is below FOLDER and new unless this program was there already.
 
-With a join token in HIVEMIND_JOIN_TOKEN, the node must prove that its cluster knows the token: by a keyed hash
-(HMAC-SHA-256) over the archive and a random nonce. So nobody between the two can exchange the program, even on a plain
-connection.
+The download uses TLS, and pins the cluster's CA: the certificate in HIVEMIND_CA, or the one whose fingerprint is in the
+join token in HIVEMIND_JOIN_TOKEN. With a token, the node must also prove that its cluster knows the token: by a keyed
+hash (HMAC-SHA-256) over the archive and a random nonce. So nobody between the two can exchange the program, even if the
+node is older and speaks no TLS. The token itself is never sent.
 """
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import hmac
 import io
@@ -21,18 +23,23 @@ import os
 import re
 import secrets
 import shutil
+import socket
 import ssl
 import subprocess
 import sys
 import sysconfig
 import tarfile
 import urllib.error
+import urllib.parse
 import urllib.request
 from pathlib import Path, PurePosixPath
 from typing import Any
 
 PROOF_HEADER = "Hivemind-Proof"
+API_NAME = "api._hivemind"
+"""As in `hivemind.client.pinning`, which this module cannot import."""
 _TIMEOUT_S = 120.0
+_HANDSHAKE_S = 10.0
 
 
 class InstallError(Exception):
@@ -47,18 +54,59 @@ def proof(secret_hash: str, *, nonce: str, digest: str) -> str:
     return hmac.new(secret_hash.encode(), f"hivemind program 1 {nonce} {digest}".encode(), "sha256").hexdigest()
 
 
-def download(server: str, token: str) -> bytes:
-    """Raises InstallError."""
-    nonce = secrets.token_hex(16)
-    # The proof is worth more than a certificate of a CA that this machine does not know yet.
-    context = ssl._create_unverified_context() if token else None
+class _PinnedContext(ssl.SSLContext):
+    """Verifies the name that only the APIs of nodes have, in place of the host's."""
+
+    def wrap_socket(self, sock: socket.socket, *args: Any, **options: Any) -> ssl.SSLSocket:
+        return super().wrap_socket(sock, *args, **{**options, "server_hostname": API_NAME})
+
+
+def _find_ca(server: str, token: str) -> str:
+    """The CA certificate (PEM) that `server` presents, if it has the token's fingerprint; otherwise ""."""
+    url, context = urllib.parse.urlsplit(server), _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
-        with urllib.request.urlopen(
-            f"{server}/install/program?nonce={nonce}", timeout=_TIMEOUT_S, context=context
-        ) as answer:
+        with socket.create_connection((url.hostname, url.port or 443), _HANDSHAKE_S) as plain:
+            tls: Any = context.wrap_socket(plain)
+            with tls:
+                # Before Python 3.13, only the inner object has this method.
+                chain: list[str] = [each.public_bytes() for each in tls._sslobj.get_unverified_chain() or ()]
+    except (OSError, ValueError):
+        return ""
+    for pem in chain:
+        digest = hashlib.sha256(ssl.PEM_cert_to_DER_cert(pem)).digest()
+        if f".{base64.b32encode(digest).decode().rstrip('=').lower()}." in token:
+            return pem
+    return ""
+
+
+def _open(server: str, path: str, token: str, ca: str) -> Any:
+    """The answer to a GET. Raises OSError."""
+    if ca := ca or (token and _find_ca(server, token)):
+        pinned = _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
+        pinned.load_verify_locations(cadata=ca)
+        try:
+            return urllib.request.urlopen(f"https:{server.partition(':')[2]}{path}", timeout=_TIMEOUT_S, context=pinned)
+        except urllib.error.URLError as error:
+            # A proxy before the node has a certificate of another CA.
+            if not (server.startswith("https:") and isinstance(error.reason, ssl.SSLCertVerificationError)):
+                raise
+    if server.startswith("http:"):
+        checked = "the join token proves it" if token else "nothing proves that it is the cluster's"
+        print(f"warning: the program comes without TLS; {checked}", file=sys.stderr)
+    # The proof is worth more than a certificate of a CA that this machine does not know.
+    context = ssl._create_unverified_context() if token else None
+    return urllib.request.urlopen(f"{server}{path}", timeout=_TIMEOUT_S, context=context)
+
+
+def download(server: str, token: str, ca: str = "") -> bytes:
+    """Get the program's archive. `ca` is the cluster's CA certificate (PEM), if known. Raises InstallError."""
+    nonce = secrets.token_hex(16)
+    try:
+        with _open(server, f"/install/program?nonce={nonce}", token, ca) as answer:
             data: bytes = answer.read()
             proofs = (answer.headers.get(PROOF_HEADER) or "").split()
-    except (OSError, urllib.error.HTTPError) as error:
+    except OSError as error:
         raise InstallError(f"{server} does not give the program: {error}") from error
     if token:
         secret_hash = hashlib.sha256(token.strip().rpartition(".")[2].encode()).hexdigest()
@@ -151,8 +199,9 @@ def _make_command(new: Path, home: Path) -> None:
 def main() -> None:
     folder, source = sys.argv[1:]
     token = os.environ.get("HIVEMIND_JOIN_TOKEN", "")
+    ca = os.environ.get("HIVEMIND_CA", "")
     try:
-        data = download(source, token) if source.startswith(("http://", "https://")) else Path(source).read_bytes()
+        data = download(source, token, ca) if source.startswith(("http://", "https://")) else Path(source).read_bytes()
         print(unpack(data, Path(folder)))
     except (InstallError, OSError) as error:
         sys.exit(f"error: {error}")

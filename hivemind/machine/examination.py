@@ -52,6 +52,7 @@ async def examine(config: DaemonConfig) -> list[Finding]:
     overlay = await _overlay(config, docker, running=running is not None)
     return [
         *(_running(running) if running is not None else await trio.to_thread.run_sync(_ports, config)),
+        findings.tls(config.tls, config.bind, has_certificate=config.tls_cert is not None),
         *engine_findings,
         *overlay,
         *await trio.to_thread.run_sync(_firewall, config, docker),
@@ -218,7 +219,7 @@ async def _clocks(config: DaemonConfig) -> dict[str, float]:
 def _ahead_s(host: str, config: DaemonConfig) -> float | None:
     """None where no API answers."""
     connection = HTTPConnection(host, config.api_port, timeout=_ANSWER_S)
-    if config.own_url.startswith("https:"):
+    if config.public_scheme == "https":
         # Only the time is read, and a clock that is wrong makes certificates invalid.
         context = ssl._create_unverified_context()
         connection = HTTPSConnection(host, config.api_port, timeout=_ANSWER_S, context=context)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
+from ipaddress import ip_address
 
 from msgspec import Struct
 
@@ -43,6 +44,21 @@ class Finding(Struct, frozen=True):
     level: Level
     text: str
     advice: str = ""
+
+
+def tls(setting: str, bind: str, *, has_certificate: bool) -> Finding:
+    """Whether credentials can travel to the API in clear text. `setting` is the value of `tls`."""
+    if has_certificate or setting == "auto":
+        return Finding("tls", Level.OK, "the API speaks only TLS")
+    if setting == "required":
+        return Finding("tls", Level.OK, "the API refuses plain HTTP from other machines")
+    if ip_address(bind).is_loopback:
+        return Finding("tls", Level.OK, "the API listens only on loopback")
+    if setting == "off":
+        text = "the API speaks no TLS: passwords, tokens and secrets travel in clear text"
+        return Finding("tls", Level.NOTE, text, "remove `tls: off`, and log in again")
+    text = "the API speaks TLS, but browsers and programs that use http:// send their credentials in clear text"
+    return Finding("tls", Level.NOTE, text, "once all of them use https://, set `tls: required`")
 
 
 def ports(taken: Mapping[Port, str], wanted: Mapping[Port, str]) -> list[Finding]:

@@ -94,7 +94,7 @@ class CloudParts:
             LeaderRaft(core.raft),
             self._drivers.types,
             key=keys.of_fingerprints,
-            scheme=core.config.own_url.partition(":")[0],
+            scheme=core.config.public_scheme,
             cpu_use=lambda: cpu_use_of(membership),
             now_s=time.time,
         )

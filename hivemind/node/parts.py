@@ -36,7 +36,7 @@ from hivemind.api_server.installer import Installer
 from hivemind.api_server.nodes import ApiNodes
 from hivemind.api_server.planning import Planner
 from hivemind.api_server.server import ApiServer
-from hivemind.api_server.tls import OwnCertificate
+from hivemind.api_server.tls import ApiCertificates
 from hivemind.api_server.upkeep import Upkeep
 from hivemind.certificates.uploads import Uploads
 from hivemind.cloud.gateway import CloudProviders
@@ -442,7 +442,7 @@ class Parts:
                 member_keys=member_keys,
                 rotate_member_key=self.member_key_rotation.rotate,
             ),
-            OwnCertificate(config, node_id, machine, member_keys) if config.tls == "auto" else None,
+            ApiCertificates(config, core.identity, machine, member_keys) if config.speaks_tls else None,
             self.images.registry,
         )
 
@@ -681,7 +681,8 @@ def _api_deps(
             requests_per_ip_per_minute=None if limits is None else limits.per_address_per_minute,
             requests_per_user_per_hour=None if limits is None else limits.per_user_per_hour,
             trusted_proxies=config.trusted_proxies,
-            scheme=config.own_url.partition(":")[0],
+            scheme=config.public_scheme,
+            requires_tls=config.tls == "required",
             cors_origins=config.cors_origins,
         ),
     )

@@ -23,6 +23,12 @@ def typed(machine: Machine, command: str, **words: str) -> str:
     return machine.shell(command)
 
 
+def pinned(first: Machine) -> dict[str, str]:
+    """The words of the pages' install commands, for the machine `first`, where somebody has logged in."""
+    words = first.shell("hivemind cluster token --command").split()
+    return {"FIRST": first.address, "PIN": words[words.index("--pinnedpubkey") + 1]}
+
+
 def build_package() -> Path:
     """The Debian package of this checkout. Skips the test where the machines cannot run."""
     if (reason := why_no_debian()) is not None:

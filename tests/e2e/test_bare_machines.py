@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.installing import build_package, typed
+from tests.e2e.installing import build_package, pinned, typed
 from tests.lab.debian import DebianLab, Machine
 from tests.support.constant_requests import Requests
 from tests.support.images import write_busybox_archive
@@ -60,8 +60,8 @@ def test_from_nothing_to_a_container_on_three_machines(package: Path, lab: Debia
     typed(first, "hivemind login", login=f"login --password {password}")
     token = typed(first, "hivemind cluster token")
 
-    command = "curl -fsS http://FIRST:4483/install | sh -s -- --token hm1.l3jv…"
-    words = {"FIRST": first.address, "hm1.l3jv…": token}
+    command = "curl -fsSk --pinnedpubkey PIN https://FIRST:4483/install | sh -s -- --token hm1.l3jv…"
+    words = {**pinned(first), "hm1.l3jv…": token}
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda machine: typed(machine, command, **words), others))
     typed(first, "hivemind wait --nodes 3")
@@ -86,7 +86,7 @@ def test_an_upgrade_fails_no_request(package: Path, lab: DebianLab, tmp_path: Pa
         typed(first, "apt install ./hivemind_NEW_amd64.deb", **{"apt install": "apt-get install -y"})
         typed(first, "hivemind wait --nodes 3")
         for machine in others:
-            typed(machine, "curl -fsS http://FIRST:4483/install | sh", FIRST=first.address)
+            typed(machine, "curl -fsSk --pinnedpubkey PIN https://FIRST:4483/install | sh", **pinned(first))
             typed(first, "hivemind wait --nodes 3")
     assert {machine.shell("hivemind --version") for machine in lab.machines} == {"9.9.9"}
     assert requests.answers.total() > 100
@@ -98,8 +98,8 @@ def test_an_uninstalled_machine_has_left_the_cluster(lab: DebianLab) -> None:
     # The login is at another node than the one that leaves.
     password = first.shell("journalctl -u hivemind | grep 'Admin password'").split()[-1]
     last.shell(f"hivemind login --server http://{first.address}:4483 --password {password}")
-    words = {"FIRST": first.address, "--uninstall": "--purge"}
-    typed(last, "curl -fsS http://FIRST:4483/install | sh -s -- --uninstall", **words)
+    words = {**pinned(first), "--uninstall": "--purge"}
+    typed(last, "curl -fsSk --pinnedpubkey PIN https://FIRST:4483/install | sh -s -- --uninstall", **words)
     assert len(first.shell("hivemind node ls --no-headers").splitlines()) == 2
     assert last.shell("docker ps -aq; ls -d /etc/hivemind /var/lib/hivemind /usr/local/lib/hivemind", check=False) == ""
 
@@ -146,12 +146,17 @@ def test_a_cluster_without_most_of_its_machines_is_recovered(lab: DebianLab) -> 
     typed(first, "hivemind admin recover --from /var/lib/hivemind", **{"hivemind admin": "echo y | hivemind admin"})
     typed(first, "systemctl start hivemind")
     first.shell("hivemind wait --nodes 1")
-    words = {"FIRST": first.address}
-    typed(second, "curl -fsS http://FIRST:4483/install | sh -s -- --purge --force", **words)
+    words = pinned(first)
+    typed(second, "curl -fsSk --pinnedpubkey PIN https://FIRST:4483/install | sh -s -- --purge --force", **words)
     clear = "docker ps -aq --filter label=hivemind.cluster | xargs -r docker rm -f"
     typed(second, clear)
     token = first.shell("hivemind cluster token").split()[0]
-    typed(second, "curl -fsS http://FIRST:4483/install | sh -s -- --token hm1.l3jv…", **words, **{"hm1.l3jv…": token})
+    typed(
+        second,
+        "curl -fsSk --pinnedpubkey PIN https://FIRST:4483/install | sh -s -- --token hm1.l3jv…",
+        **words,
+        **{"hm1.l3jv…": token},
+    )
     first.shell("hivemind wait --nodes 2")
     lost = first.shell("hivemind node ls -q -f status=lost").split()
     assert lost

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import os
+import re
+import socket
 import ssl
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -17,12 +20,15 @@ import pytest
 from hivemind.api_server import certificate
 from hivemind.api_server.certificate import CertificateFiles
 from hivemind.cli.exits import Exit
+from hivemind.client import SyncClient, fetch_ca
 from hivemind.peer.ca import ClusterCA, make_csr, make_key
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
 from tests.support.addresses import free_addresses
-from tests.support.cluster import API_PORT, PEER_PORT, Node
+from tests.support.cluster import API_PORT, PEER_PORT, Cluster, Node
 from tests.support.waiting import wait_until
+
+CURL_WRONG_PIN = 90
 
 
 @pytest.fixture
@@ -99,6 +105,8 @@ def test_the_cluster_ca_issues_a_certificate_that_clients_can_verify(tmp_path: P
     assert ca.returncode == 0, ca.stderr
     wait_until(lambda: health(founder, trusting(ca.stdout)) == 200, 30, "it answers", errors=(httpx2.TransportError,))
     assert refused(founder, ssl.create_default_context())
+    with pytest.raises(httpx2.TransportError):
+        httpx2.get(f"{founder.url}/api/health", trust_env=False)
     (tmp_path / "ca.pem").write_text(ca.stdout)
     server = {"HIVEMIND_SERVER": f"https://{founder.address}:{API_PORT}"}
     trusted = {"SSL_CERT_FILE": str(tmp_path / "ca.pem"), **server}
@@ -120,11 +128,45 @@ def hivemind(*arguments: str, **environment: str) -> subprocess.CompletedProcess
 def test_the_page_of_the_manual(tmp_path: Path, founder: Node) -> None:
     password, home = "correct-horse-1", tmp_path / "home"
     home.mkdir()
-    founder.argv += ["--tls", "auto", "--admin-password", password]
+    founder.argv += ["--admin-password", password]
     founder.start()
     unchecked = ssl._create_unverified_context()
     wait_until(lambda: health(founder, unchecked) == 200, 30, "it answers", errors=(httpx2.TransportError,))
-    url = f"https://{founder.address}:{API_PORT}"
-    words = {"hivemind admin ca": f"hivemind admin ca --data-dir {founder.data_dir}", "https://NODE:4483": url}
-    cluster = SimpleNamespace(nodes=[founder], node=lambda number: SimpleNamespace(url=url), admin_password=password)
+    own = f"--data-dir {founder.data_dir}"
+    words = {
+        "admin ca": f"admin ca {own}",
+        "NODE": founder.address,
+        "FINGERPRINT": hivemind("admin", "ca", "--fingerprint", *own.split()).stdout.strip(),
+    }
+    words |= {f"https://{name}:4483": f"https://{founder.address}:{API_PORT}" for name in ("NODE", "10.0.0.1")}
+    cluster = SimpleNamespace(nodes=[founder], node=lambda number: founder, admin_password=password)
     Reader(cluster, home, words).follow(*pages(["tls"]))
+
+
+def test_one_port_speaks_both_protocols_by_default(tmp_path: Path) -> None:
+    with Cluster(nodes=1, data_dir=tmp_path) as cluster, ExitStack() as stack:
+        node = cluster.node(1)
+        for first_bytes in (b"", b"\x16", b"G"):
+            silent = stack.enter_context(socket.create_connection((node.address, API_PORT)))
+            silent.sendall(first_bytes)
+        ca = fetch_ca(node.url, fingerprint=cluster.join_token().split(".")[1])
+        with SyncClient(node.url, ca=ca) as client:
+            client.login("admin", cluster.admin_password)
+            client.deploy({"name": "web", "image": "busybox", "command": ["sleep", "600"]})
+        assert httpx2.get(f"{node.url}/api/health", trust_env=False).status_code == 200
+
+        assert cluster.cli(1, "login").returncode == 0
+        saved = {"HOME": str(tmp_path)}
+        assert hivemind("wait", "web", **saved).returncode == 0
+        assert hivemind("exec", "web", "echo", "hello", **saved).stdout == "hello\n"
+
+        fetch = hivemind("cluster", "token", "--command", **saved).stdout.partition(" | ")[0]
+        script = subprocess.run(fetch.split(), capture_output=True, text=True, check=True).stdout
+        assert f"server='https://{node.address}:{API_PORT}'" in script
+        assert ca in script
+        wrong = re.sub(r"sha256//\S+", f"sha256//{'A' * 43}=", fetch)
+        assert subprocess.run(wrong.split(), capture_output=True, check=False).returncode == CURL_WRONG_PIN
+
+        stack.enter_context(socket.create_connection((node.address, API_PORT)))
+        assert node.sigterm() == 0
+        assert "connections_aborted" not in node.log.read_text()

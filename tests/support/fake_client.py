@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from hivemind.cli.link import Link
 from hivemind.cli.session import Session
 from hivemind.client import Client
 
@@ -13,4 +14,7 @@ from hivemind.client import Client
 def connect_cli(monkeypatch: pytest.MonkeyPatch, client: Callable[..., Client]) -> None:
     """Makes commands send all requests through `client(session, anonymous=…)`."""
     monkeypatch.setattr(Session, "client", client)
-    monkeypatch.setattr("hivemind.client.plain.is_plain", lambda servers: False)
+    monkeypatch.setattr("hivemind.client.plain.is_plain", lambda servers, ca: False)
+    # No server is asked for its CA.
+    monkeypatch.setattr("hivemind.cli.session.find_link", lambda servers, token: Link(servers))
+    monkeypatch.setattr("hivemind.cli.auth.link_for_login", lambda servers, expected: Link(servers))

@@ -16,7 +16,7 @@ from hivemind.client._async.requests import CONNECT_TIMEOUT_S, AsyncRequests
 from hivemind.client.address import address
 from hivemind.client.answers import RETRYABLE, Answer, Response, checked, response_of, retry_after_s
 from hivemind.client.credentials import Credentials
-from hivemind.client.errors import ApiError, ServerUnreachable, perhaps_tls
+from hivemind.client.errors import ApiError, ServerUnreachable, perhaps_tls, untrusted
 from hivemind.client.failover import Attempts, Failure, failure_of
 from hivemind.client.models import Scalar
 from hivemind.client.pause import async_sleep as sleep
@@ -38,11 +38,12 @@ class AsyncTransport(AsyncRequests):
         retry_for_s: float = 10.0,
         timeout_s: float = 30.0,
         transport: httpx2.AsyncBaseTransport | None = None,
+        ca: str | None = None,
     ) -> None:
         super().__init__(
-            *servers, credentials=credentials, namespace=namespace, retry_for_s=retry_for_s, timeout_s=timeout_s
+            *servers, credentials=credentials, namespace=namespace, retry_for_s=retry_for_s, timeout_s=timeout_s, ca=ca
         )
-        self._http = httpx2.AsyncClient(transport=transport, verify=trusted_by_clients_of(servers))
+        self._http = httpx2.AsyncClient(transport=transport, verify=trusted_by_clients_of(servers, ca))
 
     async def __aenter__(self) -> Self:
         await self._http.__aenter__()
@@ -60,7 +61,7 @@ class AsyncTransport(AsyncRequests):
         try:
             return await self._http.request(method, url, content=content, headers=headers, timeout=timeout)
         except httpx2.TransportError as error:
-            raise _unreachable(server, error) from error
+            raise _unreachable(server, error, pinned=self._ca is not None) from error
 
     async def _pause(self, seconds: float) -> None:
         await sleep(seconds)
@@ -128,7 +129,7 @@ class AsyncTransport(AsyncRequests):
                 yield answer
         except httpx2.TransportError as error:
             self._servers.leave(server)
-            raise _unreachable(server, error) from error
+            raise _unreachable(server, error, pinned=self._ca is not None) from error
 
     async def events(
         self, *, types: Sequence[str] = (), resources: Sequence[str] = (), since: str | None = None
@@ -170,7 +171,7 @@ class AsyncTransport(AsyncRequests):
                     raise
                 failure, problem = Failure.BUSY, error
             except httpx2.TransportError as error:
-                problem = _unreachable(server, error)
+                problem = _unreachable(server, error, pinned=self._ca is not None)
                 failure = failure_of(problem)
             attempts = attempts or self._attempts()
             pause_s = attempts.pause_s(failure, time.monotonic(), after_s)
@@ -186,7 +187,9 @@ async def _refuse_errors(answer: httpx2.Response) -> None:
         checked(answer)
 
 
-def _unreachable(server: str, error: httpx2.TransportError) -> ServerUnreachable:
+def _unreachable(server: str, error: httpx2.TransportError, *, pinned: bool = False) -> ServerUnreachable:
+    if pinned and (refusal := untrusted(server, error)) is not None:
+        return refusal
     refused = isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout)
     cause: BaseException | None = error
     # Errors of TLS have no text of their own.

@@ -20,6 +20,7 @@ from hivemind.client.credentials import Credentials
 from hivemind.client.errors import ApiError, ServerUnreachable
 from hivemind.client.failover import Attempts, Failure, Servers, failure_of
 from hivemind.client.multiplexed import Piece
+from hivemind.client.trust import urls_for
 
 if TYPE_CHECKING:
     from hivemind.client.models import Scalar
@@ -35,6 +36,8 @@ class SyncRequests(ABC):
 
     Args:
         servers: URLs of nodes, such as http://127.0.0.1:4483.
+        ca: the cluster's CA certificate in PEM, from `hivemind admin ca` or `fetch_ca`. The client then uses TLS with
+            all servers, also those with ``http://``, and accepts only nodes of this cluster, under any name.
         namespace: of bare names, and of new rows. A call may name another one: ``client.app("shop/web")``.
         retry_for_s: how long after its first failure a request is repeated; 0 disables repetition.
         timeout_s: the time limit of an answer.
@@ -47,8 +50,10 @@ class SyncRequests(ABC):
         namespace: str | None = None,
         retry_for_s: float = 10.0,
         timeout_s: float = 30.0,
+        ca: str | None = None,
     ) -> None:
-        self._servers = Servers(servers)
+        self._servers = Servers(urls_for(servers, ca))
+        self._ca = ca
         self.credentials = credentials
         self.namespace = namespace
         self._retry_for_s = retry_for_s

@@ -17,7 +17,7 @@ from hivemind.client._sync.requests import CONNECT_TIMEOUT_S, SyncRequests
 from hivemind.client.address import address
 from hivemind.client.answers import RETRYABLE, Answer, Response, checked, response_of, retry_after_s
 from hivemind.client.credentials import Credentials
-from hivemind.client.errors import ApiError, ServerUnreachable, perhaps_tls
+from hivemind.client.errors import ApiError, ServerUnreachable, perhaps_tls, untrusted
 from hivemind.client.failover import Attempts, Failure, failure_of
 from hivemind.client.models import Scalar
 from hivemind.client.pause import sync_sleep as sleep
@@ -39,11 +39,12 @@ class SyncTransport(SyncRequests):
         retry_for_s: float = 10.0,
         timeout_s: float = 30.0,
         transport: httpx2.BaseTransport | None = None,
+        ca: str | None = None,
     ) -> None:
         super().__init__(
-            *servers, credentials=credentials, namespace=namespace, retry_for_s=retry_for_s, timeout_s=timeout_s
+            *servers, credentials=credentials, namespace=namespace, retry_for_s=retry_for_s, timeout_s=timeout_s, ca=ca
         )
-        self._http = httpx2.Client(transport=transport, verify=trusted_by_clients_of(servers))
+        self._http = httpx2.Client(transport=transport, verify=trusted_by_clients_of(servers, ca))
 
     def __enter__(self) -> Self:
         self._http.__enter__()
@@ -61,7 +62,7 @@ class SyncTransport(SyncRequests):
         try:
             return self._http.request(method, url, content=content, headers=headers, timeout=timeout)
         except httpx2.TransportError as error:
-            raise _unreachable(server, error) from error
+            raise _unreachable(server, error, pinned=self._ca is not None) from error
 
     def _pause(self, seconds: float) -> None:
         sleep(seconds)
@@ -127,7 +128,7 @@ class SyncTransport(SyncRequests):
                 yield answer
         except httpx2.TransportError as error:
             self._servers.leave(server)
-            raise _unreachable(server, error) from error
+            raise _unreachable(server, error, pinned=self._ca is not None) from error
 
     def events(
         self, *, types: Sequence[str] = (), resources: Sequence[str] = (), since: str | None = None
@@ -169,7 +170,7 @@ class SyncTransport(SyncRequests):
                     raise
                 failure, problem = Failure.BUSY, error
             except httpx2.TransportError as error:
-                problem = _unreachable(server, error)
+                problem = _unreachable(server, error, pinned=self._ca is not None)
                 failure = failure_of(problem)
             attempts = attempts or self._attempts()
             pause_s = attempts.pause_s(failure, time.monotonic(), after_s)
@@ -185,7 +186,9 @@ def _refuse_errors(answer: httpx2.Response) -> None:
         checked(answer)
 
 
-def _unreachable(server: str, error: httpx2.TransportError) -> ServerUnreachable:
+def _unreachable(server: str, error: httpx2.TransportError, *, pinned: bool = False) -> ServerUnreachable:
+    if pinned and (refusal := untrusted(server, error)) is not None:
+        return refusal
     refused = isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout)
     cause: BaseException | None = error
     # Errors of TLS have no text of their own.

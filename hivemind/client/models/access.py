@@ -45,7 +45,11 @@ class PriorityClass(Struct, frozen=True, kw_only=True):
 
 
 class Cluster(Struct, frozen=True, kw_only=True):
-    """The cluster as the answering node sees it."""
+    """The cluster as the answering node sees it.
+
+    Attributes:
+        public_key_pin: the hash of the key in the node's certificate, for curl's ``--pinnedpubkey``; null without TLS.
+    """
 
     id: str
     node_id: str
@@ -59,6 +63,7 @@ class Cluster(Struct, frozen=True, kw_only=True):
     created_at: datetime
     leader: str | None = None
     last_contact_ms: float | None = None
+    public_key_pin: str | None = None
 
 
 class LeaderChanged(Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from cryptography import x509
 from hivemind.api_server import certificate
 from hivemind.api_server.certificate import LIFETIME, CertificateFiles
 from hivemind.api_server.tls import TlsFiles
+from hivemind.client.pinning import pinned_context
 from hivemind.config import ConfigError, load
 from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.ca import ClusterCA
@@ -75,11 +76,50 @@ def test_the_certificate_is_not_valid_for_the_peer_channel(tmp_path: Path, ca: C
 
 def test_a_certificate_is_replaced_in_time_and_for_new_names(tmp_path: Path, ca: ClusterCA) -> None:
     files = make(tmp_path, ca)
+    pem = ca.certificate_pem
     assert files.key.stat().st_mode & 0o777 == 0o600
-    assert certificate.still_good(files, NAMES, now=NOW)
-    assert not certificate.still_good(files, NAMES, now=NOW + LIFETIME * 0.7)
-    assert not certificate.still_good(files, (*NAMES, "other"), now=NOW)
-    assert not certificate.still_good(CertificateFiles(tmp_path / "x", tmp_path / "y"), NAMES, now=NOW)
+    assert certificate.still_good(files, pem, NAMES, now=NOW)
+    assert not certificate.still_good(files, ClusterCA.make("c1", now_s=0).certificate_pem, NAMES, now=NOW)
+    assert not certificate.still_good(files, pem, NAMES, now=NOW + LIFETIME * 0.7)
+    assert not certificate.still_good(files, pem, (*NAMES, "other"), now=NOW)
+    assert not certificate.still_good(CertificateFiles(tmp_path / "x", tmp_path / "y"), pem, NAMES, now=NOW)
+
+
+def test_a_renewal_keeps_the_key_that_install_commands_pin(tmp_path: Path, ca: ClusterCA) -> None:
+    files = make(tmp_path, ca)
+    pin, later = certificate.public_key_pin(files.certificate), NOW + LIFETIME * 0.7
+    certificate.write(files, ca, NAMES, now=later)
+    assert certificate.still_good(files, ca.certificate_pem, NAMES, now=later)
+    assert certificate.public_key_pin(files.certificate) == pin
+    files.key.write_text("damaged")
+    assert not certificate.still_good(files, ca.certificate_pem, NAMES, now=later)
+
+
+def test_clients_that_pin_the_ca_get_its_certificate_beside_one_of_the_operator(tmp_path: Path, ca: ClusterCA) -> None:
+    other = ClusterCA.make("public", now_s=NOW.timestamp())
+    own = TlsFiles(make(tmp_path, ca), None)
+    given = TlsFiles(make(tmp_path, other, "given"), None, own.context)
+    own.load()
+    given.load()
+    assert handshake(given.context(), pinned_context(ca.certificate_pem), "any.name")
+    assert handshake(given.context(), trusting(other), "localhost")
+
+
+@pytest.mark.parametrize(
+    ("flags", "speaks_tls", "answers_plain"),
+    [
+        ({}, True, True),
+        ({"tls": "required"}, True, True),
+        ({"tls": "off"}, False, True),
+        ({"tls": "auto"}, True, False),
+        *(({"tls": tls, "tls_cert": "c", "tls_key": "k"}, True, False) for tls in ("off", "optional", "required")),
+    ],
+)
+def test_released_settings_keep_their_meaning(
+    tmp_path: Path, flags: dict[str, str], speaks_tls: bool, answers_plain: bool
+) -> None:
+    config = load({"data_dir": str(tmp_path), "bind": "127.0.0.1", **flags}, {})
+    assert (config.speaks_tls, config.answers_plain) == (speaks_tls, answers_plain)
 
 
 def test_new_files_count_for_new_connections_and_broken_ones_change_nothing(tmp_path: Path, ca: ClusterCA) -> None:

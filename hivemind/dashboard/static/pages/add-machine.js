@@ -1,6 +1,6 @@
 // "Add a machine": the command that a new machine runs to join.
 
-import { post } from "../core/api.js";
+import { get, post } from "../core/api.js";
 import { pageUrl } from "../core/connection.js";
 import { html, useState } from "../core/html.js";
 import { may } from "../core/session.js";
@@ -8,6 +8,15 @@ import { Command, CopyButton, quoted } from "../parts/command.js";
 import { Dialog } from "../parts/dialog.js";
 import { Icon } from "../parts/icon.js";
 import { Problem } from "../parts/state.js";
+
+/** The command that fetches the install script. With TLS, it pins the key of the node that answers. */
+async function fetchCommand() {
+  const cluster = await get("/cluster");
+  if (!cluster.public_key_pin) return `curl -fsS ${quoted(pageUrl("install").href)}`;
+  const node = await get(`/nodes/${cluster.node_id}`);
+  const host = node.address.includes(":") ? `[${node.address}]` : node.address;
+  return `curl -fsSk --pinnedpubkey ${quoted(cluster.public_key_pin)} ${quoted(`https://${host}:${node.api_port}/install`)}`;
+}
 
 /** @param {{kind?: string}} props of the button */
 export function AddMachine({ kind = "primary" }) {
@@ -20,8 +29,9 @@ export function AddMachine({ kind = "primary" }) {
     setError(null);
     setOpen(true);
     try {
+      const fetching = await fetchCommand();
       const { token } = await post("/cluster/join-tokens", { expires_in: "1h", uses: 1, description: "dashboard" });
-      setLine(`curl -fsS ${quoted(pageUrl("install").href)} | sh -s -- --token ${quoted(token)}`);
+      setLine(`${fetching} | sh -s -- --token ${quoted(token)}`);
     } catch (problem) {
       setError(/** @type {Error} */ (problem));
     }

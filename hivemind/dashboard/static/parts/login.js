@@ -5,6 +5,12 @@ import { html, useState } from "../core/html.js";
 import { greeting, setToken } from "../core/session.js";
 import { Field } from "./form.js";
 
+/** The address of this page with TLS, if its password would cross a network in clear text. */
+function secureAddress() {
+  if (location.protocol !== "http:" || /^(localhost|127(\.\d+){3}|\[::1\])$/.test(location.hostname)) return null;
+  return location.href.replace(/^http:/, "https:");
+}
+
 /** @param {{again?: boolean}} props */
 export function Login({ again = false }) {
   const [username, setUsername] = useState(greeting.value?.username ?? "");
@@ -28,10 +34,12 @@ export function Login({ again = false }) {
       setBusy(false);
     }
   };
+  const secure = secureAddress();
   return html`<form class="login" onSubmit=${submit}>
     <img src="icon.svg" alt="" width="40" height="40" />
     <h1>${again ? "Log in again" : "Hivemind"}</h1>
     <p>${again ? "Your login has ended. The page stays open." : "Log in with a user of this cluster."}</p>
+    ${secure && html`<p class="problem" role="note">This page has no TLS, so your password travels in clear text. <a href=${secure}>Use HTTPS</a></p>`}
     <${Field} label="User name" value=${username} set=${setUsername} required more=${{ name: "username", autocomplete: "username", autofocus: !username }} />
     <${Field} label="Password" type="password" value=${password} set=${setPassword} required
       more=${{ name: "password", autocomplete: "current-password", autofocus: Boolean(username) }} />

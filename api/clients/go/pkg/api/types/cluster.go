@@ -18,6 +18,8 @@ type Cluster struct {
 	Version       string    `json:"version"`
 	FeatureLevel  int       `json:"feature_level"`
 	CreatedAt     time.Time `json:"created_at"`
+	// PublicKeyPin: the hash of the key in the node's certificate, for curl's --pinnedpubkey; null without TLS.
+	PublicKeyPin string `json:"public_key_pin"`
 }
 
 // LeaderChanged is the result of a change of the leader.

@@ -1,0 +1,165 @@
+"""Pins a cluster's CA: the client then accepts the cluster's nodes under any name or address, and no other server.
+
+The CA also signs certificates for the domains of apps, which any tenant can choose. So the client does not accept every
+certificate of the CA. In place of the host's name, it verifies `API_NAME`, which only the nodes' APIs have.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+import socket
+import ssl
+from collections.abc import Sequence
+from typing import Any
+from urllib.parse import urlsplit
+
+from hivemind.client.errors import ClientError, ServerUnreachable, UntrustedServer
+from hivemind.client.http_connection import connect_to, has_proxy
+
+API_NAME = "api._hivemind"
+"""No domain of an app can be this name or cover it by a wildcard, because domains have no underscores."""
+FINGERPRINT = re.compile(r"[a-z2-7]{52}")
+_TIMEOUT_S = 5.0
+
+
+class _PinnedContext(ssl.SSLContext):
+    """Asks for `API_NAME` and verifies it, whichever host the HTTP library names."""
+
+    def wrap_socket(self, sock: socket.socket, *args: Any, **options: Any) -> ssl.SSLSocket:
+        # As bytes, since Python imports its tables for international names for any text.
+        return super().wrap_socket(sock, *args, **{**options, "server_hostname": API_NAME.encode()})
+
+    def wrap_bio(
+        self,
+        incoming: ssl.MemoryBIO,
+        outgoing: ssl.MemoryBIO,
+        server_side: bool = False,
+        server_hostname: str | bytes | None = None,
+        session: ssl.SSLSession | None = None,
+    ) -> ssl.SSLObject:
+        return super().wrap_bio(incoming, outgoing, server_side, API_NAME.encode(), session)
+
+
+def pinned_context(ca: str) -> ssl.SSLContext:
+    """A TLS context that accepts only the nodes of the cluster whose CA certificate (PEM) is `ca`.
+
+    Raises ClientError if `ca` is no certificate.
+    """
+    context = _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.hostname_checks_common_name = False
+    try:
+        context.load_verify_locations(cadata=ca)
+    except (ssl.SSLError, ValueError, TypeError) as error:
+        raise ClientError(f"ca: expected a certificate in PEM, as `hivemind admin ca` prints it; {error}") from error
+    return context
+
+
+def fingerprint(ca: str) -> str:
+    """The fingerprint of a CA certificate (PEM), as join tokens have it: SHA-256 in 52 characters of base32."""
+    digest = hashlib.sha256(ssl.PEM_cert_to_DER_cert(ca.strip())).digest()
+    return base64.b32encode(digest).decode().rstrip("=").lower()
+
+
+def secured(server: str) -> str:
+    """The URL of `server` with TLS. A node speaks both protocols at the same port."""
+    url = urlsplit(server)
+    if url.scheme != "http":
+        return server
+    has_port = re.search(r":\d+\Z", url.netloc) is not None
+    return url._replace(scheme="https", netloc=url.netloc if has_port else f"{url.netloc}:80").geturl()
+
+
+def fetch_ca(*servers: str, fingerprint: str) -> str:
+    """Get the cluster's CA certificate (PEM) from the first of `servers` that has it, for the argument `ca` of clients.
+
+    `hivemind admin ca --fingerprint` on a node prints the fingerprint. This call blocks, and sends no credentials.
+
+    Raises:
+        UntrustedServer: a server answered, but none has a CA with this fingerprint.
+        ServerUnreachable: no server answered.
+        ValueError: there is no server, or the fingerprint is malformed.
+    """
+    if not servers or FINGERPRINT.fullmatch(fingerprint) is None:
+        raise ValueError(f"expected servers and a fingerprint of 52 characters of a-z and 2-7, got {fingerprint!r}")
+    return _fetch_ca(servers, fingerprint)
+
+
+def _fetch_ca(servers: Sequence[str], expected: str) -> str:
+    problems: list[ServerUnreachable] = []
+    for server in servers:
+        try:
+            ca = offered_ca(server)
+        except ServerUnreachable as error:
+            problems.append(error)
+            continue
+        if ca is not None and fingerprint(ca) == expected:
+            return ca
+        found = "no TLS with a cluster's CA" if ca is None else f"the CA {fingerprint(ca)}"
+        problems.insert(0, UntrustedServer(f"{server}: expected the CA {expected}, but it has {found}"))
+    raise problems[0]
+
+
+def offered_ca(server: str) -> str | None:
+    """The certificate (PEM) that `server` presents as its cluster's CA. Nothing about it is verified.
+
+    Returns None if the server speaks no TLS, or has another kind of certificate, as a reverse proxy does. Raises
+    ServerUnreachable.
+    """
+    context = _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        with _connect(secured(server)) as connection:
+            try:
+                with context.wrap_socket(connection) as tls:
+                    chain = _chain(tls)
+            except (ssl.SSLError, ConnectionError):
+                return None
+    except (OSError, ValueError) as error:
+        raise ServerUnreachable(f"{server}: {error}", refused=True) from error
+    return ssl.DER_cert_to_PEM_cert(chain[-1]) if len(chain) == 2 and API_NAME.encode() in chain[0] else None
+
+
+def accepts(context: ssl.SSLContext, server: str) -> bool:
+    """Whether `context` accepts the certificate of the https URL `server`. Raises ServerUnreachable."""
+    try:
+        with _connect(server) as connection, context.wrap_socket(connection, server_hostname=urlsplit(server).hostname):
+            return True
+    except ssl.SSLCertVerificationError:
+        return False
+    except (OSError, ValueError) as error:
+        raise ServerUnreachable(f"{server}: {error}", refused=True) from error
+
+
+def _connect(server: str) -> socket.socket:
+    """A connection to an https URL, through the proxy that the environment names for it. Raises OSError, ValueError."""
+    url = urlsplit(server)
+    host, port = url.hostname or "", url.port or 443
+    if not host.isascii():
+        host = host.encode("idna").decode()
+    if has_proxy():
+        # Imported here, as they take long and few machines have a proxy.
+        from http.client import HTTPConnection
+        from urllib.parse import unquote
+        from urllib.request import getproxies, proxy_bypass
+
+        named = getproxies().get("https") or getproxies().get("all")
+        if named and not proxy_bypass(url.netloc):
+            proxy = urlsplit(named if "://" in named else f"http://{named}")
+            login = base64.b64encode(unquote(f"{proxy.username}:{proxy.password or ''}").encode()).decode()
+            tunnel = HTTPConnection(proxy.hostname or "", proxy.port or 80, timeout=_TIMEOUT_S)
+            tunnel.set_tunnel(host, port, {"Proxy-Authorization": f"Basic {login}"} if proxy.username else {})
+            tunnel.connect()
+            connection: socket.socket = tunnel.sock
+            return connection
+    connection = connect_to(host, port, _TIMEOUT_S)
+    connection.settimeout(_TIMEOUT_S)
+    return connection
+
+
+def _chain(tls: Any) -> list[bytes]:
+    """The server's certificates in DER. Before Python 3.13, only the inner object has a method for them."""
+    if hasattr(tls, "get_unverified_chain"):
+        return list(tls.get_unverified_chain())
+    return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in tls._sslobj.get_unverified_chain() or ()]

@@ -1,0 +1,134 @@
+"""The command line pins the cluster's CA at the first login, and never goes on without it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from hivemind.cli.exits import Exit
+from hivemind.cli.main import cli
+from tests.support.tls_servers import Server, make_ca, server_context, serving
+
+CA, OTHER = make_ca(), make_ca()
+STATUS = ("cluster", "status")
+
+
+@pytest.fixture
+def hivemind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
+    for name in ("SERVER", "TOKEN", "USERNAME", "PASSWORD", "CA_FINGERPRINT"):
+        monkeypatch.delenv(f"HIVEMIND_{name}", raising=False)
+
+    def run(*arguments: str, typed: str | None = None, **env: str) -> Any:
+        return CliRunner().invoke(cli, arguments, input=typed, env={"HOME": str(tmp_path), **env})
+
+    return run
+
+
+@pytest.fixture
+def far(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The servers count as other machines."""
+    monkeypatch.setattr("hivemind.cli.link._is_loopback", lambda server: False)
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Server]:
+    with serving(server_context(tmp_path, CA)) as server:
+        yield server
+
+
+def login(url: str, *more: str) -> tuple[str, ...]:
+    return ("login", "--server", url, "--password", "x", *more)
+
+
+def test_a_login_with_http_pins_and_uses_tls(hivemind: Any, node: Server, far: None) -> None:
+    done = hivemind(*login(node.url))
+    assert (CA.fingerprint in done.stderr, node.secure_url in done.stdout) == (True, True)
+    assert hivemind(*login(node.url)).stderr == ""
+    assert hivemind(*STATUS).stderr == ""
+    assert hivemind(*STATUS, HIVEMIND_TOKEN="another").exit_code == 0
+    assert node.requests == ["https"] * 4
+
+
+@pytest.mark.parametrize("becomes", ["plain", "another cluster"])
+def test_a_pinned_server_that_changes_gets_nothing(
+    hivemind: Any, node: Server, far: None, tmp_path: Path, becomes: str
+) -> None:
+    hivemind(*login(node.url))
+    node.tls = None if becomes == "plain" else server_context(tmp_path, OTHER)
+    for env in ({}, {"HIVEMIND_TOKEN": "another"}, {"HIVEMIND_USERNAME": "a", "HIVEMIND_PASSWORD": "b"}):
+        for command in (STATUS, login(node.url), ("logout",)):
+            done = hivemind(*command, **env)
+            assert (done.exit_code, "login --ca-fingerprint" in done.stderr) == (Exit.CONNECTION, True), done.output
+    assert node.requests == ["https"]
+
+
+def test_a_fingerprint_replaces_the_pin(hivemind: Any, node: Server, far: None, tmp_path: Path) -> None:
+    hivemind(*login(node.url))
+    node.tls = server_context(tmp_path, OTHER)
+    assert hivemind(*login(node.url, "--ca-fingerprint", "abc")).exit_code == Exit.USAGE
+    assert hivemind(*login(node.url, "--ca-fingerprint", CA.fingerprint)).exit_code == Exit.CONNECTION
+    assert hivemind(*login(node.url, "--ca-fingerprint", OTHER.fingerprint)).exit_code == 0
+    assert hivemind(*STATUS).exit_code == 0
+
+
+def test_the_token_of_a_pinned_cluster_reaches_no_other_node_in_clear(hivemind: Any, node: Server) -> None:
+    hivemind(*login(node.url))
+    with serving(None) as plain:
+        assert hivemind(*STATUS, "--server", plain.url).exit_code == Exit.CONNECTION
+        assert hivemind(*STATUS, "--server", f"{plain.url},{node.url}").exit_code == 0
+        assert plain.requests == []
+
+
+def test_an_unknown_https_server_needs_a_person_or_a_fingerprint(
+    hivemind: Any, node: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    done = hivemind(*login(node.secure_url))
+    assert (done.exit_code, CA.fingerprint in done.stderr) == (Exit.CONNECTION, True)
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
+    assert hivemind(*login(node.secure_url), typed="n\n").exit_code == 1
+    assert node.requests == []
+    assert hivemind(*login(node.secure_url), typed="y\n").exit_code == 0
+    assert hivemind(*STATUS).exit_code == 0
+
+
+def test_a_released_node_works_with_a_warning(hivemind: Any, far: None) -> None:
+    with serving(None) as plain:
+        for command in (login(plain.url), STATUS):
+            done = hivemind(*command)
+            assert (done.exit_code, done.stderr.count("clear text")) == (0, 1)
+        assert plain.requests == ["http", "http"]
+
+
+def test_a_released_login_is_pinned_once_its_node_speaks_tls(
+    hivemind: Any, node: Server, far: None, tmp_path: Path
+) -> None:
+    (tmp_path / ".hivemind").mkdir()
+    (tmp_path / ".hivemind/token").write_text("old\n")
+    saved = {"current": "a", "contexts": {"a": {"server": node.url, "token": "old"}}}
+    (tmp_path / ".hivemind/contexts.json").write_text(json.dumps(saved))
+    assert CA.fingerprint in hivemind(*STATUS).stderr
+    node.tls = None
+    assert hivemind(*STATUS).exit_code == Exit.CONNECTION
+    assert node.requests == ["https"]
+
+
+def test_scripts_without_a_login_use_tls(hivemind: Any, node: Server, far: None, tmp_path: Path) -> None:
+    script = {"HIVEMIND_SERVER": node.url, "HIVEMIND_TOKEN": "key"}
+    assert hivemind(*STATUS, **script).stderr == ""
+    assert hivemind(*STATUS, **script, HIVEMIND_CA_FINGERPRINT=CA.fingerprint).exit_code == 0
+    assert hivemind(*STATUS, **script, HIVEMIND_CA_FINGERPRINT=OTHER.fingerprint).exit_code == Exit.CONNECTION
+    assert node.requests == ["https", "https"]
+    assert not (tmp_path / ".hivemind").exists()
+
+
+def test_a_new_cluster_on_loopback_replaces_the_pin(hivemind: Any, node: Server, tmp_path: Path) -> None:
+    hivemind(*login(node.url))
+    node.tls = server_context(tmp_path, OTHER)
+    assert hivemind(*login(node.secure_url)).exit_code == Exit.CONNECTION
+    assert OTHER.fingerprint in hivemind(*login(node.url)).stderr
+    assert hivemind(*STATUS).exit_code == 0

@@ -1,0 +1,134 @@
+"""Clients that pin a cluster's CA send requests only to its nodes, and only by TLS."""
+
+from __future__ import annotations
+
+import ssl
+import time
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus.model.http_route import valid_domain, wildcard_of
+from hivemind.client import Client, ClientError, SyncClient, UntrustedServer, fetch_ca, pinning
+from hivemind.client.events import follow
+from hivemind.client.exec import open_exec, open_port
+from hivemind.client.plain import PlainClient, finished
+from hivemind.installation import unpack
+from hivemind.peer.ca import make_csr, make_key
+from tests.support.tls_servers import DATA, make_ca, server_context, serving
+
+CA = make_ca()
+
+
+def by_plain(servers: Sequence[str]) -> object:
+    with PlainClient(*servers, ca=CA.certificate_pem) as client:
+        return finished(client.get("/cluster"))
+
+
+def by_sync(servers: Sequence[str]) -> object:
+    with SyncClient(*servers, ca=CA.certificate_pem) as client:
+        return client.get("/cluster")
+
+
+def by_async(servers: Sequence[str]) -> object:
+    async def get() -> object:
+        async with Client(*servers, ca=CA.certificate_pem) as client:
+            return await client.get("/cluster")
+
+    return trio.run(get)
+
+
+def by_events(servers: Sequence[str]) -> None:
+    async def first() -> None:
+        async with aclosing(follow(servers[0], None, {}, None, ca=CA.certificate_pem)) as events:
+            await anext(events)
+
+    trio.run(first)
+
+
+def by_exec(servers: Sequence[str]) -> None:
+    async def run() -> None:
+        async with open_exec(servers, None, "web-1", ["true"], ca=CA.certificate_pem):
+            pytest.fail("connected")
+
+    trio.run(run)
+
+
+def by_port(servers: Sequence[str]) -> None:
+    async def run() -> None:
+        async with open_port(servers, None, "web-1", 80, ca=CA.certificate_pem):
+            pytest.fail("connected")
+
+    trio.run(run)
+
+
+def of_peer_channel(folder: Path) -> ssl.SSLContext:
+    key, context = make_key(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    (folder / "peer.pem").write_text(CA.sign(make_csr(key, "node-1"), "node-1", now_s=time.time()) + key)
+    context.load_cert_chain(folder / "peer.pem")
+    return context
+
+
+STRANGERS: dict[str, Callable[[Path], ssl.SSLContext | None]] = {
+    "no TLS": lambda folder: None,
+    "another cluster": lambda folder: server_context(folder, make_ca("c1")),
+    "an app whose domain is the node's address": lambda folder: server_context(folder, CA, ("127.0.0.1",)),
+    "the peer channel": of_peer_channel,
+}
+
+
+@pytest.mark.parametrize("stranger", STRANGERS)
+@pytest.mark.parametrize("ask", [by_plain, by_sync, by_async, by_events, by_exec, by_port])
+def test_no_request_reaches_another_server(tmp_path: Path, ask: Callable[..., object], stranger: str) -> None:
+    with serving(STRANGERS[stranger](tmp_path)) as server:
+        with pytest.raises(UntrustedServer):
+            ask([server.url])
+        assert server.requests == []
+
+
+@pytest.mark.parametrize("ask", [by_plain, by_sync, by_async])
+def test_failover_skips_a_server_without_tls(tmp_path: Path, ask: Callable[..., object]) -> None:
+    """The node's certificate has neither its address nor its name."""
+    with serving(None) as plain, serving(server_context(tmp_path, CA)) as node:
+        assert ask([plain.url, node.url]) == DATA
+        assert (plain.requests, node.requests) == ([], ["https"])
+
+
+def test_the_ca_is_fetched_by_the_fingerprint_of_join_tokens(tmp_path: Path) -> None:
+    with serving(None) as plain, serving(server_context(tmp_path, CA)) as node:
+        assert fetch_ca(plain.url, node.url, fingerprint=CA.fingerprint) == CA.certificate_pem
+        with pytest.raises(UntrustedServer, match=f"but it has the CA {CA.fingerprint}"):
+            fetch_ca(node.url, fingerprint=make_ca().fingerprint)
+        with pytest.raises(ValueError, match="52 characters"):
+            fetch_ca(node.url, fingerprint="abc")
+    with pytest.raises(ClientError, match="ca: expected a certificate"):
+        SyncClient(node.url, ca=CA.fingerprint)
+
+
+def test_the_installer_pins_by_the_token_or_the_script(tmp_path: Path) -> None:
+    assert unpack.API_NAME == pinning.API_NAME
+    with serving(server_context(tmp_path, CA)) as node, serving(None) as plain:
+        with pytest.raises(unpack.InstallError, match="does not know the join token"):
+            unpack.download(node.url, f"hm1.{CA.fingerprint}.{'0' * 16}")
+        assert unpack.download(node.secure_url, "", CA.certificate_pem)
+        for url, ca in ((node.secure_url, make_ca()), (plain.url, CA)):
+            with pytest.raises(unpack.InstallError, match="does not give the program"):
+                unpack.download(url, "", ca.certificate_pem)
+        assert (node.requests, plain.requests) == (["https", "https"], [])
+
+
+@pytest.mark.parametrize("domain", [pinning.API_NAME, wildcard_of(pinning.API_NAME)])
+def test_no_app_can_have_the_name_of_the_api(domain: str) -> None:
+    with pytest.raises(ValueError, match="expected a domain"):
+        valid_domain(domain)
+
+
+@pytest.mark.parametrize(
+    ("given", "used"),
+    [("http://a:4483", "https://a:4483"), ("http://[::1]/x", "https://[::1]:80/x"), ("https://a", "https://a")],
+)
+def test_tls_is_at_the_same_port(given: str, used: str) -> None:
+    assert pinning.secured(given) == used
