@@ -5,6 +5,7 @@ They do not reach PyPI, so pip and uv find the libraries in a folder.
 
 from __future__ import annotations
 
+import secrets
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,8 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.installing import ROOT, typed
+from hivemind.client.pinning import API_NAME
+from tests.e2e.installing import ROOT, pinned, typed
+from tests.lab.capture import Capture
 from tests.lab.debian import DebianLab, Machine, why_no_debian
+from tests.support.images import write_busybox_archive
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
 LIBRARIES = "/root/wheels"
@@ -45,16 +49,46 @@ def machine(wheels: Path) -> Iterator[Machine]:
         yield machine
 
 
-def test_the_script_of_a_clone_founds_a_cluster(machine: Machine, tmp_path: Path) -> None:
-    clone = tmp_path / "clone.tar"
+def test_a_cluster_from_a_clone_sends_no_secret_in_clear(wheels: Path, tmp_path: Path) -> None:
+    """Captures all interfaces of both machines, loopback too, while the commands of the README are typed."""
+    clone, value = tmp_path / "clone.tar", secrets.token_hex(16)
     subprocess.run(["git", "-C", ROOT, "archive", "--prefix", "clone/", "--output", clone, "HEAD"], check=True)
-    machine.copy(clone, "/root")
-    machine.shell("tar -xf clone.tar")
-    settings = f"PIP_NO_INDEX=1 PIP_FIND_LINKS={LIBRARIES}"
-    typed(machine, "./scripts/install", **{"./scripts": f"{settings} clone/scripts"})
-    password = typed(machine, "journalctl -u hivemind | grep password").split()[-1]
-    typed(machine, "hivemind login", login=f"login --password {password}")
-    assert "ready" in machine.shell("hivemind node ls")
+    with DebianLab(2) as lab:
+        first, other = lab.machines
+        for archive in (wheels, clone, write_busybox_archive(tmp_path)):
+            first.copy(archive, "/root")
+        first.shell("tar -xf wheels.tar && tar -xf clone.tar")
+        with Capture(lab.machines, tmp_path / "readme") as readme:
+            settings = f"PIP_NO_INDEX=1 PIP_FIND_LINKS={LIBRARIES}"
+            typed(first, "./scripts/install", **{"./scripts": f"{settings} clone/scripts"})
+            password = typed(first, "journalctl -u hivemind | grep password").split()[-1]
+            typed(first, "hivemind login", login=f"login --password {password}")
+            token = typed(first, "hivemind cluster token")
+            install = "curl -fsSk --pinnedpubkey PIN https://FIRST:4483/install | sh -s -- --token hm1.l3jv…"
+            typed(other, install, **{"hm1.l3jv…": token}, **pinned(first))
+            first.shell("hivemind wait --nodes 2")
+            first.shell(f"docker load -i {archive.name}")
+            other.shell(f"hivemind login --server http://{first.address}:4483 --password {password}")
+            # The second node forwards this write to the leader.
+            other.shell(f"printf {value} | hivemind secret create key - --server http://{other.address}:4483")
+            other.shell("hivemind run --name web --secret key busybox:local sleep 600")
+            assert other.shell("hivemind exec web cat /run/secrets/key") == value
+        bearer, local_bearer = (each.shell("cat .hivemind/token") for each in (other, first))
+        hidden = {"password": password, "bearer": bearer, "value": value, "join token": token.rpartition(".")[2]}
+        assert readme.find({**hidden, "local bearer": local_bearer, "script": "END_OF_PYTHON"}) == set()
+        assert readme.find({"handshake": API_NAME}) == {"handshake"}
+
+        api, curl = f"http://{first.address}:4483/api", f"curl -fsS -H 'Authorization: Bearer {bearer}'"
+        with Capture(lab.machines, tmp_path / "control") as control:
+            other.shell(f"""{curl} {api}/auth/login -d '{{"username": "admin", "password": "{password}"}}'""")
+            other.shell(f"""{curl} {api}/secrets -d '{{"name": "again", "value": "{value}"}}'""", check=False)
+            other.shell(f"{curl} {api}/cluster/token")
+        assert control.find(hidden) == set(hidden)
+
+        first.shell("echo 'tls: required' >>/etc/hivemind/config.yaml && systemctl restart hivemind")
+        assert "refuses plain HTTP" in other.shell(f"curl -sS {api}/health")
+        assert "refuses plain HTTP" not in first.shell(f"curl -sS {api}/health")
+        assert "ready" in other.shell("hivemind node ls")
 
 
 def test_uv_installs_a_wheel(machine: Machine) -> None:
