@@ -43,6 +43,11 @@ _REDIRECTS: Mapping[str, tuple[str, ...]] = {
 }
 """With the status codes that each may have, beginning with its default."""
 _GUARDS = frozenset(("canary", "denylist-source-range", "enable-modsecurity"))
+_MAY_GUARD = re.compile(
+    r"auth|allow-?list|allowed|white-?list|deny|black-?list|block|cidr|source-range|plugins|middleware|tls\.options"
+    r"|modsecurity|waf|snippet|jwt|oidc|policies|client-ca|security-groups|/scheme$"
+)
+"""Words in the names of annotations by which controllers refuse clients."""
 _GUARD_IN_SNIPPET = re.compile(r"\b(deny|auth_\w+|return)\b")
 _PATTERN = re.compile(r"(?P<path>/[A-Za-z0-9._~!&',;=:@%/+-]*?)(\(/\|\$\)\(\.\*\)|/?\??\(\.\*\)|/?\.\*|/?\$)?")
 """A path as ingress-nginx reads it: ``/api(/|$)(.*)`` is everything below ``/api``."""
@@ -156,7 +161,8 @@ def _settings(place: str, given: Mapping[str, str], notes: list[Note]) -> Iterat
     """The fields of all routes that follow from annotations."""
     for annotation, value in given.items():
         where = f"{place}.annotations.{annotation}"
-        if annotation == f"{_TRAEFIK}middlewares":
+        is_foreign = not annotation.startswith(_NGINX) and not _OF_OTHERS.fullmatch(annotation)
+        if is_foreign and _MAY_GUARD.search(annotation):
             notes.append(Note(where, "not supported, and may protect the app", refused=True))
         elif not annotation.startswith((_NGINX, _TRAEFIK)) and not _OF_OTHERS.fullmatch(annotation):
             notes.append(Note(where, "ignored"))
@@ -197,6 +203,8 @@ def _settings(place: str, given: Mapping[str, str], notes: list[Note]) -> Iterat
             case _ if name.endswith("-snippet") and not _GUARD_IN_SNIPPET.search(value):
                 notes.append(Note(where, "ignored"))
             case _ if name in _GUARDS or name.startswith("auth-") or name.endswith("-snippet"):
+                notes.append(Note(where, "not supported, and may protect the app", refused=True))
+            case _ if _MAY_GUARD.search(name):
                 notes.append(Note(where, "not supported, and may protect the app", refused=True))
             case "backend-protocol":
                 notes.append(Note(where, f"not supported: {value!r}", refused=True))

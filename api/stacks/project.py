@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
+from api.stacks import traefik
 from api.stacks.aliases import aliases
 from api.stacks.compose import ComposeContent, ComposeProject, ComposeService, ComposeVolume
 from api.stacks.networks import Networks, notes_on_addresses, notes_on_drivers
@@ -44,7 +45,9 @@ def wanted(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
         if service.deploy.replicas is None and service.scale is None and not valid.is_global:
             unsized.add(valid.name)
     by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
-    routes = routed(project.services, by_service, notes, proxy=proxy)
+    proxies = {name: service for name, service in services.items() if traefik.IMAGE.fullmatch(service.image or "")}
+    contents = {**project.secrets, **project.configs}
+    routes = routed(project.services, by_service, notes, proxies=proxies, contents=contents, proxy=proxy)
     apps = joined(services, {app.name: app for app in routes.apps.values()}, notes)
     for name, app in apps.items():
         notes += [Note(f"services.{name}.{path}", text, refused=True) for path, text in app.problems()]

@@ -9,8 +9,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.stacks import traefik
-from api.stacks.compose import ComposeContent
+from api.stacks.compose import ComposeContent, ComposeService
 from api.stacks.notes import Note
+from api.stacks.traefik_overlaps import Claim, refuse_overlaps
+from api.stacks.traefik_static import Static, read_static
 from api.stacks.wanted import converted
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute, route_fields
@@ -32,16 +34,26 @@ class Routed(Struct, frozen=True):
 
 
 def routed(
-    services: Mapping[str, Mapping[str, Any]], apps: Mapping[str, AppSpec], notes: list[Note], *, proxy: str = ""
+    services: Mapping[str, Mapping[str, Any]],
+    apps: Mapping[str, AppSpec],
+    notes: list[Note],
+    *,
+    proxies: Mapping[str, ComposeService],
+    contents: Mapping[str, ComposeContent],
+    proxy: str = "",
 ) -> Routed:
     """
     Args:
         services: as in the file; those without an app count for nothing.
         apps: by the names of their services.
+        proxies: the services that run Traefik.
+        contents: the project's configs and secrets, among which Traefik's configuration may be.
         proxy: the app that runs Traefik for the cluster; "" if none does. Labels are then for that one.
     """
     result, secrets = dict(apps), dict[str, ComposeContent]()
-    middlewares = traefik.middlewares_of(app.labels for app in apps.values())
+    static, refusals = _read_proxies(proxies, contents)
+    middlewares = traefik.middlewares_of(app.labels for app in apps.values() if traefik.is_enabled(app.labels, static))
+    claims: list[Claim] = []
     by_labels = False
     for name, app in apps.items():
         place = f"services.{name}"
@@ -55,15 +67,33 @@ def routed(
         if traefik.IMAGE.fullmatch(app.image):
             continue  # Its own labels are about its dashboard.
         ports = [port.container_port for port in app.ports if port.protocol == "tcp"]
-        labelled = traefik.labelled(place, app.labels, ports, middlewares)
+        labelled = traefik.labelled(place, app.labels, ports, middlewares, static)
         if proxy and labelled.routes:
             notes.append(Note(f"{place}.labels", f"make no routes: app {proxy!r} runs Traefik"))
             continue
         notes += labelled.notes
+        claims += labelled.claims
         result[name] = _with_routes(app, list(labelled.routes.values()))
         secrets |= {secret: ComposeContent(content=lines) for secret, lines in labelled.secrets.items()}
         by_labels |= bool(labelled.routes)
+    if by_labels:
+        notes += [*refusals, *refuse_overlaps(claims)]
     return Routed(_without_traefik(result, notes) if by_labels else result, secrets)
+
+
+def _read_proxies(
+    proxies: Mapping[str, ComposeService], contents: Mapping[str, ComposeContent]
+) -> tuple[Static, list[Note]]:
+    """The configuration of the file's Traefik, and the refusals that apply if labels become routes."""
+    for name, service in proxies.items():
+        try:
+            if len(proxies) > 1:
+                raise ValueError("the file has more than one")
+            return read_static(service, contents), []
+        except ValueError as error:
+            message = f"Traefik may protect the services, and {error}; set their routes by `x-hivemind: {{routes: …}}`"
+            return Static(), [Note(f"services.{name}", message, refused=True)]
+    return Static(), []
 
 
 def _route(given: HttpRoute | str, place: str, notes: list[Note]) -> HttpRoute | None:

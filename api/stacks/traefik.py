@@ -9,6 +9,7 @@ are not case-sensitive.
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
@@ -19,23 +20,31 @@ from msgspec.structs import replace
 
 from api.stacks.notes import Note
 from api.stacks.redirect_regex import redirect_of
+from api.stacks.traefik_overlaps import Claim
+from api.stacks.traefik_static import TRUE, Static
 from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect
 from consensus.model.namespace import name_from
 from consensus.model.quantity import is_count
 
-IMAGE = re.compile(r"(?:(?:docker\.io/)?(?:library/)?)traefik(?:[:@].*)?")
+IMAGE = re.compile(r"(?:.*/)?traefik(?:[:@].*)?")
 _PREFIX = "traefik.http."
 _DEFAULT_PORT = 80
 _PORT_LABEL = "traefik.http.services.NAME.loadbalancer.server.port"
 _TOKEN = re.compile(r"""\s*(?:(&&|\|\||[()!])|(\w+)\(((?:\s*(?:`[^`]*`|"[^"]*")\s*,?)+)\))\s*""")
 _TEXT = re.compile(r"""`([^`]*)`|"([^"]*)\"""")
 _SECURE = re.compile(r"secure|https|tls|443", re.IGNORECASE)
-_YES = ("true", "")
+_PUBLIC = re.compile(r"(web|http)[-_]?(s|secure|secured|insecure)?|(in)?secure")
+"""The usual names of public entry points, for files without their Traefik."""
+_ROUTER_OPTION = re.compile(
+    r"rule|rulesyntax|entrypoints|middlewares|service|priority|observability\..*|tls(\.certresolver|\.domains.*)?"
+)
+_KEEPS_PATH = re.compile(r"(https://)?\$\$?\{?1\}?/?")
+"""Replacements of redirects that only add a slash or HTTPS, and so hide nothing."""
 _OF_REDIRECTS = ("tls", "basic_auth", "allow_from")
 """The settings that a route with a redirect may have."""
 _HARMLESS = frozenset((
-    "addprefix", "circuitbreaker", "compress", "contenttype", "errors", "grpcweb", "headers", "inflightreq",
-    "ratelimit", "replacepath", "replacepathregex", "retry",
+    "circuitbreaker", "compress", "contenttype", "errors", "grpcweb", "headers", "inflightreq",
+    "ratelimit", "retry",
 ))  # fmt: skip
 """Middlewares that let no client in or out."""
 Options = Mapping[str, str]
@@ -57,6 +66,13 @@ class Labelled(Struct, kw_only=True):
     routes: dict[tuple[str, str, bool], HttpRoute] = field(default_factory=dict)
     secrets: dict[str, str] = field(default_factory=dict)
     notes: list[Note] = field(default_factory=list)
+    claims: list[Claim] = field(default_factory=list)
+
+
+def is_enabled(labels: Mapping[str, str], static: Static) -> bool:
+    """Whether Traefik reads these labels of a service."""
+    given = [value.lower() in TRUE for label, value in labels.items() if label.lower() == "traefik.enable"]
+    return all(given) if given else static.exposes_by_default
 
 
 def middlewares_of(labels: Iterable[Mapping[str, str]]) -> Middlewares:
@@ -78,18 +94,29 @@ def _named(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]]:
     return found
 
 
-def labelled(place: str, labels: Mapping[str, str], ports: Iterable[int], middlewares: Middlewares) -> Labelled:
+def labelled(
+    place: str, labels: Mapping[str, str], ports: Iterable[int], middlewares: Middlewares, static: Static
+) -> Labelled:
     """The routes of the service at `place`, whose containers have the TCP `ports`."""
     result = Labelled()
-    if labels.get("traefik.enable", "true").lower() not in _YES:
+    routers = _named(labels, "routers")
+    if not is_enabled(labels, static):
+        if routers:
+            result.notes.append(Note(f"{place}.labels", "no routes: `traefik.enable` is not true"))
         return result
     services = _named(labels, "services")
-    routers = _named(labels, "routers")
+    others = (re.match(r"traefik\.(tcp|udp)\.routers\.[^.]+", label, re.IGNORECASE) for label in labels)
+    for router in sorted({found[0] for found in others if found}):
+        result.notes.append(Note(f"{place}.labels.{router}", "no route: only `ports` publishes TCP and UDP"))
     # A router that only leads to HTTPS counts where no other one has the same requests.
     for name in sorted(routers, key=lambda name: (_redirects(routers[name], middlewares), name)):
         options = routers[name]
         where = f"{place}.labels.{_PREFIX}routers.{name}"
+        is_reached = is_routed = False
         try:
+            options = _behind_entry_points(options, static)
+            is_reached = True
+            routes_before = dict(result.routes)
             settings = _settings(options, middlewares, where, result)
             matches = _matches(options.get("rule", ""))
             redirects = _domain_redirects(
@@ -113,9 +140,67 @@ def labelled(place: str, labels: Mapping[str, str], ports: Iterable[int], middle
             if is_served and port is None:
                 assumed = f"port {_DEFAULT_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
                 result.notes.append(Note(where, assumed))
+            is_routed = True
         except NotCarried as error:
+            if is_reached:
+                result.routes = routes_before
             result.notes.append(Note(where, f"no route: {error}; `x-hivemind: {{routes: …}}` sets one"))
+        if is_reached:
+            result.claims += _list_claims(options, middlewares, where, is_routed=is_routed)
     return result
+
+
+def _behind_entry_points(options: Options, static: Static) -> dict[str, str]:
+    """The router's options, with the middlewares of all its public entry points before its own. Raises NotCarried."""
+    names = [name.strip().lower() for name in options.get("entrypoints", "").split(",") if name.strip()]
+    if static.entry_points is None:
+        if names and not any(map(_PUBLIC.fullmatch, names)):
+            raise NotCarried(f"entry point {names[0]!r} is not in this file, and may be private")
+        return dict(options)
+    chosen = (
+        each for name, each in sorted(static.entry_points.items()) if name in names or (not names and each.is_default)
+    )
+    public = [each.middlewares for each in chosen if each.is_public]
+    if not public:
+        raise NotCarried("none of its entry points is published on all addresses")
+    return {**options, "middlewares": ",".join((*public, options.get("middlewares", "")))}
+
+
+def _list_claims(options: Options, middlewares: Middlewares, where: str, *, is_routed: bool) -> list[Claim]:
+    """The requests that the router may get; more than these if its rule is not understood."""
+    guards = {name.removesuffix("@docker") for name in _chain(options.get("middlewares", ""), middlewares)}
+    guards = {name for name in guards if _may_refuse(middlewares.get(name, {}))}
+    guards |= {name for name in options if not _ROUTER_OPTION.fullmatch(name)}
+    if "@" in options.get("service", "").removesuffix("@docker") and not is_routed:
+        guards.add(options["service"])
+    if _redirects(options, middlewares) and options.get("entrypoints") and not _SECURE.search(options["entrypoints"]):
+        # Its requests reach no service.
+        return []
+    rule, priority = options.get("rule", ""), options.get("priority", "")
+    try:
+        matches = _either(list(_tokens(rule, is_strict=False)))
+    except NotCarried:
+        matches = [(None, "", False)]
+    return [
+        Claim(
+            where=where,
+            domain=domain and domain.lower(),
+            path=path or "/",
+            is_exact=is_exact,
+            priority=(int(priority) if is_count(priority) else 0) or len(rule),
+            guards=frozenset(guards),
+            is_routed=is_routed,
+        )
+        for domain, path, is_exact in matches
+    ]
+
+
+def _may_refuse(middleware: Options) -> bool:
+    passing = {*_HARMLESS, "redirectscheme", "stripprefix", "buffering"}
+    return not middleware or any(
+        option.partition(".")[0] not in passing or option.startswith("headers.customrequestheaders")
+        for option in middleware
+    )
 
 
 def _add(result: Labelled, route: HttpRoute, where: str) -> None:
@@ -153,8 +238,8 @@ def _matches(rule: str) -> list[tuple[str, str, bool]]:
     return found
 
 
-def _tokens(rule: str) -> Iterator[str | list[Match]]:
-    """Operators and brackets, and the matches of functions."""
+def _tokens(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match]]:
+    """Operators and brackets, and the matches of functions. Unless `is_strict`, unknown functions match everything."""
     position = 0
     while position < len(rule):
         token = _TOKEN.match(rule, position)
@@ -173,6 +258,8 @@ def _tokens(rule: str) -> Iterator[str | list[Match]]:
                 yield [(text, "", False) for text in texts]
             case "path" | "pathprefix":
                 yield [(None, text, function.lower() == "path") for text in texts]
+            case _ if not is_strict:
+                yield [(None, "", False)]
             case _:
                 raise NotCarried(f"{function}(…) in a rule is not supported")
 
@@ -220,6 +307,9 @@ def _settings(options: Options, middlewares: Middlewares, where: str, result: La
     """The fields of the router's routes. `strip` has the prefixes that are stripped."""
     if "tls.options" in options:
         raise NotCarried("its `tls.options` may ask for client certificates")
+    for name in options:
+        if not _ROUTER_OPTION.fullmatch(name):
+            raise NotCarried(f"its `{name}` is not supported, and may protect the service")
     entries = options.get("entrypoints", "")
     has_tls = any(name.startswith("tls") and value.lower() != "false" for name, value in options.items())
     is_secure = has_tls or not entries or _SECURE.search(entries) or _redirects(options, middlewares)
@@ -240,6 +330,8 @@ def _domain_redirects(
             try:
                 redirect = redirect_of(chosen, domain.lower())
             except ValueError as error:
+                if not _KEEPS_PATH.fullmatch(chosen.get("redirectregex.replacement", "")):
+                    raise NotCarried(f"middleware {name!r} may hide paths: {error}") from None
                 result.notes.append(Note(where, f"ignored: `redirectregex.regex` of middleware {name!r}: {error}"))
                 continue
             if redirect is not None:
@@ -274,21 +366,38 @@ def _add_middleware(settings: dict[str, Any], name: str, options: Options, where
                 # `docker compose config` writes a dollar sign as two.
                 lines = value.replace("$$", "$").split(",")
                 result.secrets[secret] = "".join(f"{line.strip()}\n" for line in lines)
-                settings["basic_auth"] = secret
-            case "basicauth.realm" | "basicauth.removeheader" | "basicauth.headerfield":
+                if settings.setdefault("basic_auth", secret) != secret:
+                    raise NotCarried(f"middleware {name!r} asks for a second login")
+            case "basicauth.realm" | "basicauth.removeheader":
                 pass
             case "ipallowlist.sourcerange" | "ipwhitelist.sourcerange":
-                settings["allow_from"] = tuple(each.strip() for each in value.split(","))
+                ranges = tuple(each.strip() for each in value.split(","))
+                settings["allow_from"] = _intersect(settings.get("allow_from", ranges), ranges)
             case "stripprefix.prefixes":
                 settings["strip"] += [each.strip().rstrip("/") for each in value.split(",")]
             case "buffering.maxrequestbodybytes":
                 settings["max_body"] = int(value) if is_count(value) and int(value) else None
             case _ if kind in ("redirectregex", "redirectscheme", "stripprefix", "buffering"):
                 pass
-            case _ if kind in _HARMLESS:
+            case _ if not _may_refuse({option: value}):
                 result.notes.append(Note(where, f"ignored: `{option}` of middleware {name!r}"))
             case _:
                 raise NotCarried(f"`{option}` of middleware {name!r} is not supported, and may protect the service")
+
+
+def _intersect(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ...]:
+    """The ranges of the clients that pass both lists. Raises NotCarried."""
+    if first == second:
+        return first
+    try:
+        ones, others = ([ipaddress.ip_network(each, strict=False) for each in texts] for texts in (first, second))
+    except ValueError as error:
+        raise NotCarried(f"allow_from: {error}") from None
+    pairs = ((one, other) for one in ones for other in others if one.version == other.version and one.overlaps(other))
+    common = tuple(dict.fromkeys(str(max(pair, key=lambda each: each.prefixlen)) for pair in pairs))
+    if not common:
+        raise NotCarried("no address is in all of its allow lists")
+    return common
 
 
 def _stripped(settings: Mapping[str, Any], path: str) -> dict[str, Any]:

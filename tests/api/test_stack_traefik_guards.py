@@ -1,0 +1,86 @@
+"""A compose file is never deployed more open than its Traefik was."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from api.stacks.compose import ComposeProject
+from api.stacks.project import wanted
+
+ROUTERS, MIDDLEWARES = "traefik.http.routers.", "traefik.http.middlewares."
+OFFICE = {"traefik.enable": "true", f"{MIDDLEWARES}office.ipallowlist.sourcerange": "192.0.2.0/24"}
+WIKI = {"traefik.enable": "true", f"{ROUTERS}wiki.rule": "Host(`wiki.test`)"}
+OPTIONS = {
+    "providers.docker.exposedByDefault": "false",
+    "entryPoints.websecure.address": ":443",
+    "entryPoints.websecure.http.middlewares": "office@docker",
+}
+FLAGS = [f"--{name}={value}" for name, value in OPTIONS.items()]
+FILE = """
+providers: {docker: {exposedByDefault: false}}
+entryPoints: {websecure: {address: ":443", http: {middlewares: [office@docker]}}}
+"""
+
+
+def deploy(labels, **proxy):
+    services = {
+        "proxy": {"image": "traefik:v3", "labels": OFFICE, "ports": [{"target": 443, "published": "443"}], **proxy},
+        "wiki": {"image": "web", "labels": {**WIKI, **labels}, "expose": ["80"]},
+        "tools": {"image": "web", "labels": {f"{ROUTERS}tools.rule": "Host(`tools.test`)"}},
+    }
+    return wanted(msgspec.convert({"services": services, "configs": {"t": {"content": FILE}}}, ComposeProject), "s")
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        {"command": FLAGS},
+        {"environment": {f"TRAEFIK_{name.upper().replace('.', '_')}": value for name, value in OPTIONS.items()}},
+        {"configs": [{"source": "t", "target": "/etc/traefik/traefik.yml"}]},
+    ],
+)
+def test_the_static_configuration_counts(source):
+    result = deploy({"traefik.tcp.routers.ssh.rule": "HostSNI(`*`)"}, **source)
+    assert not result.refusals
+    assert [route.allow_from for route in result.apps["wiki"].routes] == [("192.0.2.0/24",)]
+    assert not result.apps["tools"].routes
+    assert any("tcp.routers.ssh" in note.place for note in result.notes)
+
+
+@pytest.mark.parametrize(
+    "flag", ["--providers.file.directory=/d", "--providers.docker.constraints=x", "--configFile=/x.yml", "--new.guard"]
+)
+def test_options_that_are_not_understood_are_refused(flag):
+    assert [note.place for note in deploy({}, command=[*FLAGS, flag]).refusals] == ["services.proxy"]
+
+
+@pytest.mark.parametrize("ports", [[], [{"target": 443, "published": "443", "host_ip": "127.0.0.1"}]])
+def test_private_entry_points_give_no_routes(ports):
+    assert not deploy({}, command=FLAGS, ports=ports).apps["wiki"].routes
+
+
+def test_a_client_must_pass_all_allow_lists():
+    labels = {f"{ROUTERS}wiki.middlewares": "wide", f"{MIDDLEWARES}wide.ipallowlist.sourcerange": "192.0.0.0/8,::/0"}
+    assert deploy(labels, command=FLAGS).apps["wiki"].routes[0].allow_from == ("192.0.2.0/24",)
+
+
+@pytest.mark.parametrize(
+    ("condition", "middleware", "priority", "is_refused"),
+    [
+        ("PathPrefix(`/admin/`)", "basicauth.users", "0", False),
+        ("PathPrefix(`/admin`)", "basicauth.users", "0", True),
+        ("PathPrefix(`/admin/`)", "forwardauth.address", "0", True),
+        ("PathPrefix(`/admin/`)", "forwardauth.address", "1", False),
+        ("Method(`POST`)", "basicauth.users", "0", True),
+        ("!ClientIP(`10.0.0.0/8`)", "basicauth.users", "0", True),
+    ],
+)
+def test_guarded_requests_fall_to_no_open_route(condition, middleware, priority, is_refused):
+    labels = {
+        f"{ROUTERS}admin.rule": f"Host(`wiki.test`) && {condition}",
+        f"{ROUTERS}admin.middlewares": "login",
+        f"{ROUTERS}admin.priority": priority,
+        f"{MIDDLEWARES}login.{middleware}": "ann:x",
+    }
+    assert bool(deploy(labels, command=FLAGS).refusals) is is_refused
