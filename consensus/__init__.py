@@ -26,6 +26,7 @@ pipeline_turns.py   which runs of pipelines wait for others of their tenant
 data_uses.py    which specs use a secret or a config file
 domains.py      which apps have a domain, and which nodes answer it
 followed_apps.py    apps that restart after others
+isolation_needs.py  which workloads depend on the packet rules of their node
 writers.py      which tasks may write to a volume at the same time
 anonymous_volumes.py  the volumes without a name in the spec that a replica finds again
 volume_copies.py  questions about the copies of volumes' data, and the words for users

@@ -317,13 +317,14 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.PART_FAILED: 4,
     AlertKind.VOLUME_MISSING: 4,
     AlertKind.COPY_KEPT: 4,
+    AlertKind.NO_ISOLATION: 4,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Dependency, "condition"): {"completed": 3},
     (Alert, "kind"): ALERT_KINDS_SINCE,
     (Silence, "kind"): ALERT_KINDS_SINCE,
-    (NodeCondition, "kind"): {"domains_closed": 3},
+    (NodeCondition, "kind"): {"domains_closed": 3, "no_isolation": 4},
 }
 """Values of fields that older versions do not know."""
 _Newer = frozenset[type[Struct] | tuple[type[Struct], str]]

@@ -35,7 +35,7 @@ from runtime.engine.errors import EngineError
 from runtime.engine_watch import EngineWatch
 from runtime.health.prober import Prober
 from runtime.logs.kept_logs import KeptLogs
-from runtime.network.overlay.attachment import Attach, default_network
+from runtime.network.overlay.attachment import Admit, Attach, admit_all, default_network
 from runtime.node.conditions import NodeConditions
 from runtime.supervision.containment import Units
 from runtime.supervision.restarts import keep_running
@@ -84,6 +84,7 @@ class Agent:
         config: AgentConfig | None = None,
         now_s: Callable[[], float] = time.time,
         attach: Attach = default_network,
+        admit: Admit = admit_all,
         facts: NodeFacts | None = None,
         kept_logs: KeptLogs | None = None,
         conditions: NodeConditions | None = None,
@@ -133,6 +134,7 @@ class Agent:
             container=self.container,
             now_s=now_s,
             attach=attach,
+            admit=admit,
             doubt=self._engine_watch.doubt,
             facts=facts,
             kept_logs=kept_logs,

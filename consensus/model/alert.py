@@ -41,6 +41,7 @@ class AlertKind(enum.StrEnum):
     DATA_LEFT_BEHIND = "data-left-behind"
     VOLUME_MISSING = "volume-missing"
     COPY_KEPT = "copy-kept"
+    NO_ISOLATION = "no-isolation"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

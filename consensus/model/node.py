@@ -31,11 +31,12 @@ class ConditionKind(enum.StrEnum):
     DISK_FULL = "disk_full"
     PORT_CLOSED = "port_closed"
     DOMAINS_CLOSED = "domains_closed"
+    NO_ISOLATION = "no_isolation"
 
     @property
     def stops_work(self) -> bool:
         """Whether the node cannot start containers."""
-        return self not in (ConditionKind.PORT_CLOSED, ConditionKind.DOMAINS_CLOSED)
+        return self not in (ConditionKind.PORT_CLOSED, ConditionKind.DOMAINS_CLOSED, ConditionKind.NO_ISOLATION)
 
 
 class NodeCondition(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -27,6 +27,7 @@ _OF_CONDITIONS = {
     ConditionKind.DISK_FULL: AlertKind.DISK_FULL,
     ConditionKind.PORT_CLOSED: AlertKind.PORT_CLOSED,
     ConditionKind.DOMAINS_CLOSED: AlertKind.DOMAINS_CLOSED,
+    ConditionKind.NO_ISOLATION: AlertKind.NO_ISOLATION,
 }
 _OF_NODES = (AlertKind.NODE_LOST, *_OF_CONDITIONS.values())
 
@@ -126,7 +127,8 @@ def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Proble
             yield (AlertKind.NODE_LOST, node.id), Problem(Severity.CRITICAL, f"node/{node.id}", message)
         if node.holds_tasks:
             for condition in node.conditions:
-                severity = Severity.CRITICAL if condition.kind.stops_work else Severity.WARNING
+                is_critical = condition.kind.stops_work or condition.kind is ConditionKind.NO_ISOLATION
+                severity = Severity.CRITICAL if is_critical else Severity.WARNING
                 problem = Problem(severity, f"node/{node.id}", f"node {node.id}: {condition.message}")
                 yield (_OF_CONDITIONS[condition.kind], node.id), problem
 

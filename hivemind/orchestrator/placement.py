@@ -37,7 +37,8 @@ Request = tuple[Task, PendingTask]
 def basis(state: State) -> tuple[Any, ...]:
     """The parts of the state that placement depends on. While they are the same objects, its decisions are the same."""
     anonymous = state.app_volumes, state.task_volumes
-    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.volumes, state.settings, *anonymous)
+    rules = state.settings, state.network_policies, state.tenants
+    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.volumes, *rules, *anonymous)
 
 
 def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = None) -> list[PlaceTasks | RemoveTasks]:

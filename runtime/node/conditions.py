@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import math
+
 import structlog
 import trio
 
 from consensus.commands import ReportConditions
+from consensus.features import LEVEL, VALUES_SINCE
 from consensus.machine import Machine
 from consensus.model.node import ConditionKind, Node, NodeCondition
 from consensus.proposer import Proposer
 from runtime.node.reporter import NodeReporter
 
 log = structlog.get_logger()
+
+_LEVEL_CHECK_S = 10.0
 
 
 class NodeConditions:
@@ -63,8 +68,15 @@ def condition_reporter(
     """Reports changes of `conditions` to the cluster."""
 
     def due(node: Node) -> ReportConditions | None:
-        current = conditions.all()
+        # A report with a kind that some nodes do not know yet would be refused as a whole.
+        levels, level = VALUES_SINCE[NodeCondition, "kind"], max(3, machine.state.feature_level)
+        current = tuple(each for each in conditions.all() if levels.get(each.kind, 1) <= level)
         reported = tuple(NodeCondition(kind=each.kind, message=each.message) for each in node.conditions)
         return None if current == reported else ReportConditions(node_id, boot_id=boot_id, conditions=current)
 
-    return NodeReporter(node_id, boot_id, machine, proposer, what="condition", due=due, changed=conditions.changed)
+    async def changed() -> None:
+        # A higher feature level is a change, too, if a condition waits for it.
+        with trio.move_on_after(_LEVEL_CHECK_S if machine.state.feature_level < LEVEL else math.inf):
+            await conditions.changed()
+
+    return NodeReporter(node_id, boot_id, machine, proposer, what="condition", due=due, changed=changed)

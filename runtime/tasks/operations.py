@@ -28,7 +28,7 @@ from runtime.engine.errors import (
     PathNotFound,
 )
 from runtime.logs.kept_logs import KeptLogs
-from runtime.network.overlay.attachment import Attach, NetworkNotReady
+from runtime.network.overlay.attachment import Admit, Attach, NetworkNotReady
 from runtime.tasks.container_exit import ended
 from runtime.tasks.container_spec import Replica, container_spec
 from runtime.tasks.effects import Create, EnsureImage, Inspect, Operation, Remove, Start, Stop
@@ -50,6 +50,7 @@ class Operations:
         now_s: the wall clock.
         container: returns the last known state of a task's container.
         attach: returns the network for a new container.
+        admit: is asked before each start whether the node isolates the task as it must.
         doubt: called when the engine did not answer.
         facts: decide which image architectures this machine can run; without them, all images are tried.
         kept_logs: receives the logs of containers before they are removed.
@@ -70,6 +71,7 @@ class Operations:
         now_s: Callable[[], float],
         container: Callable[[str], ContainerState | None],
         attach: Attach,
+        admit: Admit,
         doubt: Callable[[], None],
         facts: NodeFacts | None = None,
         kept_logs: KeptLogs | None = None,
@@ -87,6 +89,7 @@ class Operations:
         self._anonymous = anonymous
         self._files = ContainerFiles(engine, volumes, scratch)
         self._attach = attach
+        self._admit = admit
         self._cluster_id = cluster_id
         self._node_id = node_id
         self._now_s = now_s
@@ -102,6 +105,7 @@ class Operations:
             if isinstance(operation, Create):
                 operation = await self._claim_volumes(operation, progressed)
             elif isinstance(operation, Start):
+                await self._admit(labels.replica_of(operation.task_id))
                 operation = replace(operation, spec=self._as_created(operation))
             with self._volumes.uses.starting(_mounted(operation)):
                 async with self._limit(operation):

@@ -18,6 +18,7 @@ from immutables import Map
 from msgspec import Struct
 
 from consensus.anonymous_volumes import mounts_of
+from consensus.isolation_needs import needs_isolation
 from consensus.model.affinity import affinity_labels, parse_affinity
 from consensus.model.app import App
 from consensus.model.node import Node
@@ -262,6 +263,7 @@ class Balancer:
             taken_ports=self._taken_ports,
             tenant=self._state.node_tenant(app.spec.namespace),
             isolated=self._state.is_isolated(app.spec.namespace),
+            restricted=needs_isolation(self._state, app.name, app.spec),
             confined=app.confined,
         )
         targets = self._fitting.get(demand)

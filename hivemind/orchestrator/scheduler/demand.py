@@ -32,6 +32,7 @@ class Demand(Struct, frozen=True):
         process_lacks: the settings that the process engine does not have.
         tenant: the tenant that the node belongs to, as of `State.node_tenant`.
         isolated: whether the node must enforce the isolation of networks.
+        restricted: whether networks, its tenant or a policy restrict the task, so that broken packet rules expose it.
         confined_to: the namespace that a node with the process engine must trust; "" if it need not.
     """
 
@@ -53,6 +54,7 @@ class Demand(Struct, frozen=True):
     process_lacks: tuple[str, ...] = ()
     tenant: str | None = None
     isolated: bool = False
+    restricted: bool = False
     confined_to: str = ""
 
     def hopeful(self) -> Demand:
@@ -72,6 +74,7 @@ class Demand(Struct, frozen=True):
         taken_ports: frozenset[HostPort] = frozenset(),
         tenant: str | None = None,
         isolated: bool = False,
+        restricted: bool = False,
         confined: bool = False,
     ) -> Demand:
         """The demand of a task with `spec`.
@@ -98,6 +101,7 @@ class Demand(Struct, frozen=True):
             process_lacks=process_lacks(spec),
             tenant=tenant,
             isolated=isolated,
+            restricted=restricted,
             confined_to=spec.namespace if confined else "",
         )
 

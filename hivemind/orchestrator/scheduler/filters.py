@@ -58,7 +58,7 @@ class NotInMaintenance:
 
 
 class HasNoObstacle:
-    """Rejects nodes that report a condition which stops work: a full disk, or an engine that does not answer."""
+    """Rejects nodes that report a condition which stops the task, such as a full disk."""
 
     def __init__(self, kind: ConditionKind) -> None:
         self._kind = kind
@@ -303,6 +303,8 @@ def lasting_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]
         filters.append(BelongsTo(demand.tenant))
     if demand.isolated:
         filters.append(FiltersPackets())
+    if demand.restricted:
+        filters.append(HasNoObstacle(ConditionKind.NO_ISOLATION))
     if demand.cpu_limit or demand.memory_limit_bytes:
         filters.append(LargeEnough(demand.cpu_limit, demand.memory_limit_bytes))
     if demand.host_paths or demand.volume_paths:

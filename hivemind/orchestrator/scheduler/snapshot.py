@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.confinement import is_confined
+from consensus.isolation_needs import needs_isolation
 from consensus.model.node import HostPort, Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
@@ -102,6 +103,7 @@ def pending_tasks(state: State) -> list[tuple[Task, PendingTask]]:
                 taken_ports=taken,
                 tenant=state.node_tenant(spec.namespace),
                 isolated=state.is_isolated(spec.namespace),
+                restricted=needs_isolation(state, task.app, spec),
                 confined=is_confined(state, task.app),
             )
             if spec.all_volumes:

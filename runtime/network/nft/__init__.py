@@ -11,6 +11,7 @@ encoding       pure: encodes small changes as netlink messages
 netlink        sends encoded changes to the kernel, and reads its chains and counters
 nft            applies changes through netlink or, where they are too complex for that, through the nft command
 bridge_filter  the bridge settings that the rules depend on
+bridge_probe   proves with packets that rules apply between the containers of this node
 conntrack      deletes the kernel's entries for UDP clients whose backend is gone
 traffic_log    writes connections logged by policies to the daemon's log
 driver         keeps the kernel's tables up to date

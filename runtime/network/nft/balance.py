@@ -41,6 +41,7 @@ class LocalOverlay(Struct, frozen=True, kw_only=True):
         service_range: the range of the services' virtual addresses.
         node_addresses: the overlay addresses of the nodes themselves.
         excluded: networks of this machine that lie within one of these ranges. The overlay does not use them.
+        is_bridge_filtered: whether packets between this node's containers pass the rules.
     """
 
     node_id: str
@@ -50,6 +51,7 @@ class LocalOverlay(Struct, frozen=True, kw_only=True):
     service_range: str
     node_addresses: frozenset[str]
     excluded: tuple[str, ...] = ()
+    is_bridge_filtered: bool = True
 
 
 def kernel_can_balance(route: Route, overlay: LocalOverlay) -> bool:
@@ -247,8 +249,12 @@ def _source_rules(overlay: LocalOverlay) -> tuple[tuple[Expression, ...], ...]:
         (match.SOURCE_IS_THIS_NODE, match.equal(match.TARGET, match.network(range_)), *from_outside, *to_other_nodes)
         for range_ in overlay.ranges
     ]
+    # An unfiltered bridge would carry the answers of a local backend past the rule that restores the virtual address.
+    within_node = (match.TRANSLATED, match.equal(match.SOURCE, match.network(overlay.subnet)))
+    to_local = match.equal(match.TARGET, match.network(overlay.subnet))
     return (
         hairpin,
+        *(() if overlay.is_bridge_filtered else ((*within_node, to_local, match.MASQUERADE),)),
         *from_excluded,
         *from_this_machine,
         (match.TRANSLATED, *from_outside, *to_other_nodes),

@@ -12,6 +12,7 @@ import trio
 
 from runtime.network import rtnetlink
 from runtime.network.netlink_messages import ACKNOWLEDGE, ERROR, attribute, error_code, message, messages, nested
+from runtime.network.nft import bridge_probe
 
 _LINKS = Path("/sys/class/net")
 _SET_LINK = 19
@@ -19,6 +20,8 @@ _SET_LINK = 19
 _PORT_SETTINGS, _HAIRPIN = 12, 4
 """IFLA_PROTINFO and IFLA_BRPORT_MODE (linux/if_link.h)."""
 _READ_BYTES = 8192
+_PROOF_S, _RETRY_S = 600.0, 15.0
+"""How long a passed and a failed probe count. Each probe writes a few lines to the kernel's log."""
 _NO_BRIDGE_PORT = (errno.ENODEV, errno.EOPNOTSUPP, errno.EINVAL)
 """The link is gone (ENODEV), or is no longer a port of a bridge."""
 
@@ -44,6 +47,37 @@ def enable_hairpin(port: str) -> None:
                 raise OSError(code, os.strerror(code), port)
 
 
+class BridgeProof:
+    """Probes the bridge, and does so again whenever the result may have changed."""
+
+    def __init__(self, bridge: str) -> None:
+        self._bridge = bridge
+        self._probed: tuple[str, ...] | None = None
+        self._next_probe_s = 0.0
+        self._problem: str | None = None
+
+    async def check(self) -> str | None:
+        """Returns why rules do not apply between the bridge's ports; None if a probe has shown that they do."""
+        if self._read_settings() != self._probed or trio.current_time() >= self._next_probe_s:
+            await trio.to_thread.run_sync(bridge_probe.load_module)
+            settings = self._read_settings()
+            self._problem = await trio.to_thread.run_sync(bridge_probe.probe, self._bridge)
+            self._probed = settings
+            self._next_probe_s = trio.current_time() + (_PROOF_S if self._problem is None else _RETRY_S)
+        return self._problem
+
+    def _read_settings(self) -> tuple[str, ...]:
+        """What the result depends on: the bridge itself, its switch, and the module's."""
+        folder, values = _LINKS / self._bridge, []
+        switches = (folder / "bridge/nf_call_iptables", bridge_probe.SETTINGS / "bridge-nf-call-iptables")
+        for path in (folder / "ifindex", *switches):
+            try:
+                values.append(path.read_text())
+            except OSError as error:
+                values.append(str(error))
+        return tuple(values)
+
+
 class BridgeFilter:
     """Makes packets between containers of one bridge pass the rules, and lets a container reach itself through a
     virtual address. The latter is a setting of each port; ports come and go with containers."""
@@ -55,6 +89,10 @@ class BridgeFilter:
         self._folder = links / bridge
         self._enable_hairpin = enable_hairpin
         self._known_ports: frozenset[str] | None = None
+
+    @property
+    def exists(self) -> bool:
+        return self._folder.exists()
 
     async def ensure(self, *, check_all: bool) -> str | None:
         """Configures new ports; with `check_all` all ports and the bridge itself, since other programs may have changed

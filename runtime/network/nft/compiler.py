@@ -67,9 +67,11 @@ class Compiler:
     Attributes:
         ruleset: the IPv4 rules as of the last `update`; None if this node is not in the overlay.
         ruleset6: the IPv6 rules; empty if the node has no IPv6 in the overlay.
+        is_bridge_filtered: see `LocalOverlay`. The caller sets it for the next `update`.
     """
 
     def __init__(self, node_id: str) -> None:
+        self.is_bridge_filtered = True
         self._node_id = node_id
         self._begin()
 
@@ -132,6 +134,7 @@ class Compiler:
         changed = yield from self._table.update_in_steps(state, touched)
         excluded = within(own_networks, (*overlay.ranges, overlay.service_range))
         overlay = replace(overlay, excluded=tuple(network.subnet for network in excluded))
+        overlay = replace(overlay, is_bridge_filtered=self.is_bridge_filtered)
         overlay_changed = overlay != self._overlay
         if overlay_changed:
             self._overlay = overlay

@@ -1,7 +1,8 @@
 """Keeps the kernel's tables up to date with this node's copy of the State.
 
 Each change is one transaction that contains only the differences. Other programs may flush the tables. So the driver
-checks them regularly, and replaces them as a whole if chains are missing.
+checks them regularly, and replaces them as a whole if chains or rules are missing. Containers that depend on
+the rules start only while these are in the kernel and a probe has shown that they apply.
 """
 
 from __future__ import annotations
@@ -14,22 +15,26 @@ import structlog
 import trio
 from msgspec import Struct
 
+from consensus.isolation_needs import needs_isolation
 from consensus.machine import Machine
+from consensus.model.node import ConditionKind
 from consensus.state import State
 from runtime.backoff import Backoff
 from runtime.network.mesh import Mesh
 from runtime.network.nft import conntrack, traffic_log
-from runtime.network.nft.bridge_filter import BridgeFilter
+from runtime.network.nft.bridge_filter import BridgeFilter, BridgeProof
 from runtime.network.nft.compiler import Compiler
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.filter import LOG_GROUP, VERDICTS, PolicyId
 from runtime.network.nft.nft import Nft
 from runtime.network.nft.ruleset import IPV6, Command, Ruleset, changes, remove_table, replace_table
 from runtime.network.overlay import netlink_reader
+from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.ranges import OwnNetwork
 from runtime.network.pacing import run_paced
 from runtime.network.route_table import affects_routes
+from runtime.node.conditions import NodeConditions
 
 log = structlog.get_logger()
 
@@ -45,11 +50,13 @@ class PacketRulesConfig(Struct, frozen=True, kw_only=True):
         host_check_s: interval of the checks of the bridge's settings and of the machine's own networks.
         longest_adoption_s: how long rules of an earlier daemon stay without a leader. The node's containers may be
             started again after this time.
+        longest_admission_s: how long a start waits for the rules before it is put off.
     """
 
     table_check_s: float = 2.0
     host_check_s: float = 10.0
     longest_adoption_s: float = 60.0
+    longest_admission_s: float = 15.0
     retry_first_s: float = 0.2
     retry_last_s: float = 5.0
 
@@ -59,6 +66,7 @@ class PacketRules:
     Args:
         bridge: the name of the containers' bridge.
         caught_up: returns when this node's replica of the state is up to date.
+        conditions: gets the condition `no_isolation` while there is a `problem`.
 
     Attributes:
         problem: why the kernel's rules are not up to date or not effective; None if they are.
@@ -74,12 +82,17 @@ class PacketRules:
         mesh: Mesh,
         bridge: str,
         caught_up: Callable[[], Awaitable[None]],
+        conditions: NodeConditions | None = None,
         nft: Nft | None = None,
         config: PacketRulesConfig | None = None,
     ) -> None:
         self._machine = machine
         self._mesh = mesh
         self._bridge = BridgeFilter(bridge)
+        self._proof = BridgeProof(bridge)
+        self._conditions = conditions or NodeConditions()
+        self._next_round = trio.Event()
+        self._is_awaited = False
         self._caught_up = caught_up
         self._nft = nft or Nft()
         self._config = config or PacketRulesConfig()
@@ -100,6 +113,27 @@ class PacketRules:
         self.enforced: State | None = None
         self._enforced_changed = trio.Event()
         self.counts: dict[tuple[str, str], int] = {}
+
+    async def admit(self, task_id: str) -> None:
+        """Returns when the task's containers may start: at once if nothing restricts them, else after a check.
+
+        Raises:
+            NetworkNotReady: the node cannot isolate them now.
+        """
+        state = self._machine.state
+        task = state.tasks.get(task_id)
+        if task is None:
+            raise NetworkNotReady("the node's packet rules do not know this container yet")
+        if not needs_isolation(state, task.app, state.spec_of(task)):
+            return
+        self._is_awaited = True
+        self._changed.set()
+        with trio.move_on_after(self._config.longest_admission_s):
+            await self._next_round.wait()
+            if self.problem is None and self.enforced is not None:
+                return
+        reason = self.problem or "its packet rules are not loaded yet"
+        raise NetworkNotReady(f"not started, because node {self._node_id} cannot isolate it: {reason}")
 
     async def enforced_changed(self) -> None:
         """Waits until `enforced` changes."""
@@ -146,17 +180,23 @@ class PacketRules:
     async def _keep(self, backoff: Backoff) -> None:
         while True:
             self._changed = trio.Event()
+            this_round, self._next_round = self._next_round, trio.Event()
+            is_awaited, self._is_awaited = self._is_awaited, False
             try:
+                if is_awaited:
+                    await self._check_tables()
                 await self._read_own_networks()
                 await self._reconcile()
             except NftError as error:
                 self._in_kernel = self._in_kernel6 = None
                 self._set_enforced(None)
                 self._set_problem(str(error))
+                this_round.set()
                 await trio.sleep(backoff.next_s())
                 continue
             await self._reassign_udp_clients()
-            self._set_problem(await self._ensure_bridge())
+            self._set_problem(await self._ensure_bridge(check_all=is_awaited and self.problem is not None))
+            this_round.set()
             backoff.reset()
             with trio.move_on_at(self._next_table_check_s):
                 await self._changed.wait()
@@ -189,11 +229,17 @@ class PacketRules:
         if deleted:
             log.info("datagrams_moved", fronts=fronts, clients=deleted)
 
-    async def _ensure_bridge(self) -> str | None:
-        check_all = trio.current_time() >= self._next_bridge_check_s
+    async def _ensure_bridge(self, *, check_all: bool) -> str | None:
+        check_all = check_all or trio.current_time() >= self._next_bridge_check_s
         if check_all:
             self._next_bridge_check_s = trio.current_time() + self._config.host_check_s
-        return await self._bridge.ensure(check_all=check_all)
+        problem = await self._bridge.ensure(check_all=check_all)
+        if problem is None and self._in_kernel is not None:
+            problem = await self._proof.check()
+            if self._compiler.is_bridge_filtered is not (problem is None):
+                self._compiler.is_bridge_filtered = problem is None
+                self._changed.set()
+        return problem
 
     async def remove(self) -> None:
         """Stops `run` and removes the tables. Raises NftError."""
@@ -226,18 +272,20 @@ class PacketRules:
             generation = await self._nft.generation()
             if generation == self._seen_generation:
                 return
-            actual = await self._nft.chains()
+            actual, rules = await self._nft.chains(), await self._nft.count_rules()
         except NftError as error:
             self._set_problem(str(error))
-            actual = frozenset()
+            self._in_kernel = self._in_kernel6 = None
+            return
         expected = {
-            (ruleset.family.table, name)
+            (ruleset.family.table, name): len(chain.rules)
             for ruleset in (self._in_kernel, self._in_kernel6)
             if ruleset is not None
-            for name in ruleset.chains
+            for name, chain in ruleset.chains.items()
         }
-        if actual != expected:
-            log.warning("packet_rules_were_changed", missing=len(expected - actual))
+        # `nft flush table` leaves the chains, without their rules.
+        if {chain: rules.get(chain, 0) for chain in actual} != expected:
+            log.warning("packet_rules_were_changed", missing=len(expected.keys() - actual))
             self._in_kernel = self._in_kernel6 = None
         else:
             self._seen_generation = generation
@@ -286,6 +334,11 @@ class PacketRules:
         if problem != self.problem:
             (log.info if problem is None else log.warning)("packet_rules", problem=problem)
         self.problem = problem
+        if problem is None:
+            self._conditions.clear(ConditionKind.NO_ISOLATION)
+        elif self._bridge.exists:
+            # Until the engine has made the bridge, no container is on it.
+            self._conditions.set(ConditionKind.NO_ISOLATION, f"containers are not isolated: {problem}")
 
 
 def _commands(in_kernel: Ruleset | None, wanted: Ruleset) -> list[Command]:

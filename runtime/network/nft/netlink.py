@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import socket
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
@@ -17,6 +18,7 @@ from runtime.network.nft.errors import NftError
 
 _NETLINK_NETFILTER = 12
 _GET_CHAIN, _GET_GENERATION, _GET_OBJECT = 4, 16, 19
+_GET_RULE, _CHAIN_OF_RULE = 7, 2
 _TABLE, _OBJECT_NAME, _CHAIN_NAME, _KIND, _DATA = 1, 2, 3, 3, 4
 _COUNTER, _PACKETS, _GENERATION = 1, 2, 1
 _FAMILY_HEADER_BYTES = 4
@@ -55,6 +57,16 @@ def chains(table: str) -> frozenset[tuple[str, str]]:
         if chain.get(_TABLE) == table.encode() + b"\0" and body[0] in _FAMILY_NAMES:
             names.add((_FAMILY_NAMES[body[0]], _text(chain[_CHAIN_NAME])))
     return frozenset(names)
+
+
+def count_rules(table: str) -> Counter[tuple[str, str]]:
+    """The number of rules in the tables called `table`, by family and chain."""
+    counts = Counter[tuple[str, str]]()
+    for name, family in FAMILIES.items():
+        for body in _dump(*request(_GET_RULE, family, text(_TABLE, table))):
+            rule = dict(attributes(body[_FAMILY_HEADER_BYTES:]))
+            counts[name, _text(rule[_CHAIN_OF_RULE])] += 1
+    return counts
 
 
 def counters(family: str, table: str) -> dict[str, int]:

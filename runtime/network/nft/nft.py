@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import trio
 
@@ -39,6 +39,10 @@ class Nft:
     async def chains(self) -> frozenset[tuple[str, str]]:
         """The family and name of each chain in Hivemind's tables; empty if there is no table."""
         return await trio.to_thread.run_sync(netlink.chains, TABLE)
+
+    async def count_rules(self) -> Mapping[tuple[str, str], int]:
+        """The number of rules in Hivemind's tables, by family and chain; empty chains are left out."""
+        return await trio.to_thread.run_sync(netlink.count_rules, TABLE)
 
     async def counters(self, family: Family) -> dict[str, int]:
         """The number of packets by counter name."""

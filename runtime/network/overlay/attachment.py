@@ -8,7 +8,7 @@ from msgspec import Struct
 
 
 class NetworkNotReady(Exception):
-    """The overlay is still being set up. The creation of the container is tried again."""
+    """The overlay is still being set up, or cannot isolate the container. The operation is tried again."""
 
 
 class Attachment(Struct, frozen=True):
@@ -21,6 +21,14 @@ class Attachment(Struct, frozen=True):
 Attach = Callable[[], Awaitable[Attachment | None]]
 """Returns the configuration of a new container; None connects it to the engine's default network.
 Raises NetworkNotReady."""
+
+
+Admit = Callable[[str], Awaitable[None]]
+"""Returns when the containers of the task with this id may start. Raises NetworkNotReady."""
+
+
+async def admit_all(task_id: str) -> None:
+    """The `Admit` of nodes without packet rules."""
 
 
 async def default_network() -> None:

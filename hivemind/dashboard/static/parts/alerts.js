@@ -24,6 +24,7 @@ export const REMEDIES = {
   "disk-full": ["Free space on the machine: hivemind image prune removes images that nothing uses.", "nodes"],
   "part-failed": ["Correct or delete the object that the alert names. The node's log has the traceback for a bug report.", ""],
   "port-closed": ["Another program has the port. Stop it, or publish another port.", "nodes"],
+  "no-isolation": ["Load the kernel module br_netfilter on the machine, and install nftables.", "nodes"],
   "domains-closed": ["Install HAProxy on the machine, or free its ports 80 and 443.", "nodes"],
   "certificate-problem": ["Let the domain lead to the nodes, with port 80 open, or upload a certificate.", "certificates"],
   "machine-failed": ["The message of the cloud provider tells why.", "machines"],

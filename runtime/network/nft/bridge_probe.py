@@ -1,0 +1,180 @@
+"""Proves with real packets that the kernel's rules apply between the ports of a bridge.
+
+They apply only with the module br_netfilter, which Docker 27.3 and later do not load. The bridge's switches exist and
+accept a 1 without it, so only packets show the truth. All functions block: run them in a thread.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import fcntl
+import json
+import os
+import secrets
+import select
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from runtime.network import rtnetlink
+from runtime.network.netlink_messages import ACKNOWLEDGE, ERROR, attribute, error_code, message, messages, nested
+from runtime.network.nft import match
+from runtime.network.nft.ruleset import Chain, Command, Hook, Ruleset, remove_table, replace_table
+
+T = TypeVar("T")
+MODULE = "br_netfilter"
+SETTINGS = Path("/proc/sys/net/bridge")
+"""Exists while the module is loaded."""
+_TABLE = "hivemind_probe"
+_CLIENT, _SERVER = "169.254.83.1", "169.254.83.2"
+"""Link-local addresses, which the engine gives to no container."""
+_CONTROL_PORT = 1
+_DROPPING = {2: Hook("filter", "forward", -6), 3: Hook("nat", "postrouting", 79)}
+"""The hook that drops the packets to each port: policies use the first one, networks the second."""
+_LONGEST_S, _RESEND_S = 10.0, 0.05
+_CLONE_NEWNET = 0x40000000
+# linux/rtnetlink.h, linux/if_link.h, linux/veth.h
+_NEW_LINK, _DELETE_LINK, _SET_LINK, _NEW_ADDRESS, _CREATE = 16, 17, 19, 20, 0x600
+_MTU, _MASTER, _LINK_INFO, _NAMESPACE, _KIND, _DATA, _PEER, _LOCAL = 4, 10, 18, 28, 1, 2, 1, 2
+_GET_MTU = 0x8921
+
+
+def load_module() -> None:
+    """Loads br_netfilter if it is missing. `probe` shows whether that has worked."""
+    # A daemon in a container has neither modprobe nor the modules, but sees the machine's first process.
+    for command in (["modprobe", MODULE], ["chroot", "/proc/1/root", "modprobe", MODULE]):
+        if not SETTINGS.exists():
+            with suppress(OSError, subprocess.TimeoutExpired):
+                subprocess.run(command, capture_output=True, check=False, timeout=_LONGEST_S)
+
+
+def probe(bridge: str) -> str | None:
+    """Sends packets between two new network namespaces on `bridge`. Returns why rules cannot be trusted there.
+
+    Returns None only if a control packet has passed, and those that a rule drops have not.
+    """
+    try:
+        passed = _send_through(bridge)
+    except OSError as error:
+        return f"the probe of bridge {bridge} cannot run: {error}"
+    if _CONTROL_PORT not in passed:
+        return f"the probe of bridge {bridge} is inconclusive: a firewall drops its packets from {_CLIENT}"
+    if passed == {_CONTROL_PORT}:
+        return None
+    cause = "is not in effect" if SETTINGS.exists() else "cannot be loaded"
+    return f"packets pass bridge {bridge} unfiltered: the kernel module {MODULE} {cause} (`modprobe {MODULE}`)"
+
+
+def _send_through(bridge: str) -> set[int]:
+    """The ports that packets have reached. Raises OSError."""
+    with ExitStack() as cleanup:
+        (client,) = _attach(bridge, _CLIENT, [0], cleanup)
+        servers = _attach(bridge, _SERVER, [_CONTROL_PORT, *_DROPPING], cleanup)
+        to_server = match.equal(match.TARGET, _SERVER)
+        # Chains of type nat see packets only while connections are tracked, which a rule about their state turns on.
+        tracking = (to_server, match.ESTABLISHED, match.DROP)
+        chains = {
+            hook.name: Chain((tracking, (to_server, match.equal(match.PORT, port), match.DROP)), hook)
+            for port, hook in _DROPPING.items()
+        }
+        _apply(replace_table(Ruleset(chains=chains)))
+        cleanup.callback(_apply, remove_table())
+        controls, passed, end_s = 0, set[int](), time.monotonic() + _LONGEST_S
+        # The first control shows that the path is up. The other packets are sent ahead of the second one.
+        while controls < 2 and time.monotonic() < end_s:
+            for port in (*(_DROPPING if controls else ()), _CONTROL_PORT):
+                client.sendto(b"probe", (_SERVER, port))
+            controls += bool(select.select(servers[:1], [], [], _RESEND_S)[0])
+            for server in servers:
+                with suppress(BlockingIOError):
+                    while server.recv(16):
+                        passed.add(server.getsockname()[1])
+        return passed if controls == 2 else set()
+
+
+def _apply(commands: list[Command]) -> None:
+    """Runs commands for Hivemind's table on the probe's own table. Raises OSError."""
+    for command in commands:
+        for kind, fields in next(iter(command.values())).items():
+            fields["name" if kind == "table" else "table"] = _TABLE
+    script = json.dumps({"nftables": commands})
+    done = subprocess.run(["nft", "-j", "-f", "-"], input=script, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise OSError(f"nft: {done.stderr.strip()[:200]}")
+
+
+def _attach(bridge: str, address: str, ports: list[int], cleanup: ExitStack) -> list[socket.socket]:
+    """UDP sockets at `address` in a new namespace on `bridge`. The namespace ends with its last socket."""
+    name, master = f"hmprobe{secrets.token_hex(4)}", socket.if_nametoindex(bridge)
+    outside = cleanup.enter_context(_open_netlink())
+    # The bridge adopts the lowest MTU of its ports.
+    mtu = attribute(_MTU, _native(_read_mtu(bridge)))
+    with open("/proc/thread-self/ns/net") as home:
+
+        def set_up() -> list[socket.socket]:
+            with _open_netlink() as inside:
+                peer = nested(_PEER, _link(name), mtu, attribute(_NAMESPACE, _native(home.fileno())))
+                veth = nested(_LINK_INFO, attribute(_KIND, b"veth"), nested(_DATA, peer))
+                _request(inside, _NEW_LINK, _link("probe", is_up=True) + mtu + veth, _CREATE)
+                cleanup.callback(_request, outside, _DELETE_LINK, _link(name))
+                header = rtnetlink.ADDRESS.pack(socket.AF_INET, 30, 0, 0, socket.if_nametoindex("probe"))
+                _request(inside, _NEW_ADDRESS, header + attribute(_LOCAL, socket.inet_aton(address)), _CREATE)
+            kind = socket.SOCK_DGRAM | socket.SOCK_NONBLOCK
+            sockets = [cleanup.enter_context(socket.socket(socket.AF_INET, kind)) for _ in ports]
+            for each, port in zip(sockets, ports, strict=True):
+                each.bind((address, port))
+            return sockets
+
+        # The namespace must outlive the deletion of its link, which `cleanup` does after it has closed the sockets.
+        sockets = _in_new_namespace(partial(_holding, cleanup, set_up))
+    _request(outside, _SET_LINK, _link(name, is_up=True) + attribute(_MASTER, _native(master)))
+    return sockets
+
+
+def _holding(cleanup: ExitStack, work: Callable[[], T]) -> T:
+    cleanup.enter_context(_open_netlink())
+    return work()
+
+
+def _in_new_namespace(work: Callable[[], T]) -> T:
+    def enter() -> T:
+        if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET) != 0:
+            raise OSError(ctypes.get_errno(), f"no new network namespace: {os.strerror(ctypes.get_errno())}")
+        return work()
+
+    # unshare(2) moves the calling thread only, so it is called in a thread that ends afterwards.
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(enter).result()
+
+
+def _read_mtu(link: str) -> int:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
+        answer = fcntl.ioctl(any_socket, _GET_MTU, link.encode().ljust(40, b"\0"))
+    return int.from_bytes(answer[16:20], sys.byteorder)
+
+
+def _native(number: int) -> bytes:
+    return number.to_bytes(4, sys.byteorder)
+
+
+def _link(name: str, *, is_up: bool = False) -> bytes:
+    flags = rtnetlink.LINK_IS_UP if is_up else 0
+    return rtnetlink.LINK.pack(0, 0, 0, flags, flags) + attribute(rtnetlink.LINK_NAME, name.encode() + b"\0")
+
+
+def _open_netlink() -> socket.socket:
+    return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, rtnetlink.PROTOCOL)
+
+
+def _request(kernel: socket.socket, kind: int, body: bytes, flags: int = 0) -> None:
+    kernel.send(message(kind, body, ACKNOWLEDGE | flags))
+    for answer_kind, answer in messages(kernel.recv(8192)):
+        if answer_kind == ERROR and (code := error_code(answer)):
+            raise OSError(code, os.strerror(code))
