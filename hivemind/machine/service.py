@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import time
@@ -35,7 +36,9 @@ class ServiceError(Exception):
 def unit(config: Path) -> str:
     """The unit's text. Its program is the running one."""
     template = files(__package__).joinpath(NAME).read_text()
-    return template.replace("@PROGRAM@", " ".join(map(_quoted, _program()))).replace("@CONFIG@", _quoted(str(config)))
+    values = {"@PROGRAM@": " ".join(map(_quoted, _program())), "@CONFIG@": _quoted(str(config))}
+    # In one pass, because a path may look like a placeholder.
+    return re.sub("|".join(values), lambda found: values[found[0]], template)
 
 
 def install(config: Path) -> DaemonConfig:
@@ -110,8 +113,10 @@ def _program() -> list[str]:
 
 
 def _quoted(text: str) -> str:
+    """`text` as one word of a unit's command line (systemd.syntax(7), systemd.service(5))."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%").replace("$", "$$")
-    return f'"{escaped}"' if " " in text or escaped != text else text
+    escaped = re.sub(r"[\x00-\x1f\x7f]", lambda found: f"\\x{ord(found[0]):02x}", escaped)
+    return text if re.fullmatch(r"[\w./-]+", text) else f'"{escaped}"'
 
 
 def _systemctl(*arguments: str) -> str:

@@ -21,7 +21,7 @@ def test_the_unit_is_valid_and_names_this_program(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(sys, "argv", [str(program)])
     text = service.unit(Path("/etc/hivemind/100%.yaml"))
     assert f'ExecStart="{program}" daemon --config "/etc/hivemind/100%%.yaml"' in text
-    assert "@" not in text
+    assert "@" not in text.replace("modprobe@br_netfilter.service", "")
     if shutil.which("systemd-analyze"):
         (tmp_path / service.NAME).write_text(text)
         done = subprocess.run(

@@ -1,0 +1,29 @@
+"""Any path stays one word of the unit's command, as systemd reads it."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from hivemind.machine import service
+
+
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
+@given(st.text(" \t\n\r'\"\\%$;#@aü", min_size=1, max_size=12))
+@example("it's")
+@example("x\nUser=nobody")
+@settings(deadline=None, max_examples=10)
+def test_systemd_accepts_the_unit_with_any_path(name):
+    text = service.unit(Path("/etc") / name)
+    assert len(text.splitlines()) == len(service.unit(Path("/etc/x")).splitlines())
+    with tempfile.TemporaryDirectory() as folder:
+        unit = Path(folder, service.NAME)
+        unit.write_text(text)
+        done = subprocess.run(["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True)
+    assert service.NAME not in done.stderr
