@@ -6,7 +6,7 @@ import re
 import unicodedata
 from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import Annotated, Any, Literal
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
@@ -24,7 +24,7 @@ LONGEST_TIMEOUT_S = (2**31 - 1) // 1000
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _DOMAIN = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
 _PATH = re.compile(r"/([A-Za-z0-9._~!$&'()*+,;=:@/-]|%[0-9A-Fa-f]{2})*")
-_ESCAPED_CONTROL = re.compile(r"%[01]")
+_ESCAPED_CONTROL = re.compile(r"%[01]|%7[Ff]")
 _ADDRESS = re.compile(r"https?://[A-Za-z0-9.-]+(:[0-9]{1,5})?" + rf"({_PATH.pattern})?")
 _QUERY_TEXT = r"([A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-Fa-f]{2})*"
 _QUERY = re.compile(rf"(\?{_QUERY_TEXT})?(#{_QUERY_TEXT})?")
@@ -102,6 +102,16 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return self.domain, self.path, self.exact
 
     @property
+    def is_guarded(self) -> bool:
+        return self.basic_auth is not None or bool(self.allow_from)
+
+    @property
+    def decoded_path(self) -> str:
+        """The same text for all spellings of `path`."""
+        path = re.sub("/+", "/", unquote(self.path, errors="surrogateescape"))
+        return (path if self.exact else path.rstrip("/")) or "/"
+
+    @property
     def address(self) -> str:
         """The URL at which clients find it. That of a wildcard has the ``*``."""
         return f"{'http' if self.tls == OFF else 'https'}://{self.domain}{self.path}"
@@ -122,10 +132,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field and message."""
         yield from unreadable("domain", valid_domain, self.domain)
-        if not _PATH.fullmatch(self.path) or "//" in self.path:
-            yield "path", f"expected a path such as /api, with other characters as %XX, got {self.path!r}"
-        elif _ESCAPED_CONTROL.search(self.path):
-            yield "path", f"expected a path without control characters, got {self.path!r}"
+        yield from self.path_problems()
         yield from unreadable("max_body", lambda _: self.max_body_bytes, self.max_body)
         unread = list(duration_problems(self, ("timeout",), positive=("timeout",)))
         yield from unread
@@ -135,6 +142,15 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             yield from range_problems(f"allow_from[{i}]", each, strict=False)
         if self.redirection is not None:
             yield from self._redirect_problems(self.redirection)
+
+    def path_problems(self) -> Iterator[tuple[str, str]]:
+        """The errors of `path`, as in `problems`."""
+        if not _PATH.fullmatch(self.path) or "//" in self.path:
+            yield "path", f"expected a path such as /api, with other characters as %XX, got {self.path!r}"
+        elif _ESCAPED_CONTROL.search(self.path):
+            yield "path", f"expected a path without control characters, got {self.path!r}"
+        elif not {".", ".."}.isdisjoint(self.decoded_path.split("/")):
+            yield "path", f"expected a path without the segments . and .., got {self.path!r}"
 
     def _redirect_problems(self, redirect: Redirect) -> Iterator[tuple[str, str]]:
         to = "redirect" if isinstance(self.redirect, str) else "redirect.to"
@@ -203,9 +219,10 @@ def route_problems(routes: Sequence[HttpRoute], ports: Set[int], names: Mapping[
     for i, route in enumerate(routes):
         found = list(route.problems())
         yield from ((f"routes[{i}].{name}", text) for name, text in found)
-        if route.key in keys:
+        key = route.domain, route.decoded_path, route.exact
+        if key in keys:
             yield f"routes[{i}]", f"another route has {route.domain}{route.path}, too"
-        keys.add(route.key)
+        keys.add(key)
         if (
             not found
             and route.redirection is not None

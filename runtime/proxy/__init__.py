@@ -2,6 +2,9 @@
 
 plan       pure: the routes of a State and the replicas behind them
 config     pure: translates them into HAProxy's configuration
+encoding   pure: how values are written there
+paths      pure: which route has a path, in any spelling
+refusals   pure: finds the routes that HAProxy refuses
 htpasswd   pure: reads files of users and hashed passwords
 apache_hashes  pure: Lua that verifies some of them
 body_limit pure: Lua that limits the size of some requests

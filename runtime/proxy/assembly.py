@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.certificates import CertificateChoice
 from consensus.model.certificate import PemBundle
@@ -47,13 +48,15 @@ class Assembled(Struct, frozen=True, kw_only=True):
     Attributes:
         certificates: the contents of their files, by name.
         relayed: the replicas that the daemon must lead to.
-        problems: why some routes refuse their clients.
+        problems: why some routes refuse their clients, as pairs of domain and reason.
+        digests: by target, of its route, users and certificate: what HAProxy may refuse.
     """
 
     config: Config
     certificates: Mapping[str, str]
     relayed: Sequence[Backend]
-    problems: Sequence[str]
+    problems: Sequence[tuple[str, str]]
+    digests: Mapping[str, bytes]
 
 
 def assemble(
@@ -65,15 +68,29 @@ def assemble(
     opened: frozenset[int],
     overlay: LocalOverlay | None,
     bundles: Mapping[str, PemBundle],
+    refused: Mapping[bytes, str],
 ) -> Assembled:
     """
     Args:
         opened: those of the two ports that can be opened.
         overlay: this node's part of it, if it takes part.
         bundles: the issued certificates, by their keys in the state.
+        refused: why HAProxy has refused targets, by their digests. They are left out.
     """
     served, certificates = _certificates(state, targets, bundles)
     access = {target.name: _access(node, target) for target in targets if target.route.basic_auth is not None}
+    digests = {
+        target.name: _digest(target, access.get(target.name), certificates.get(served.get(target.name, ""), ""))
+        for target in targets
+    }
+    targets = [
+        replace(
+            target,
+            tenant=state.tenant_by_namespace.get(target.namespace),
+            problem=target.problem or refused.get(digests[target.name], ""),
+        )
+        for target in targets
+    ]
     addresses, relayed = _addresses(node, targets, overlay)
     row = state.nodes.get(node.node_id)
     config = compile_config(
@@ -98,12 +115,18 @@ def assemble(
         addresses=addresses,
         clients=_clients(state, targets),
     )
-    problems = [
-        f"{target.route.domain}: {access[target.name].problem}"
+    problems = [(each.route.domain, f"route {each.route.path} is left out: {each.problem}") for each in config.left_out]
+    problems += [
+        (target.route.domain, access[target.name].problem)
         for target in targets
         if target.name in access and access[target.name].problem
     ]
-    return Assembled(config=config, certificates=certificates, relayed=relayed, problems=problems)
+    return Assembled(config=config, certificates=certificates, relayed=relayed, problems=problems, digests=digests)
+
+
+def _digest(target: RouteTarget, access: Access | None, certificate: str) -> bytes:
+    users = [(user.name, user.hash) for user in access.users] if access else []
+    return hashlib.blake2s(ascii((target.name, target.route, users, certificate)).encode()).digest()
 
 
 def _certificates(

@@ -1,28 +1,29 @@
 """Translates targets into the configuration of HAProxy. Pure.
 
-Nothing that users write can become configuration: names have their own alphabets, paths and domains are in maps, and
-all other texts pass through `quoted` or `literal`.
+Nothing that users write can become configuration: every value passes through `encoding`. A route that cannot be
+written is left out alone. Its paths stay in the maps and answer 503, so that no other route gets its requests.
 
 Sources: configuration manual of HAProxy 2.6, §2.2 (quoting), §4.2 and §7.
 """
 
 from __future__ import annotations
 
-import ipaddress
-import re
+import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, HttpRoute
 from consensus.model.service import Strategy
-from consensus.model.urls import without_zone
 from runtime.network.policy_check import Clients
 from runtime.proxy import apache_hashes, body_limit
+from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
 from runtime.proxy.htpasswd import User
+from runtime.proxy.paths import foreign_names, guard_maps, path_rules, route_key
 from runtime.proxy.plan import PLAIN, RouteTarget
 
 CHALLENGES = "/.well-known/acme-challenge/"
@@ -39,9 +40,8 @@ _BALANCE: Mapping[str, tuple[str, ...]] = {
     Strategy.RANDOM: ("balance random",),
     Strategy.IP_HASH: ("balance source", "hash-type consistent"),
 }
-_END = "/./"
-"""Ends the keys of requests, and those of exact routes. No path has it: such requests are refused."""
-_NOT_FOUND = "!{ var(txn.target) -m found }"
+_LEFT_OUT = "left-out"
+_HOST = r"(?i)^([a-z0-9_-][a-z0-9_.-]*|\[[0-9a-f:.]+\])(:[0-9]*)?$"
 _POOL = " pool-purge-delay 5s pool-max-conn -1"
 """HAProxy's defaults, which servers that are added later do not get: their connections would be used once."""
 _SERVER_OPTIONS = {"http": "", "https": " ssl verify none alpn h2,http/1.1", "h2c": " proto h2"}
@@ -114,12 +114,14 @@ class Config(Struct, frozen=True, kw_only=True):
         servers: by target and replica. They can change while the proxy runs, as can `addresses`.
         files: the contents of the maps, by name. Changes need a reload.
         addresses: lists of client addresses, by the names of their files.
+        left_out: the targets that answer 503, each with its `problem`.
     """
 
     sections: tuple[tuple[str, str], ...]
     servers: Mapping[str, Mapping[str, Server]]
     files: Mapping[str, str]
     addresses: Mapping[str, frozenset[str]]
+    left_out: tuple[RouteTarget, ...] = ()
 
     @property
     def text(self) -> str:
@@ -129,18 +131,6 @@ class Config(Struct, frozen=True, kw_only=True):
             for replica, server in self.servers.get(name, {}).items():
                 parts.append(f"  server {replica} {server.arguments}\n")
         return "".join(parts)
-
-
-def quoted(text: str) -> str:
-    """One word for HAProxy, whatever is in it. Raises ValueError for control characters, which no word may have."""
-    if any(ord(character) < 32 or ord(character) == 127 for character in text):
-        raise ValueError(f"expected a text without control characters, got {text!r}")
-    return "'" + text.replace("'", "'\\''") + "'"
-
-
-def literal(text: str) -> str:
-    """One word where HAProxy expects a format."""
-    return quoted(text.replace("%", "%%"))
 
 
 def compile_config(
@@ -160,8 +150,30 @@ def compile_config(
         addresses: of the replicas, by target and task.
         clients: whom network policies let connect, by target; all where there is no entry.
     """
-    plain = _maps(targets, lambda target: _plain_answer(target, served))
-    secure = _maps(targets, lambda target: "no-route" if target.route.tls == OFF else target.name)
+    backends: list[tuple[str, str]] = []
+    servers: dict[str, dict[str, Server]] = {}
+    lists: dict[str, frozenset[str]] = {}
+    routed, left_out = _without_twins(targets)
+    for i, target in enumerate(routed):
+        if not target.problem:
+            try:
+                if target.name in servers:
+                    raise Unencodable("another route of the app has the same id")
+                own_lists = _client_lists(target, clients.get(target.name, Clients()))
+                own = _sections(target, access.get(target.name), own_lists, surroundings)
+                servers[target.name] = _servers(target, addresses.get(target.name, {}))
+            except Unencodable as error:
+                routed[i] = replace(target, problem=str(error))
+            else:
+                backends += own
+                lists |= own_lists
+                continue
+        left_out.append(routed[i])
+    targets = [target for target in routed if not target.problem]
+    access = {name: each for name, each in access.items() if name in servers}
+    plain = _maps(routed, lambda target: _plain_answer(target, served))
+    secure = _maps(routed, lambda target: "no-route" if target.route.tls == OFF else target.name)
+    guards = guard_maps(plain.by_path)
     has_addresses = any(_is_address(target.route.domain) for target in targets if target.name in served)
     scripts = _scripts(targets, access)
     sections = [("", _global(surroundings, scripts))]
@@ -169,34 +181,65 @@ def compile_config(
     for name, port in ports:
         if port is not None:
             lines = _frontend(
-                name, port, listening, surroundings, has_paths=bool(plain.paths), has_addresses=has_addresses
+                name,
+                port,
+                listening,
+                surroundings,
+                has_paths=bool(plain.paths),
+                has_guards=bool(guards),
+                has_addresses=has_addresses,
             )
             sections.append((name, _section(f"frontend {name}", lines)))
     sections += _own_answers(listening, surroundings)
-    lists: dict[str, frozenset[str]] = {}
-    for target in targets:
-        allowed = access.get(target.name)
-        if allowed is not None and allowed.users:
-            known = (user for user in allowed.users if not user.by_lua)
-            users = (f"user {quoted(user.name)} password {quoted(user.hash)}" for user in known)
-            sections.append((f"{target.name} users", _section(f"userlist {target.name}", users)))
-        own_lists = _client_lists(target, clients.get(target.name, Clients()))
-        lists |= own_lists
-        rules = [*_policy_rules(own_lists, surroundings), *_backend(target, allowed, relayed=surroundings.relayed)]
-        sections.append((target.name, _section(f"backend {target.name}", rules)))
     return Config(
-        sections=tuple(sections),
-        servers={target.name: _servers(target, addresses.get(target.name, {})) for target in targets},
+        sections=(*sections, *backends),
+        servers=servers,
         files={
             "http.hosts": plain.hosts,
             "http.paths": plain.paths,
             "https.hosts": secure.hosts,
             "https.paths": secure.paths,
             "certificates.list": _certificates(targets, served, surroundings.folder),
+            **guards,
             **scripts,
         },
         addresses=lists,
+        left_out=tuple(left_out),
     )
+
+
+def _without_twins(targets: Sequence[RouteTarget]) -> tuple[list[RouteTarget], list[RouteTarget]]:
+    """The targets that get requests, and the others: of two spellings of one path, the guarded one is kept."""
+    kept: dict[str, RouteTarget] = {}
+    others = []
+    for target in targets:
+        try:
+            key = route_key(target.route)
+        except Unencodable as error:
+            others.append(replace(target, problem=f"domain: {error}"))
+            continue
+        twin = kept.setdefault(key, target)
+        if twin is not target:
+            if target.route.is_guarded and not twin.route.is_guarded:
+                kept[key], twin = target, kept[key]
+            else:
+                twin = target
+            others.append(replace(twin, problem="another route has the same path in another spelling"))
+    return list(kept.values()), others
+
+
+def _sections(
+    target: RouteTarget, access: Access | None, lists: Iterable[str], surroundings: Surroundings
+) -> list[tuple[str, str]]:
+    """The users and the backend of a target. Raises Unencodable."""
+    name, sections = bare_name(target.name), []
+    for field, problem in target.route.path_problems():
+        raise Unencodable(f"{field}: {problem}")
+    if access is not None and access.users:
+        users = (f"user {quoted(user.name)} password {quoted(user.hash)}" for user in access.users if not user.by_lua)
+        sections.append((f"{name} users", _section(f"userlist {name}", users)))
+    rules = [*_policy_rules(lists, surroundings), *_backend(target, access, relayed=surroundings.relayed)]
+    return [*sections, (name, _section(f"backend {name}", rules))]
 
 
 def _section(title: str, lines: Iterable[str]) -> str:
@@ -253,6 +296,7 @@ def _frontend(
     surroundings: Surroundings,
     *,
     has_paths: bool,
+    has_guards: bool,
     has_addresses: bool,
 ) -> Iterator[str]:
     """The rules for all requests: who the client is, and which target has the longest path of the domain."""
@@ -265,6 +309,11 @@ def _frontend(
     yield "log stdout len 8192 format raw local0 info"
     yield f"log-format {quoted(_LOG)}"
     yield "http-request capture req.fhdr(user-agent) len 256"
+    # Replicas must not read another domain in the request than the proxy does.
+    odd_host = f"{{ req.fhdr_cnt(host) eq 1 }} !{{ req.fhdr(host) -m reg {quoted(_HOST)} }}"
+    yield f"http-request deny deny_status 400 if {{ req.fhdr_cnt(host) gt 1 }} || {odd_host}"
+    # After this upgrade, a client would send requests for any path through the tunnel.
+    yield "http-request del-header Upgrade if { req.hdr(upgrade) -i -m beg h2 }"
     proxies = listening.trusted_proxies
     yield from _forwarded("https" if is_https else "http", proxies)
     yield "http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)"
@@ -276,7 +325,8 @@ def _frontend(
     if has_paths:
         for kind, condition in kinds:
             yield _set_target(f"var(txn.host),map_str({folder}/{kind}.hosts)", condition)
-        yield from _path_rules([(f"{folder}/{kind}.paths", condition) for kind, condition in kinds])
+        maps = [(f"{folder}/{kind}.paths", condition) for kind, condition in kinds]
+        yield from path_rules(maps, folder, has_guards=has_guards)
         chosen = [("var(txn.target)", "{ var(txn.target) -m found }")]
     for backend, condition in chosen:
         if not is_https:
@@ -315,31 +365,12 @@ def _set_target(expression: str, *conditions: str) -> str:
     return f"http-request set-var(txn.target) {expression}" + (f" if {all_conditions}" if all_conditions else "")
 
 
-def _path_rules(maps: Sequence[tuple[str, str]]) -> Iterator[str]:
-    """For domains with several paths, and for wildcards: the longest path has the request. `maps`: file, condition.
-
-    Paths are compared as apps read them, so that no spelling avoids the rules of a route.
-    """
-    yield f"http-request set-var(txn.path) path,url_dec if {_NOT_FOUND}"
-    yield f"http-request set-var(txn.path) var(txn.path),regsub(/+,/,g) if {_NOT_FOUND} {{ var(txn.path) -m sub // }}"
-    space = "{ var(txn.path) -m sub ' ' }"
-    yield f"http-request set-var(txn.path) 'var(txn.path),regsub([ ],%20,g)' if {_NOT_FOUND} {space}"
-    climbs = "{ var(txn.path) -m sub /. } { var(txn.path) -m reg '/[.][.]?(/|$)' }"
-    yield f"http-request deny deny_status 400 if {_NOT_FOUND} {climbs}"
-    yield f"http-request deny deny_status 400 if {_NOT_FOUND} {{ var(txn.host) -m sub / }}"
-    yield f"http-request set-var(txn.key) var(txn.host),concat(,txn.path,{_END}) if {_NOT_FOUND}"
-    for file, condition in maps:
-        yield _set_target(f"var(txn.key),map_beg({file})", condition, _NOT_FOUND)
-    yield f"http-request set-var(txn.key) var(txn.key),regsub(^[^./]*,) if {_NOT_FOUND}"
-    for file, condition in maps:
-        yield _set_target(f"var(txn.key),map_beg({file})", condition, _NOT_FOUND)
-
-
 class _Maps(Struct, frozen=True):
     """Which backend answers a request: by its domain, where that has no other path than `/`, or by domain and path."""
 
     hosts: str
     paths: str
+    by_path: Sequence[RouteTarget]
 
 
 def _maps(targets: Sequence[RouteTarget], answer: Callable[[RouteTarget], str]) -> _Maps:
@@ -349,17 +380,13 @@ def _maps(targets: Sequence[RouteTarget], answer: Callable[[RouteTarget], str]) 
         is_whole = route.path == "/" and not route.exact
         return is_whole and routes_of[route.domain] == 1 and not route.domain.startswith(WILDCARD)
 
-    return _Maps(
-        "".join(f"{target.route.domain} {answer(target)}\n" for target in targets if is_single(target.route)),
-        "".join(f"{_key(target.route)} {answer(target)}\n" for target in targets if not is_single(target.route)),
-    )
+    def lines(keys: Mapping[str, RouteTarget]) -> str:
+        return "".join(f"{key} {_LEFT_OUT if each.problem else answer(each)}\n" for key, each in keys.items())
 
-
-def _key(route: HttpRoute) -> str:
-    """How the domain and path of a route begin the keys of its requests. A wildcard begins with a dot."""
-    # Spaces and control characters would end the key or its line in the file.
-    path = re.sub(r"[\0- ]", lambda found: f"%{ord(found[0]):02X}", unquote(route.path, errors="surrogateescape"))
-    return route.domain.removeprefix("*") + (f"{path}{_END}" if route.exact else f"{path.rstrip('/')}/")
+    hosts = {bare_name(target.route.domain): target for target in targets if is_single(target.route)}
+    paths = {route_key(target.route): target for target in targets if not is_single(target.route)}
+    closed = "".join(f"{key} no-route\n" for key in foreign_names(list(paths.values())) if key not in paths)
+    return _Maps(lines(hosts), lines(paths) + closed, list(paths.values()))
 
 
 def _plain_answer(target: RouteTarget, served: Mapping[str, str]) -> str:
@@ -380,7 +407,11 @@ def _certificates(targets: Iterable[RouteTarget], served: Mapping[str, str], fol
     for domain, file in sorted(files.items()):
         domains.setdefault(file, []).append(domain)
     ordered = sorted(domains.items(), key=lambda item: (not any(map(_is_address, item[1])), item))
-    return "".join(f"{folder}/{file} {' '.join(names)}\n" for file, names in ordered)
+    return "".join(
+        f"{folder}/{file} {' '.join(map(bare_name, names[first : first + _WORDS]))}\n"
+        for file, names in ordered
+        for first in range(0, len(names), _WORDS)
+    )
 
 
 def _is_address(domain: str) -> bool:
@@ -388,8 +419,8 @@ def _is_address(domain: str) -> bool:
 
 
 def _ranges(acl: str, ranges: Sequence[str]) -> Iterator[str]:
-    """The lines of an ACL that holds for clients in `ranges`. Raises ValueError for what is no range."""
-    networks = [str(ipaddress.ip_network(without_zone(each), strict=False)) for each in ranges]
+    """The lines of an ACL that holds for clients in `ranges`. Raises Unencodable."""
+    networks = [network(each) for each in ranges]
     for first in range(0, len(networks), _WORDS):
         yield f"acl {acl} src {' '.join(networks[first : first + _WORDS])}"
 
@@ -408,6 +439,8 @@ def _own_answers(listening: Listening, surroundings: Surroundings) -> Iterator[t
     yield "challenges", _section("backend challenges", ["retries 0", "timeout server 15s", api])
     yield "to-https", _section("backend to-https", secure)
     yield "no-certificate", _section("backend no-certificate", [_answer(503, waits)])
+    left_out = "This address is out of service. `hivemind domain info` says why.\\n"
+    yield _LEFT_OUT, _section(f"backend {_LEFT_OUT}", [_answer(503, left_out)])
     yield "no-route", _section("backend no-route", [_answer(404, "No app has this address.\\n")])
 
 
@@ -416,7 +449,8 @@ def _answer(status: int, text: str) -> str:
 
 
 def _client_lists(target: RouteTarget, clients: Clients) -> dict[str, frozenset[str]]:
-    name = target.name.split(":")[2]
+    # The hash within the name is short enough for another tenant to find a path with the same one.
+    name = hashlib.blake2s(target.name.encode(), digest_size=16).hexdigest()
     lists = {} if clients.admitted is None else {f"{name}.{ADMITTED}": clients.admitted}
     return lists | ({f"{name}.{REFUSED}": clients.refused} if clients.refused else {})
 
@@ -475,7 +509,7 @@ def _authentication(target: RouteTarget, access: Access) -> Iterator[str]:
         return
     yield "stick-table type binary len 32 size 10k expire 10m store gpt0"
     yield "acl named req.hdr(authorization) -m found"
-    yield "http-request track-sc0 req.hdr(authorization),sha2(256) if named"
+    yield "http-request track-sc0 req.fhdr(authorization,1),sha2(256) if named"
     is_known = f"named {{ sc0_get_gpt0 eq 1 }} || named {{ http_auth({target.name}) }}"
     if any(user.by_lua for user in access.users):
         is_known += f" || named {{ lua.apache_login({target.name}) -m bool }}"
@@ -492,5 +526,7 @@ def _servers(target: RouteTarget, addresses: Mapping[str, str]) -> dict[str, Ser
         task_id = replica.backend.task_id
         if task_id in addresses:
             weight = replica.weight if largest <= _MAX_WEIGHT else -(-replica.weight * _MAX_WEIGHT // largest)
-            servers[task_id] = Server(address=addresses[task_id], weight=weight, options=options)
+            servers[bare_name(task_id)] = Server(
+                address=server_address(addresses[task_id]), weight=weight, options=options
+            )
     return servers

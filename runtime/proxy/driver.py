@@ -17,6 +17,7 @@ from typing import Protocol
 import structlog
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.machine import Machine
 from consensus.model.certificate import PemBundle
@@ -33,10 +34,11 @@ from runtime.node.conditions import NodeConditions
 from runtime.proxy.assembly import Assembled, ThisNode, assemble
 from runtime.proxy.config import Config
 from runtime.proxy.figures import RequestFigures
-from runtime.proxy.haproxy import Haproxy, ProxyError, find_program, worker_user, write_private
+from runtime.proxy.haproxy import ConfigRefused, Haproxy, ProxyError, find_program, worker_user, write_private
 from runtime.proxy.live import LiveServers
-from runtime.proxy.plan import RouteTarget, TargetTable
+from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetTable
 from runtime.proxy.ports import addresses_of, check_free
+from runtime.proxy.refusals import find_refused, report
 from runtime.proxy.relays import Relays
 from runtime.supervision.containment import leave_out_failing, note_failures
 
@@ -64,6 +66,32 @@ class _Serving(Struct, frozen=True, kw_only=True):
 
     config: Config
     certificates: Mapping[str, str]
+
+
+def _files(config: Config, certificates: Mapping[str, str]) -> dict[str, str]:
+    """The contents of all files beside the configuration, by name."""
+    lists = {name: "".join(f"{each}\n" for each in sorted(listed)) for name, listed in config.addresses.items()}
+    return {**config.files, **lists, **certificates}
+
+
+def _assemble_all(
+    targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], Assembled]
+) -> Assembled:
+    """Assemble `targets`, with all routes of an app closed if it causes an unexpected error."""
+
+    def assemble_apps(apps: Sequence[str]) -> Assembled:
+        chosen = frozenset(apps)
+        return assemble_some([target for target in targets if target.app in chosen])
+
+    apps = dict.fromkeys(target.app for target in targets)
+    with note_failures() as failed:
+        assembled = leave_out_failing("app", apps, assemble_apps)
+    if not failed:
+        return assembled
+    targets = [
+        replace(each, replicas=(), problem=UNEXPECTED) if f"app {each.app}" in failed else each for each in targets
+    ]
+    return leave_out_failing("app", apps, assemble_apps)
 
 
 class ProxyDriver:
@@ -114,6 +142,8 @@ class ProxyDriver:
         )
         self._serving: _Serving | None = None
         self._live = LiveServers({})
+        self._refused: dict[bytes, str] = {}
+        """Why HAProxy has refused targets, by `Assembled.digests`. A target is tried again when it changes."""
         self._held: frozenset[int] = frozenset()
         """The ports that the running proxy has open."""
         self._reload_after_s = self._again_at_s = -math.inf
@@ -184,6 +214,7 @@ class ProxyDriver:
             self._again_at_s = -math.inf
         elif self._haproxy.is_outdated():
             log.info("proxy_updated")
+            self._refused = {}
             self._serving = None
             self._again_at_s = -math.inf
 
@@ -212,7 +243,7 @@ class ProxyDriver:
             changed |= overlay != self._overlay
         # Policies name other containers, whose addresses may differ.
         changed |= bool(state.network_policies) and differ("tasks")
-        return changed or differ("network_policies", "secrets", "certificates", "settings")
+        return changed or differ("network_policies", "secrets", "certificates", "settings", "tenants")
 
     def _forget(self) -> None:
         self._serving, self._live, self._held = None, LiveServers({}), frozenset()
@@ -235,9 +266,9 @@ class ProxyDriver:
                 await self._relays.update((), nursery)
                 self._forget()
         except (ProxyError, OSError) as error:
-            problems = [str(error)]
+            problems = [str(error)[:_MAX_MESSAGE]]
         if problems:
-            self._conditions.set(ConditionKind.DOMAINS_CLOSED, "; ".join(problems)[:_MAX_MESSAGE])
+            self._conditions.set(ConditionKind.DOMAINS_CLOSED, "; ".join(problems))
             self._again_at_s = min(self._again_at_s, trio.current_time() + self._backoff.next_s())
         else:
             self._conditions.clear(ConditionKind.DOMAINS_CLOSED)
@@ -251,22 +282,53 @@ class ProxyDriver:
         opened, problems = await self._ports_to_open(settings)
         bundles, overlay = await self._certificates.current(), self._overlay
 
-        def assemble_apps(apps: Sequence[str]) -> Assembled:
-            # An app is left out with all of its routes: an open one must not get the requests of a guarded one.
-            chosen = frozenset(apps)
-            kept = [target for target in targets if target.app in chosen]
-            return assemble(self._node, state, kept, settings=settings, opened=opened, overlay=overlay, bundles=bundles)
+        def assemble_some(some: Sequence[RouteTarget]) -> Assembled:
+            return assemble(
+                self._node,
+                state,
+                some,
+                settings=settings,
+                opened=opened,
+                overlay=overlay,
+                bundles=bundles,
+                refused=self._refused,
+            )
 
-        with note_failures() as failed:
-            apps = dict.fromkeys(target.app for target in targets)
-            assembled = await trio.to_thread.run_sync(leave_out_failing, "app", apps, assemble_apps)
-        problems += [f"the domains of {unit} are left out after an unexpected error" for unit in sorted(failed)]
+        assembled = await trio.to_thread.run_sync(_assemble_all, targets, assemble_some)
         await self._relays.update(assembled.relayed, nursery)
-        await self._apply(assembled.config, assembled.certificates)
+        try:
+            await self._apply(assembled.config, assembled.certificates)
+        except ConfigRefused:
+            refused = await self._find_refused(
+                [each for each in targets if each.name in assembled.config.servers], assemble_some
+            )
+            if not refused:
+                raise
+            self._refused |= {assembled.digests[name]: f"haproxy refuses it: {why}" for name, why in refused.items()}
+            assembled = await trio.to_thread.run_sync(_assemble_all, targets, assemble_some)
+            await self._apply(assembled.config, assembled.certificates)
+        self._refused = {each: self._refused[each] for each in assembled.digests.values() if each in self._refused}
         if self._serving is not None and self._serving.config is assembled.config:
             self._held = opened
             await trio.to_thread.run_sync(write_private, folder / "ports", json.dumps(sorted(opened)))
-        return [*problems, *assembled.problems]
+        return [*problems, *report(assembled.problems)]
+
+    async def _find_refused(
+        self, targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], Assembled]
+    ) -> dict[str, str]:
+        """Why HAProxy refuses targets, by their names; empty if it also refuses a configuration without any."""
+
+        async def check(some: Sequence[RouteTarget]) -> str:
+            trial = await trio.to_thread.run_sync(assemble_some, some)
+            # A running proxy reads its files only at a reload, before which all are written again.
+            await trio.to_thread.run_sync(self._write, _files(trial.config, trial.certificates))
+            try:
+                await self._haproxy.check(trial.config.text)
+            except ConfigRefused as error:
+                return str(error)
+            return ""
+
+        return {} if await check(()) else await find_refused(targets, check)
 
     async def _ports_to_open(self, settings: DomainSettings) -> tuple[frozenset[int], list[str]]:
         """The ports that are free or held by the proxy already, and why the others are closed."""
@@ -304,8 +366,7 @@ class ProxyDriver:
             if trio.current_time() < self._reload_after_s:
                 self._again_at_s = self._reload_after_s
                 return
-        lists = {name: "".join(f"{each}\n" for each in sorted(listed)) for name, listed in config.addresses.items()}
-        await trio.to_thread.run_sync(self._write, {**config.files, **lists, **certificates})
+        await trio.to_thread.run_sync(self._write, _files(config, certificates))
         await self.figures.read()
         await self._haproxy.use(config.text)
         self._reload_after_s = trio.current_time() + RELOAD_PAUSE_S

@@ -47,6 +47,10 @@ class ProxyError(Exception):
     """HAProxy does not start, or refuses a command. The text is its own, if it gave one."""
 
 
+class ConfigRefused(ProxyError):
+    """HAProxy finds an error in a configuration."""
+
+
 class ProxyMissing(ProxyError):
     """HAProxy is not installed."""
 
@@ -150,14 +154,7 @@ class Haproxy:
         Raises ProxyError. Then it goes on as before.
         """
         program = find_program()
-        new = self.config_path.with_suffix(".new")
-        await trio.to_thread.run_sync(write_private, new, config)
-        checked = await trio.run_process(
-            [program, "-c", "-f", str(new)], capture_stdout=True, capture_stderr=True, check=False
-        )
-        if checked.returncode:
-            raise ProxyError(_problem(checked.stderr) or f"haproxy -c ended with status {checked.returncode}")
-        new.replace(self.config_path)
+        (await self.check(config)).replace(self.config_path)
         before = await self.processes()
         if before is None:
             await self._start(program)
@@ -165,6 +162,19 @@ class Haproxy:
             # HAProxy inherits the daemon's protection, but an older version may have started it.
             oom_scores.protect(before.master)
             await self._reload(before)
+
+    async def check(self, config: str) -> Path:
+        """Have HAProxy check `config`, and return its file. Raises ConfigRefused, or another ProxyError."""
+        new = self.config_path.with_suffix(".new")
+        await trio.to_thread.run_sync(write_private, new, config)
+        checked = await trio.run_process(
+            [find_program(), "-c", "-f", str(new)], capture_stdout=True, capture_stderr=True, check=False
+        )
+        if checked.returncode == 1 and (problem := _problem(checked.stderr)):
+            raise ConfigRefused(problem.replace(f"{self._folder}/", ""))
+        if checked.returncode:
+            raise ProxyError(f"haproxy -c ended with status {checked.returncode}")
+        return new
 
     async def save(self, config: str) -> None:
         """Keep `config`, which the running workers have already, for the next reload."""

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import re
+
 from msgspec import Struct
 
 BY_LUA = ("$apr1$", "{SHA}")
 """Hashes of Apache alone; see apache_hashes.py."""
 _KNOWN = (*BY_LUA, "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$1$", "$y$")
 """The others are those of crypt(3), which verifies them for HAProxy."""
+_SLOW = re.compile(r"\$2.\$(1[5-9]|[2-9][0-9])|\$[56]\$rounds=0*[1-9][0-9]{6}|\$y\$(?!j(75|85|[7-9A-C]T)\$)")
+"""Hashes that take seconds to days. HAProxy computes each when it starts, and serves no domain meanwhile."""
 
 
 class User(Struct, frozen=True):
@@ -37,6 +41,8 @@ def users_of(content: bytes) -> tuple[User, ...]:
             raise ValueError(f"line {number}: expected name:hash, as htpasswd -nB writes it")
         if not hashed.startswith(_KNOWN) or not hashed.isascii() or not hashed.isprintable() or " " in hashed:
             raise ValueError(f"line {number}: expected a hash, as htpasswd -nB writes it")
+        if _SLOW.match(hashed):
+            raise ValueError(f"line {number}: expected a quicker hash, such as bcrypt with a cost of 14 at most")
         users.append(User(name, hashed))
     if not users:
         raise ValueError("expected lines with name:hash, as htpasswd -nB writes them; there is none")

@@ -17,6 +17,7 @@ from runtime.network.routes import Backend, backend_of
 from runtime.network.weights import weights_of
 from runtime.supervision.containment import Units
 
+UNEXPECTED = "an unexpected error, which the node's log has"
 PLAIN = "plain"
 """The last part of the names of backends whose domains have no certificate."""
 
@@ -34,6 +35,8 @@ class RouteTarget(Struct, frozen=True, kw_only=True):
     Attributes:
         app: the app's key in the state.
         strategy: how requests are distributed; see `Strategy`.
+        tenant: of the namespace, if it has one.
+        problem: why the route is left out; "" if it is not.
     """
 
     app: str
@@ -41,6 +44,8 @@ class RouteTarget(Struct, frozen=True, kw_only=True):
     route: HttpRoute
     strategy: str
     replicas: tuple[Replica, ...]
+    tenant: str | None = None
+    problem: str = ""
 
     @property
     def name(self) -> str:
@@ -81,6 +86,16 @@ def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:
             )
         )
     return tuple(targets)
+
+
+def _closed_targets(app: App) -> tuple[RouteTarget, ...]:
+    """Targets that keep other routes from getting the requests of `app`."""
+    return tuple(
+        RouteTarget(
+            app=app.name, namespace=app.spec.namespace, route=route, strategy="", replicas=(), problem=UNEXPECTED
+        )
+        for route in app.spec.routes
+    )
 
 
 def _port(spec: AppSpec, newest: AppSpec, route: HttpRoute) -> int | None:
@@ -142,9 +157,10 @@ class TargetTable:
         for name in apps:
             app = state.apps.get(name)
             targets: tuple[RouteTarget, ...] = ()
-            # An app whose targets cannot be made has none.
+            # An app whose targets cannot be made keeps the closed ones.
             with self._apps.guard(name):
                 if app is not None:
+                    targets = _closed_targets(app)
                     targets = app_targets(state, app)
             if targets == self._by_app.get(name, ()):
                 continue

@@ -14,12 +14,15 @@ from consensus.model.http_route import HttpRoute, Redirect
 from consensus.model.service import Strategy
 from runtime.network.policy_check import Clients
 from runtime.network.routes import Backend
-from runtime.proxy.config import Access, Config, Listening, Surroundings, compile_config, literal, quoted
+from runtime.proxy.config import Access, Config, Listening, Surroundings, compile_config
+from runtime.proxy.encoding import literal, quoted
 from runtime.proxy.haproxy import find_program
 from runtime.proxy.htpasswd import User, users_of
 from runtime.proxy.plan import Replica, RouteTarget, app_of
 
-_PRINTABLE = st.text(st.characters(min_codepoint=32, blacklist_characters="\x7f", blacklist_categories=("Cs",)))
+_PRINTABLE = st.text(
+    st.characters(min_codepoint=32, blacklist_characters="\x7f", blacklist_categories=("Cs",)), min_size=1
+)
 _HASH = "$5$salt$9gLdpSmfLCRCYZCeAxgB1Or0YkFiZDnuQ0W/Wp8F5O1"
 
 
@@ -112,7 +115,7 @@ def test_users_and_paths_add_no_lines(name: str, path: str) -> None:
     def lines(name: str, path: str) -> list[str]:
         plain = target(basic_auth="users", path=path, strip_path=path != "/")
         config = compiled(plain, access={plain.name: Access((User(name, _HASH),))})
-        assert sum(content.count("\n") for content in config.files.values()) == 2
+        assert sum(content.count("\n") for content in config.files.values()) == (2 if path == "/" else 7)
         return [words(line.strip())[0] for line in config.text.removesuffix("\n").split("\n")]
 
     assert lines(name, path) == lines("ann", "/" if path == "/" else "/plain")
@@ -173,7 +176,9 @@ def test_a_stored_route_with_odd_values_harms_no_other(route: dict, refused: lis
     odd = target(**route)
     assert [name for name, _ in odd.route.problems()] == refused
     config = compiled(odd, folder=tmp_path)
-    assert (config.files["http.hosts"] + config.files["http.paths"]).split()[1:] == [odd.name]
+    assert (config.files["http.hosts"] + config.files["http.paths"]).split()[1:] == [
+        odd.name if refused in ([], ["timeout"]) else "left-out"
+    ]
     for name, content in {**config.files, "haproxy.cfg": config.text}.items():
         (tmp_path / name).write_text(content)
     command = [find_program(), "-c", "-f", tmp_path / "haproxy.cfg"]

@@ -408,3 +408,21 @@ async def test_a_taken_port_is_reported_and_opened_later(tmp_path: Path) -> None
         with trio.fail_after(60):
             while await net.haproxy("n1").processes() is not None:  # noqa: ASYNC110
                 await trio.sleep(0.02)
+
+
+async def test_a_route_that_haproxy_refuses_is_left_out_alone_at_a_cold_start(tmp_path: Path) -> None:
+    async with proxies(tmp_path) as net:
+        await _issue(net, PemBundle(chain=self_signed(SHOP).chain, key=self_signed(SHOP).key))
+        routes = [HttpRoute(domain=SHOP, tls="off"), HttpRoute(domain=SHOP, path="/admin", keep_http=True)]
+        (task,) = await net.deploy(replace(web(), replicas=1, routes=routes))
+        await net.running(task, await net.container("a"))
+        await net.answers("n1", "a")
+        closed = await net.get("n1", "/admin")
+        assert closed is not None
+        assert closed.status_code == 503
+        with trio.fail_after(60):
+            await net.conditions["n1"].until(ConditionKind.DOMAINS_CLOSED)
+        (condition,) = net.conditions["n1"].all()
+        assert condition.message.startswith(f"{SHOP}: route /admin is left out: haproxy refuses it: ")
+        await _issue(net, self_signed(SHOP))
+        await net.answers("n1", "a", path="/admin")

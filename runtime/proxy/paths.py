@@ -1,0 +1,192 @@
+"""Chooses the route of a request by its path, so that no spelling avoids a guard. Pure.
+
+Servers read paths differently, so a domain with a guarded path compares three readings:
+
+usual   decoded once, with repeated slashes merged. It chooses the route.
+folded  as the most lenient servers read it: decoded repeatedly, in lower case, with backslashes as slashes, and without
+        `;` parameters, control characters, and dots at the ends of segments. A guard also gets these requests.
+strict  as servers read it for which `%2F` and `//` do not separate segments. It must not leave a guarded path.
+
+Paths whose meaning depends on the order of these steps are refused.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from urllib.parse import unquote_to_bytes
+
+from consensus.model.http_route import HttpRoute, wildcard_of
+from runtime.proxy.encoding import bare_name, path_key, quoted
+from runtime.proxy.plan import RouteTarget
+
+_OPEN = "open"
+_REFUSE = "!"
+"""Begins the values of guards whose other spellings are refused instead of routed."""
+_NOT_FOUND = "!{ var(txn.target) -m found }"
+_WATCHED = "{ var(txn.watched) -m found }"
+_REFUSAL = "http-request deny deny_status 400 if"
+_LONGEST = 2100
+"""Of a path, in bytes: what keys can have."""
+_DECODINGS = 3
+_DECODE = 'regsub("%(?![0-9a-f]{2})",%25,gi),url_dec'
+"""Leaves a `%` that begins no escape as it is. `url_dec` alone would fail."""
+_AMBIGUOUS = r"(?i)%00|%u[0-9a-f]{4}|%c[01]%[89ab]|^/[/\\]|/[^/;]*+;[^/]*?(%2f|%5c|\\)"
+"""NUL, other encodings of ASCII, a beginning that URL parsers take for a host, and a slash within a parameter."""
+_CLIMBS = r"/[.][.]? *([/?#]|$)"
+_FOLDS = ((r"\x5c", "/"), (r";[^/]*", ""), (r"[\x01-\x1f\x7f]", ""))
+_LAST_FOLDS = ((r"[?#].*", ""), (r"(?<![. ])[. ]++(?=/|$)", ""), (r"/+", "/"), (r"(?<=.)/$", ""), (r"\x20", "+"))
+
+
+def route_key(route: HttpRoute) -> str:
+    """Return the key that begins the keys of the route's requests."""
+    return path_key(route.domain, _read(route.path), exact=route.exact)
+
+
+def _read(path: str) -> bytes:
+    return re.sub(b"/+", b"/", unquote_to_bytes(path))
+
+
+def _folded_key(domain: str, path: str, *, exact: bool) -> str:
+    folded = path.encode()
+    for _ in range(_DECODINGS):
+        folded = unquote_to_bytes(folded)
+    for pattern, replacement in (*_FOLDS, *_LAST_FOLDS):
+        folded = re.sub(pattern.encode(), replacement.encode(), folded)
+    return path_key(domain, folded.lower(), exact=exact)
+
+
+def guard_maps(targets: Sequence[RouteTarget]) -> dict[str, str]:
+    """Return the maps of `path_rules`, by file; none if no path is guarded.
+
+    `targets` are those of the map of paths. Guards are identified by their `route_key`.
+    """
+    guards: dict[str, dict[str, RouteTarget]] = {}
+    for target in targets:
+        if (route := target.route).is_guarded:
+            key = _folded_key(route.domain, route.path, exact=route.exact)
+            guards.setdefault(route.domain, {}).setdefault(key, target)
+    if not guards:
+        return {}
+    folded, covers, strict = dict[str, str](), dict[str, str](), dict[str, str]()
+    for target in targets:
+        route, own = target.route, guards.get(target.route.domain, {})
+        key, folded_key = route_key(route), _folded_key(route.domain, route.path, exact=route.exact)
+        around = [own[each] for each in _prefixes(folded_key) if each in own] if own else []
+        values = [_REFUSE * (i > 0) + route_key(each.route) for i, each in enumerate(around)]
+        covers[key] = values[-1] if values else _OPEN
+        if folded_key in own:
+            folded[folded_key] = values[-1]
+        if own:
+            kept = unquote_to_bytes(re.sub("(?i)%2f", "%252F", route.path))
+            strict[path_key(route.domain, kept, exact=route.exact)] = key if route.is_guarded else _OPEN
+    for target in targets:
+        for key in _stripped_keys(target, list(guards.get(target.route.domain, {}).values())):
+            folded.setdefault(key, _REFUSE)
+    for key in foreign_names(targets):
+        covers.setdefault(key, _OPEN)
+    maps = {
+        "guarded.hosts": {bare_name(domain).removeprefix("*"): "1" for domain in guards},
+        "folded.paths": folded,
+        "covers.paths": covers,
+        "routes.paths": {key: key for key in covers},
+        "strict.paths": strict,
+    }
+    return {name: "".join(f"{key} {value}\n" for key, value in each.items()) for name, each in maps.items()}
+
+
+def _prefixes(key: str) -> list[str]:
+    """The keys that also match the requests of `key`, from the shortest to itself."""
+    start = key.index("/") + 1
+    ends = [i + 2 for i in range(start, len(key), 2) if key[i : i + 2] == "2F"]
+    return [key[:end] for end in ends] + ([key] if key.endswith(".") else [])
+
+
+def _stripped_keys(target: RouteTarget, guards: Sequence[RouteTarget]) -> Iterator[str]:
+    """The paths that `strip_path` turns into guarded paths of the same replicas: ``/api/admin`` for ``/admin``."""
+    route = target.route
+    if not route.strip_path or route.exact or route.path == "/":
+        return
+    for guard in guards:
+        other = guard.route
+        ports = {replica.backend.container_port for replica in guard.replicas}
+        same_port = other.port == route.port or any(each.backend.container_port in ports for each in target.replicas)
+        same_guard = (other.basic_auth, other.allow_from) == (route.basic_auth, route.allow_from)
+        if guard.app == target.app and same_port and not (same_guard or other.strip_path or other.path == "/"):
+            yield _folded_key(route.domain, route.path + other.path, exact=other.exact)
+
+
+def foreign_names(targets: Sequence[RouteTarget]) -> list[str]:
+    """Return the keys of the domains whose other paths must not go to a wildcard, since it is another tenant's."""
+    tenants = {target.route.domain: target.tenant for target in targets}
+    names = (name for name, tenant in tenants.items() if tenants.get(wildcard_of(name), tenant) != tenant)
+    return [path_key(name, b"/", exact=False) for name in names]
+
+
+def path_rules(maps: Sequence[tuple[str, str]], folder: Path, *, has_guards: bool) -> Iterator[str]:
+    """Yield the rules for domains with several paths, and for wildcards. `maps`: file and condition."""
+    yield f"{_REFUSAL} {_NOT_FOUND} {{ var(txn.host) -m sub / }}"
+    yield _set("path", f"path,{_DECODE},regsub(/+,/,g)", _NOT_FOUND)
+    yield f"{_REFUSAL} {_NOT_FOUND} {{ var(txn.path) -m reg '/[.][.]?(/|$)' }}"
+    yield from _set_keys("key", "var(txn.path)", _NOT_FOUND)
+    if has_guards:
+        yield from _guard_rules(folder)
+    for variable in ("key", "key_any"):
+        for file, condition in maps:
+            yield _set("target", f"var(txn.{variable}),map_beg({file})", condition, _NOT_FOUND)
+
+
+def _guard_rules(folder: Path) -> Iterator[str]:
+    def look_up(variable: str, key: str, file: str, *conditions: str) -> Iterator[str]:
+        """The guards of a wildcard count only for requests that no route of their own domain has."""
+        yield _set(variable, f"var(txn.{key}),map_beg({folder}/{file})", *conditions)
+        missing = f"!{{ var(txn.{variable}) -m found }}"
+        yield _set(variable, f"var(txn.{key}_any),map_beg({folder}/{file})", *conditions, missing, no_own_route)
+
+    no_own_route, hosts = "!{ var(txn.own) -m found }", f"map_str({folder}/guarded.hosts)"
+    yield _set("own", f"var(txn.key),map_beg({folder}/routes.paths)", _NOT_FOUND)
+    yield _set("watched", f"var(txn.host),{hosts}", _NOT_FOUND)
+    yield _set("watched", f"var(txn.host),regsub(^[^.]*,),{hosts}", _NOT_FOUND, no_own_route)
+    # Some servers take `admin/x` for `/admin/x`, and some `//x/admin` for `/admin` at the host `x`.
+    usual = quoted(r"(?i)^(/|[*]$|https?://[^/?#\\]+(/|$))")
+    yield f"{_REFUSAL} {_WATCHED} !{{ url -m reg {usual} }}"
+    yield f"{_REFUSAL} {_WATCHED} {{ path -m sub '\\' }}"
+    yield f"http-request set-path /%[path,ltrim(/)] if {_WATCHED} {{ path -m beg // }}"
+    yield _set("folded", "path", _WATCHED)
+    ambiguous = f"{_REFUSAL} {_WATCHED} {{ var(txn.folded) -m reg {quoted(_AMBIGUOUS)} }}"
+    for _ in range(_DECODINGS):
+        yield ambiguous
+        yield _set("folded", f"var(txn.folded),{_DECODE}", _WATCHED, "{ var(txn.folded) -m sub % }")
+    yield _set("folded", f"var(txn.folded),{_substitutions(_FOLDS[-1:])}", _WATCHED)
+    yield ambiguous
+    yield _set("folded", f"var(txn.folded),{_substitutions(_FOLDS[:-1])}", _WATCHED)
+    yield f"{_REFUSAL} {_WATCHED} {{ var(txn.folded) -m reg {quoted(f'(?i)%[0-9a-f]{{2}}|{_CLIMBS}')} }}"
+    yield from _set_keys("folded", f"var(txn.folded),{_substitutions(_LAST_FOLDS)},lower", _WATCHED)
+    yield from _set_keys("strict", f"path,regsub(%2f,%252F,gi),{_DECODE}", _WATCHED)
+    yield from look_up("guard", "folded", "folded.paths", _WATCHED)
+    yield from look_up("cover", "key", "covers.paths", _WATCHED)
+    yield from look_up("route", "key", "routes.paths", _WATCHED)
+    yield from look_up("strictly", "strict", "strict.paths", _WATCHED)
+    leaves = f"!{{ var(txn.strictly) -m str {_OPEN} }} !{{ var(txn.strictly),strcmp(txn.route) eq 0 }}"
+    yield f"{_REFUSAL} {{ var(txn.strictly) -m found }} {leaves}"
+    avoids = "{ var(txn.guard) -m found } !{ var(txn.guard),strcmp(txn.cover) eq 0 }"
+    # With two guards in question, passing one of them is not enough.
+    yield f"{_REFUSAL} {avoids} {{ var(txn.guard) -m beg {quoted(_REFUSE)} }}"
+    yield f"{_REFUSAL} {avoids} {{ var(txn.cover) -m sub / }}"
+    yield _set("key", "var(txn.guard)", avoids)
+
+
+def _substitutions(folds: Sequence[tuple[str, str]]) -> str:
+    return ",".join(f'regsub("{pattern}","{replacement}",g)' for pattern, replacement in folds)
+
+
+def _set_keys(variable: str, path: str, condition: str) -> Iterator[str]:
+    """Sets `variable` to the request's key in the form of `path_key`, and `variable`_any to that of its wildcard."""
+    yield _set("hex", f"{path},bytes(0,{_LONGEST}),hex", condition)
+    yield _set(variable, "var(txn.host),concat(/,txn.hex,2F.)", condition)
+    yield _set(f"{variable}_any", f"var(txn.{variable}),regsub(^[^./]*,)", condition)
+
+
+def _set(variable: str, expression: str, *conditions: str) -> str:
+    return f"http-request set-var(txn.{variable}) {quoted(expression)} if {' '.join(filter(None, conditions))}"
