@@ -18,7 +18,7 @@ from msgspec import Struct, inspect
 Problems = Iterator[tuple[str, str]]
 
 _SUSPECT = re.compile(rb'\\u00[01]|\\u007[fF]|\\[bf]|\x7f|\\n"|\d{19}')
-"""JSON without a match has none of these values, and need not be walked."""
+"""JSON in ASCII without a match has none of these values, and need not be walked."""
 _CONTROL = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f]")
 """All control characters but the tab and line breaks."""
 _NUL = re.compile(r"\0")
@@ -40,7 +40,7 @@ def value_problems(data: bytes, body: Any, kind: Any) -> Problems:
 
     Fields of any type, such as the values of a chart, are left out: they are checked in the objects made of them.
     """
-    if _SUSPECT.search(data):
+    if _SUSPECT.search(data) or not data.isascii() or b"\\u" in data:
         yield from _problems(body, _type_of(kind), "", _CONTROL)
 
 
@@ -72,6 +72,9 @@ def _problems(value: Any, kind: inspect.Type, path: str, forbidden: re.Pattern[s
             # `$` also matches before a last line break.
             elif kind.pattern is not None and value.endswith("\n"):
                 yield path, "expected no line break at the end"
+            # Digits of all scripts match, and without regard to case also letters such as the dotless i.
+            elif kind.pattern is not None and not value.isascii() and not re.search(kind.pattern, value, re.ASCII):
+                yield path, f"expected letters and digits of ASCII, got {value[:100]!a}"
         case inspect.IntType() if isinstance(value, int) and value not in _WHOLE_NUMBERS:
             yield path, f"expected a number from {_WHOLE_NUMBERS[0]} to {_WHOLE_NUMBERS[-1]}"
 
