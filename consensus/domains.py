@@ -1,12 +1,12 @@
 """Which apps have a domain, and which nodes answer it. Pure.
 
 Several apps may share a domain by paths. It belongs to the tenant whose app has it first; so do names that a tenant's
-wildcard covers.
+wildcard covers. Users of some namespaces cannot take requests from the apps of other namespaces.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 
 from immutables import Map
 
@@ -59,6 +59,34 @@ def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
     return False
 
 
+def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
+    """Whether `route` would claim a domain or a path of a namespace that is not among the `own` ones.
+
+    On a domain that namespaces share, each has the paths below its routes.
+    """
+    domain = route.domain
+    held = [
+        (spec.namespace, each) for _, spec in specs_with(state, domain) for each in spec.routes if each.domain == domain
+    ]
+    if held:
+        path = route.decoded_path
+        above = [
+            (each.exact, len(each.decoded_path), namespace not in own)
+            for namespace, each in held
+            if (
+                route.exact and path == each.decoded_path
+                if each.exact
+                else f"{path}/".startswith(f"{each.decoded_path.rstrip('/')}/")
+            )
+        ]
+        return max(above)[2] if above else all(namespace not in own for namespace, _ in held)
+    if domain.startswith(WILDCARD):
+        covered = (name for name in state.apps_by_domain if wildcard_of(name) == domain)
+        return any(spec.namespace not in own for name in covered for _, spec in specs_with(state, name))
+    around = {spec.namespace for _, spec in specs_with(state, wildcard_of(domain))}
+    return bool(around) and around.isdisjoint(own)
+
+
 def problem_on(state: State, node: Node, domain: str) -> str:
     """Why `node` does not answer `domain`; "" if it does.
 
@@ -71,6 +99,7 @@ def problem_on(state: State, node: Node, domain: str) -> str:
         name, colon, reason = problem.partition(": ")
         if name == domain:
             return reason
-        if not (colon and name in state.apps_by_domain):
+        # The node may still report a domain that was deleted.
+        if not colon or " " in name:
             return problem
     return ""

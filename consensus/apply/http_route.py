@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from consensus.certificates import exists
-from consensus.domains import answered_ports, is_of_another_tenant, owner_of
+from consensus.domains import answered_ports, is_of_another_tenant, owner_of, specs_with, takes_from_others
 from consensus.draft import Draft
 from consensus.model.app_spec import AppSpec
-from consensus.model.http_route import AUTO, OFF
+from consensus.model.http_route import AUTO, OFF, HttpRoute
 from consensus.model.namespace import short
 from consensus.outcomes import Refusal, conflict, invalid
+
+DOMAINS_OF_NAMESPACES = 4
+"""From this feature level on, a user of some namespaces cannot add routes to the domains of others."""
 
 
 def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
@@ -30,6 +33,16 @@ def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     return None
 
 
+def _is_foreign(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
+    """Whether `route` takes requests from a namespace beyond the user's. An app keeps the routes that it has."""
+    state = draft.state
+    if draft.reach is None or state.feature_level < DOMAINS_OF_NAMESPACES:
+        return False
+    if any(name == spec.name and route.key in each.route_keys for name, each in specs_with(state, route.domain)):
+        return False
+    return takes_from_others(state, route, draft.reach)
+
+
 def route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Refuse a route that another app has, a domain of another tenant, and a secret that does not exist."""
     if not spec.routes:
@@ -45,6 +58,11 @@ def route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
             known = there == spec.namespace or draft.may_tell_of(there)
             whose = f"app {owner!r}" if known else "an app in another namespace"
             return conflict(f"{place}: {route.domain}{route.path} already belongs to {whose}")
+        if _is_foreign(draft, spec, route):
+            return conflict(
+                f"{place}: another namespace has {route.domain}{route.path}, a wildcard above it or a name below it;"
+                " a user of both namespaces can add the route"
+            )
         if route.tls not in (AUTO, OFF) and not exists(state, spec.namespace, route.tls):
             return invalid(f"{place}.tls: certificate {route.tls!r} does not exist in namespace {spec.namespace!r}")
         if route.basic_auth is not None and route.basic_auth not in state.secrets:

@@ -100,3 +100,29 @@ async def test_an_app_that_has_the_port_of_domains_is_named(admin: Any) -> None:
         "POST", "/deploy", {**old, "name": "new", "ports": [{"container_port": 443, "host_port": 443}]}
     )
     assert (status, "every node answers domains at port 443" in error["message"]) == (409, True)
+
+
+async def test_a_member_takes_no_requests_from_another_namespace(admin: Any, world: World) -> None:
+    async def deploy(client: Any, namespace: str, name: str, domain: str, path: str = "/") -> int:
+        routes = [{"domain": domain, "path": path}]
+        app = {"name": name, "namespace": namespace, "image": "i", "ports": [{"container_port": 80}], "routes": routes}
+        status: int = (await client.send("POST", "/deploy", app))[0]
+        return status
+
+    shop = await scoped(world, ("*", "*", "namespace/shop"))
+    assert await deploy(admin, "blog", "web", "blog.test") == 201
+    assert await deploy(admin, "blog", "sites", "*.sites.test") == 201
+    for domain, path in (("blog.test", "/login"), ("blog.test", "/%2F"), ("*.test", "/"), ("a.sites.test", "/")):
+        assert await deploy(shop, "shop", "taker", domain, path) == 409, domain
+    assert await deploy(admin, "shop", "store", "blog.test", "/store") == 201
+    assert await deploy(shop, "shop", "cart", "blog.test", "/store/cart") == 201
+    assert await deploy(shop, "shop", "taker", "blog.test", "/login") == 409
+    assert await deploy(shop, "shop", "own", "shop.test") == 201
+
+
+async def test_the_problem_of_a_deleted_domain_concerns_no_other(admin: Any, world: World) -> None:
+    await admin.send(
+        "POST", "/deploy", {"name": "web", "image": "i", "ports": [{"container_port": 80}], "routes": ROUTES}
+    )
+    await closed(world, "gone.example.com: route /admin is left out: haproxy refuses it")
+    assert (await admin.get("/domains/plain.example.com"))["answering_nodes"] == 1
