@@ -137,6 +137,8 @@ REPEATED_ROLLBACKS = 3
 """From this level on, a rollback of a deployment that already rolls back is accepted."""
 RETURNS_TO_STANDBY = 3
 """From this level on, a blue-green deployment of the revision that stands by gets its replicas, not new ones."""
+DOMAINS_OF_NAMESPACES = 4
+"""From this level on, a user of some namespaces cannot add routes to the domains of others."""
 ANONYMOUS_VOLUMES = 4
 """From this level on, replicas pass on the data in their images' `VOLUME` paths and in their anonymous volumes."""
 VOLUME_COPIES = 4

@@ -5,13 +5,11 @@ from __future__ import annotations
 from consensus.certificates import exists
 from consensus.domains import answered_ports, is_of_another_tenant, owner_of, specs_with, takes_from_others
 from consensus.draft import Draft
+from consensus.features import DOMAINS_OF_NAMESPACES
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, HttpRoute
 from consensus.model.namespace import short
 from consensus.outcomes import Refusal, conflict, invalid
-
-DOMAINS_OF_NAMESPACES = 4
-"""From this feature level on, a user of some namespaces cannot add routes to the domains of others."""
 
 
 def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
