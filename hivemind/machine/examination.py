@@ -31,6 +31,7 @@ from hivemind.peer.vouch import UNFOUNDED
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError
+from runtime.network.nft import bridge_probe
 from runtime.network.overlay import wireguard
 from runtime.network.overlay.choice import choose
 from runtime.network.overlay.claim import Claim
@@ -55,6 +56,7 @@ async def examine(config: DaemonConfig) -> list[Finding]:
         findings.tls(config.tls, config.bind, has_certificate=config.tls_cert is not None),
         *engine_findings,
         *overlay,
+        *_isolation(config, docker, running=running is not None),
         *await trio.to_thread.run_sync(_firewall, config, docker),
         await trio.to_thread.run_sync(_proxy),
         *([findings.git(_found("git"))] if docker else ()),
@@ -160,6 +162,12 @@ async def _overlay(config: DaemonConfig, docker_host: str, *, running: bool) -> 
         level, advice = (Level.OK, "") if capability.available else (Level.PROBLEM, "`apt install wireguard-tools`")
         found.append(Finding("wireguard", level, capability.detail, advice))
     return found
+
+
+def _isolation(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
+    if not docker_host or config.overlay is OverlayMode.OFF:
+        return []
+    return [findings.bridge_filter(is_loaded=bridge_probe.SETTINGS.exists(), is_running=running)]
 
 
 def _proxy() -> Finding:

@@ -182,6 +182,16 @@ def proxy(version: str, problem: str = "") -> Finding:
     return Finding("domains", Level.OK, f"HAProxy, {found[0]}")
 
 
+def bridge_filter(*, is_loaded: bool, is_running: bool) -> Finding:
+    """Whether the kernel has br_netfilter. `is_running`: the daemon runs, and so has tried to load it."""
+    if is_loaded:
+        return Finding("isolation", Level.OK, "br_netfilter is loaded; the daemon probes whether rules apply")
+    if not is_running:
+        return Finding("isolation", Level.NOTE, "br_netfilter is not loaded yet; the daemon will try to load it")
+    text = "br_netfilter is not loaded: this node starts no containers with networks, policies or isolated tenants"
+    return Finding("isolation", Level.PROBLEM, text, "`modprobe br_netfilter`, or install a kernel that has it")
+
+
 def git(path: str | None) -> Finding:
     """`path`: of the program; None if there is none."""
     if path is None:

@@ -124,7 +124,7 @@ from runtime.network.mesh import Mesh, MeshConfig
 from runtime.network.nft.compiler import local_overlay
 from runtime.network.nft.driver import PacketRules, PacketRulesConfig
 from runtime.network.overlay import keys, rule_store
-from runtime.network.overlay.attachment import default_network
+from runtime.network.overlay.attachment import admit_all, default_network
 from runtime.network.overlay.driver import Overlay
 from runtime.network.overlay.kernel import HostKernel
 from runtime.network.overlay.plan import BRIDGE
@@ -313,6 +313,7 @@ class Parts:
             machine=traffic,
             mesh=self.mesh,
             bridge=BRIDGE,
+            conditions=self.conditions,
             caught_up=self.cluster_view.caught_up,
             config=PacketRulesConfig(longest_adoption_s=config.offline_start_after_s),
         )
@@ -368,6 +369,7 @@ class Parts:
             caught_up=self.cluster_view.caught_up,
             config=agent_config,
             attach=default_network if overlay is None else overlay.attach,
+            admit=admit_all if overlay is None else packet_rules.admit,
             facts=core.facts,
             kept_logs=kept_logs,
             conditions=self.conditions,
