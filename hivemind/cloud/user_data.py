@@ -10,7 +10,7 @@ import base64
 import gzip
 import json
 
-from hivemind.installation.script import script
+from hivemind.installation.script import fill, quote, script
 
 _PATH = "/root/hivemind-join.sh"
 _SCRIPT = """#!/bin/sh
@@ -45,16 +45,13 @@ def join_script(*, token: str, servers: tuple[str, ...], members: tuple[str, ...
         within_s: how long it tries.
     """
     values = {
-        "@TOKEN@": token,
+        "'@TOKEN@'": quote(token),
         "@SECONDS@": str(int(within_s)),
-        "@SERVERS@": " ".join(f"'{server}'" for server in servers),
-        "@MEMBERS@": ",".join(members),
+        "@SERVERS@": " ".join(map(quote, servers)),
+        "'@MEMBERS@'": quote(",".join(members)),
         "@INSTALL@": script(),
     }
-    text = _SCRIPT
-    for name, value in values.items():
-        text = text.replace(name, value)
-    return text
+    return fill(_SCRIPT, values)
 
 
 def cloud_config(content: str) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
 from functools import cache
 from importlib.resources import files
 
@@ -13,7 +15,17 @@ def script(server: str = "", join: str = "", ca: str = "") -> str:
         join: HOST:PORT of the member that admits new nodes.
         ca: the cluster's CA certificate (PEM), by which the script verifies that node.
     """
-    return _template().replace("@SERVER@", server).replace("@JOIN@", join).replace("@CA@", ca)
+    return fill(_template(), {"'@SERVER@'": quote(server), "'@JOIN@'": quote(join), "'@CA@'": quote(ca)})
+
+
+def quote(text: str) -> str:
+    """`text` as one word of a shell script, always in single quotes."""
+    return "'" + text.replace("'", "'\\''") + "'"
+
+
+def fill(template: str, values: Mapping[str, str]) -> str:
+    """Replaces the placeholders in one pass, because a value may look like a placeholder."""
+    return re.sub("|".join(map(re.escape, values)), lambda found: values[found[0]], template)
 
 
 @cache
