@@ -31,6 +31,7 @@ helm/               Helm charts and their releases; tenants/: bodies and content
 background.py       work that goes on after the response to its request
 batch.py            several operations in one request, one after the other or as one log entry
 auth/               credentials and permissions; journal.py: audit records of logins, denials and uses of API keys
+delegation.py       which rights a client may hand out; lock_out.py: replaces the keys that a removed machine knows
 limits.py           rate limits by address and user; ratelimit.py: the sliding window
 proxies.py          the client's address and scheme behind reverse proxies; cors.py: web pages of other origins
 versions.py, etags.py, longpoll.py, compression.py  conventions that all endpoints share

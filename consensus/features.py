@@ -304,6 +304,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Origin, "key_id"): 4,
     (Origin, "credentials_version"): 4,
     (UpdateUser, "revoke_keys"): 4,
+    (Volume, "mount_options_sealed"): 4,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
 TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus.state import State
 
 S = TypeVar("S", bound=Struct)
-TABLES = ("backup_schedules", "data_keys")
+TABLES = ("backup_schedules", "data_keys", "volumes")
 """The tables with such fields, besides the cluster's own row."""
 
 

@@ -68,6 +68,7 @@ class Agent:
         facts: decide which image architectures this machine can run; without them, all images are tried.
         kept_logs: receives the logs of containers before they are removed.
         conditions: the node's conditions; ENGINE_UNAVAILABLE holds while the engine does not answer.
+        unseal: decrypts the passwords of network volumes.
         data: delivers secrets and configs; without it, containers that mount any are refused.
         images: pulls images; by default without logins to registries.
     """
@@ -91,6 +92,7 @@ class Agent:
         data: DataDelivery | None = None,
         images: ImagePulls | None = None,
         noted: Callable[[str, TaskStatus], None] | None = None,
+        unseal: Callable[[bytes], bytes] | None = None,
     ) -> None:
         self._config = config or AgentConfig()
         self._config.validate()
@@ -116,6 +118,7 @@ class Agent:
             state=lambda: machine.state,
             proposer=proposer,
             mounts=self._mounts,
+            unseal=unseal,
         )
         self._anonymous = AnonymousVolumes(
             engine, self.volumes, machine, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers

@@ -158,6 +158,8 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         "path": Rule(reserved=values.exported_path),
         # The driver is always Docker's `local`, and the labels stay in the cluster.
         **_all(FREE, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"),
+        # The API makes it from `mount_options`, from which it differs only in passwords without commas.
+        **_all(CONFINED, "mount_options_sealed"),
     },
     BackupSpec: {
         "target": CONFINED,

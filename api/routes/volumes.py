@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from api.access import Access
 from api.answer import Answer, Message
@@ -16,6 +17,8 @@ from api.route import Route
 from api.subject import Subject
 from api.views.volume import VolumeItem, volume_item
 from consensus.commands import CreateVolume, DeleteVolume
+from consensus.features import FIELDS_SINCE
+from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
@@ -85,8 +88,19 @@ async def create(call: Call) -> Answer:
         without_quota=body.without_quota,
     )
     refuse_problems(volume.problems())
-    await call.propose(CreateVolume(volume=volume))
+    await call.propose(CreateVolume(volume=_seal_passwords(call, volume)))
     return Answer(Message(name=body.name, message="Volume created successfully"), status=201)
+
+
+def _seal_passwords(call: Call, volume: Volume) -> Volume:
+    """`volume` with the passwords of its mount options encrypted, so that the log and backups do not have them."""
+    options, seal = volume.mount_options or "", call.deps.seal
+    if seal is None or call.state.feature_level < FIELDS_SINCE[Volume, "mount_options_sealed"]:
+        return volume
+    # Docker takes what follows a comma in a password for an option, so the checks of options must go on seeing it.
+    if ",," in options or (shown := hide_passwords(options)) == options:
+        return volume
+    return replace(volume, mount_options=shown, mount_options_sealed=seal(options.encode()))
 
 
 async def delete(call: Call) -> Answer:

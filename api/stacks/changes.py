@@ -232,16 +232,12 @@ def notes_on_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[N
             # A file that says nothing about the type leaves it open.
             ("type", present.type, volume.type if volume.type != "local" else None),
             *(
-                (field, getattr(present, field), getattr(volume, field))
+                (field, *(text and hide_passwords(text) for text in (getattr(present, field), getattr(volume, field))))
                 for field in ("server", "path", "mount_options")
             ),
             ("size", present.size_bytes, volume.size_bytes),
         ]
-        kept = [
-            f"{field} {hide_passwords(str(old))}"
-            for field, old, new in settings
-            if None not in (old, new) and old != new
-        ]
+        kept = [f"{field} {old}" for field, old, new in settings if None not in (old, new) and old != new]
         if kept:
             yield Note(f"volume {name}", f"keeps its {', '.join(kept)}: it exists already")
 

@@ -14,6 +14,7 @@ from typing import Literal
 
 from msgspec import Struct, field
 
+from consensus.model.container import HIDDEN
 from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import DEFAULT
 from consensus.model.quantity import Memory, memory_bytes
@@ -39,6 +40,8 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
             supports no quotas.
         cloned_from: the volume whose data was copied.
         snapshot: whether the volume is a read-only copy of `cloned_from`.
+        mount_options_sealed: the options with their passwords, encrypted with the member key. If it is set,
+            `mount_options` has them without.
     """
 
     name: str
@@ -55,6 +58,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
     without_quota: Literal["warn", "refuse"] = "warn"
     cloned_from: str | None = None
     snapshot: bool = False
+    mount_options_sealed: bytes | None = None
 
     @property
     def is_bound(self) -> bool:
@@ -113,3 +117,5 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
             text = getattr(self, name)
             if text is not None and (not text or any(c.isspace() or c == "\0" for c in text)):
                 yield name, f"expected text without spaces, got {hide_passwords(text)!r}"
+        if HIDDEN in (self.mount_options or "") and self.mount_options_sealed is None:
+            yield "mount_options", f"expected the password, got {HIDDEN}"

@@ -376,6 +376,7 @@ class Parts:
             images=self.images.pulls,
             data=self.data_delivery,
             noted=tracing.containers.note,
+            unseal=member_keys.unseal,
         )
         self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, machine, core.engine, caught_up)
         self.vitals = VitalsSampler(

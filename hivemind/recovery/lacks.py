@@ -86,6 +86,12 @@ def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack
         if row.source == "uploaded" and lost.intersection(row.data_keys):
             command = _command("certificate update", short(name), "CERTIFICATE", "KEY", namespace=row.namespace)
             yield Lack(f"the key of certificate {name}", command)
+    for name, share in sorted(state.volumes.items()):
+        if not all(_opens(value, member_keys) for value in sealed.values(share)):
+            command = _command("volume rm", short(name), namespace=share.namespace)
+            yield Lack(
+                f"the password of volume {name}", f"{command}    # then create it again; the server keeps the data"
+            )
     for name, schedule in sorted(state.backup_schedules.items()):
         spec, volume = schedule.spec, state.volumes.get(schedule.spec.volume)
         options = []

@@ -5,10 +5,13 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import structlog
 import trio
+from msgspec.structs import replace
+from nacl.exceptions import CryptoError
 
 from consensus.commands import AnyCommand, ClaimCopy, RenewCopy, ReportCopies
 from consensus.errors import ConsensusError
@@ -41,6 +44,7 @@ class VolumeProvider:
     Args:
         state: returns the present state of this node's replica.
         mounts: returns the names of the volumes that a task mounts.
+        unseal: decrypts what is sealed for the cluster's members, and raises CryptoError if it cannot.
 
     Attributes:
         uses: the uses of volumes on this node.
@@ -55,7 +59,9 @@ class VolumeProvider:
         state: Callable[[], State],
         proposer: Proposer,
         mounts: Callable[[str], Collection[str]],
+        unseal: Callable[[bytes], bytes] | None = None,
     ) -> None:
+        self._unseal = unseal
         self._engine = engine
         self._proposer = proposer
         self._own = labels.own_labels(cluster_id, node_id)
@@ -215,6 +221,18 @@ class VolumeProvider:
     def _unique_name(self, name: str, seed: str) -> str:
         return unique_name(self.cluster_id, self.node_id, name, seed)
 
+    def _open_passwords(self, volume: Volume | None) -> Volume | None:
+        """`volume` with the passwords in its mount options. Raises InvalidSpec if this node cannot decrypt them."""
+        if volume is None or volume.mount_options_sealed is None:
+            return volume
+        if self._unseal is not None:
+            with suppress(CryptoError):
+                return replace(volume, mount_options=self._unseal(volume.mount_options_sealed).decode())
+        raise InvalidSpec(
+            f"volume {volume.name}: its password was encrypted with a key that this node does not have: create the"
+            " volume again"
+        )
+
     async def _create(self, name: str, engine_name: str, *, like: str = "", legacy: bool = False) -> VolumeState:
         """Create an engine's volume, or return the one of that name."""
         volume, own = self.find(like or name), {**self._own, labels.VOLUME: name}
@@ -222,7 +240,7 @@ class VolumeProvider:
             own[CREATED] = repr(itself.created_at_s)
         if not legacy:
             own |= {IDENTIFIED: "yes", NAMESPACE: split(name)[0] or (DEFAULT if volume is None else volume.namespace)}
-        options = dict(driver_options(volume))
+        options = dict(driver_options(self._open_passwords(volume)))
         try:
             return await self._engine.create_volume(engine_name, labels=own, options=options)
         except InvalidSpec as error:

@@ -13,6 +13,7 @@ from graphql import get_named_type, is_object_type, is_required_argument
 from api.graphql.schema import schema
 from api.routes import all_routes
 from api.routes.nouns import NOUNS
+from consensus import sealed
 from consensus.features import LEVEL
 from consensus.model.mount_passwords import hide_passwords
 from tests.api.conftest import Client, World
@@ -117,11 +118,17 @@ async def test_viewers_read_no_variables_and_nobody_reads_secrets(world: World) 
     assert find(of_viewer, SECRET, "random-1", VARIABLE) == set()
 
 
-async def test_a_refusal_does_not_quote_a_mount_password(admin: Client) -> None:
-    """Refusals go into traces."""
-    body = {"name": "other", **CIFS, "mount_options": f"password={SECRET} x"}
-    status, error = await admin.send("POST", "/volumes/create", body)
-    assert (status, SECRET in error["message"]) == (400, False)
+async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(world: World, admin: Client) -> None:
+    volume = next(volume for volume in world.machine.state.volumes.values() if volume.type == "network")
+    assert volume.mount_options == "username=ann,password=<hidden>"
+    # The key of these tests seals nothing.
+    assert list(sealed.values(volume)) == [f"username=ann,password={SECRET}".encode()]
+    assert volume in sealed.rows(world.machine.state)
+    olga = Client(world, await world.login("olga"))
+    for password, expected in ((f"{SECRET} x", 400), ("<hidden>", 400), (f"{SECRET},,bind", 403)):
+        body = {"name": "other", **CIFS, "mount_options": f"password={password}"}
+        status, error = await olga.send("POST", "/volumes/create", body)
+        assert (status, SECRET in error["message"]) == (expected, False)
 
 
 async def test_hidden_values_of_a_release_can_be_sent_back(world: World, admin: Client) -> None:
