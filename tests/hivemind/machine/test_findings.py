@@ -130,3 +130,11 @@ def test_domains_need_a_recent_haproxy(version: str, level: Level, text: str) ->
 def test_pipelines_need_git() -> None:
     assert findings.git("/usr/bin/git").level is Level.OK
     assert findings.git(None).advice == "`apt install git`"
+
+
+@pytest.mark.parametrize("setting", ["optional", "off", "required", "auto"])
+def test_clear_text_is_noted_where_other_machines_can_send_it(setting: str) -> None:
+    found = findings.tls(setting, "0.0.0.0", has_certificate=False)
+    assert (found.level is Level.NOTE) == ("clear text" in found.text) == (setting in ("optional", "off"))
+    assert findings.tls(setting, "127.0.0.1", has_certificate=False).level is Level.OK
+    assert findings.tls(setting, "0.0.0.0", has_certificate=True).level is Level.OK
