@@ -9,7 +9,7 @@ from consensus.model.task import Task, TaskState
 from consensus.namespaces import WORKLOADS
 from consensus.state import State
 
-_NUMBERED = re.compile(r"(?P<name>.+)[.-](?P<slot>\d{1,9})")
+_NUMBERED = re.compile(r"(?P<name>.+)[.-](?P<slot>[0-9]{1,9})")
 
 
 def container_id(state: State, reference: str, find: Callable[[str, str], str | None]) -> str:

@@ -16,7 +16,7 @@ from api.request import Request
 
 SCRIPT = "/install"
 PROGRAM = "/install/program"
-_HOST = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?")
+_HOST = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?")
 """The script has the host's name between quotes of the shell."""
 _NONCE = re.compile(r"[0-9a-f]{32,64}")
 

@@ -21,7 +21,7 @@ _X_FORWARDED_PROTO = b"x-forwarded-proto"
 _SECURE = frozenset({"https", "wss"})
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"?')
 _SEPARATORS = str.maketrans("", "", ",;")
-_PORT = re.compile(r"(?<=[\]0-9]):\d{1,5}$")
+_PORT = re.compile(r"(?<=[\]0-9]):[0-9]{1,5}\Z")
 
 
 def client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:

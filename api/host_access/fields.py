@@ -209,7 +209,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     PipelineRuns: _all(FREE, "timeout history"),
     CommitStatus: _all(CONFINED, "type secret api_url"),
 }
-_INDEX = re.compile(r"\[\d+\]")
+_INDEX = re.compile(r"\[[0-9]+\]")
 
 
 class Finding(Struct, frozen=True):

@@ -45,7 +45,7 @@ _REDIRECTS: Mapping[str, tuple[str, ...]] = {
 _GUARDS = frozenset(("canary", "denylist-source-range", "enable-modsecurity"))
 _MAY_GUARD = re.compile(
     r"auth|allow-?list|allowed|white-?list|deny|black-?list|block|cidr|source-range|plugins|middleware|tls\.options"
-    r"|modsecurity|waf|snippet|jwt|oidc|policies|client-ca|security-groups|/scheme$"
+    r"|modsecurity|waf|snippet|jwt|oidc|policies|client-ca|security-groups|/scheme\Z"
 )
 """Words in the names of annotations by which controllers refuse clients."""
 _GUARD_IN_SNIPPET = re.compile(r"\b(deny|auth_\w+|return)\b")
