@@ -7,7 +7,7 @@ without blocking: datagrams go through a bounded queue, and exchanges run as tas
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from types import MappingProxyType
 from typing import assert_never
@@ -221,11 +221,13 @@ class Membership:
         """All known network coordinates by member, including this one's. A copy."""
         return self._swim.coordinates.known()
 
-    async def change_keys(self, operation: KeyOperation, key: bytes = b"", *, timeout_s: float) -> KeyReport:
+    async def change_keys(
+        self, operation: KeyOperation, key: bytes = b"", *, timeout_s: float, without: Collection[str] = ()
+    ) -> KeyReport:
         """Install, use, remove or list keys at every live member (`key_distribution.py`). The report has the reason for
-        each member that failed. Raises NotRunning."""
+        each member that failed. Members in `without` are not asked. Raises NotRunning."""
         self._running()
-        live = [member.name for member in self._swim.table.live()]
+        live = [member.name for member in self._swim.table.live() if member.name not in without]
         return await self._key_distribution.change(operation, key, members=live, timeout_s=timeout_s)
 
     async def serve_exchange(self, peer: str, kind: str, payload: bytes) -> bytes:

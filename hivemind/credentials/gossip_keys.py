@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from collections.abc import Callable, Collection
 
 from api import deps
 from membership import KEY_BYTES, MAX_KEYS, KeyOperation, KeyReport, Membership, fingerprint
@@ -11,13 +12,19 @@ ROUND_TIMEOUT_S = 5.0
 
 
 class GossipKeys:
-    """Implements deps.GossipKeys."""
+    """Implements deps.GossipKeys.
 
-    def __init__(self, membership: Membership) -> None:
+    `removed` returns the nodes that the cluster has removed. Gossip may still hold them alive, but they get no keys.
+    """
+
+    def __init__(self, membership: Membership, removed: Callable[[], Collection[str]] = tuple) -> None:
+        self._removed = removed
         self._membership = membership
 
     async def list(self) -> deps.KeyRound:
-        report = await self._membership.change_keys(KeyOperation.LIST, timeout_s=ROUND_TIMEOUT_S)
+        report = await self._membership.change_keys(
+            KeyOperation.LIST, timeout_s=ROUND_TIMEOUT_S, without=self._removed()
+        )
         return deps.KeyRound(rings=report.rings, failed=report.failed)
 
     async def install(self, key: bytes) -> str:
@@ -49,7 +56,7 @@ class GossipKeys:
         raise deps.KeyUnknown(f"there is no gossip key {wanted!r} on this node")
 
     async def _round(self, operation: KeyOperation, key: bytes) -> None:
-        report = await self._membership.change_keys(operation, key, timeout_s=ROUND_TIMEOUT_S)
+        report = await self._membership.change_keys(operation, key, timeout_s=ROUND_TIMEOUT_S, without=self._removed())
         if not report.complete:
             error = deps.KeyRoundIncomplete if report.begun else deps.KeyRoundRefused
             raise error(_summary(operation, key, report))

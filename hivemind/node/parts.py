@@ -657,7 +657,7 @@ def _api_deps(
         requests=requests,
         tracer=tracer,
         upkeep=cluster_upkeep,
-        gossip_keys=GossipKeys(membership),
+        gossip_keys=GossipKeys(membership, lambda: {*core.machine.state.removed_nodes} - {*core.machine.state.nodes}),
         passwords=core.passwords,
         secret_values=secret_values,
         certificates=certificates,

@@ -19,7 +19,6 @@ def test_a_machine_that_is_locked_out_joins_only_with_the_new_token(tmp_path: Pa
         with cluster.client(1) as client:
             login = client.post("/api/auth/login", json={"username": "admin", "password": cluster.admin_password})
             old_keys = client.get("/api/cluster/keys").json()["data"]["keys"]
-        stolen.kill9()
         done = cluster.cli(1, "node", "rm", stolen.name, "--force")
         assert f"hivemind node rm {stolen.name} --rotate-keys" in done.stdout, done.stderr
         done = cluster.cli(1, "node", "rm", stolen.name, "--rotate-keys")
@@ -31,6 +30,7 @@ def test_a_machine_that_is_locked_out_joins_only_with_the_new_token(tmp_path: Pa
             (key,) = client.get("/api/cluster/keys").json()["data"]["keys"]
         assert key["fingerprint"] != old_keys[0]["fingerprint"]
 
+        stolen.stop()
         shutil.rmtree(stolen.data_dir)
         stolen.start()
         wait_until(lambda: not stolen.is_running(), 60, "the machine gives up")
