@@ -169,7 +169,7 @@ class Sweep:
                 return
             # Refusals of documents name the fields of the apps that are made of them.
             is_plain = field.path[0] not in parts and field.path[0] not in _DOCUMENTS
-            if answer.status_code == 400 and is_plain and not _names(answer.text, field, write):
+            if answer.status_code == 400 and is_plain and not _names(answer.text, field, value, write):
                 what = f"the refusal does not name the field: {_shape(answer.json()['error']['message'])}"
                 self.faults.add(what, answer.text, [case.title])
 
@@ -319,11 +319,15 @@ def _is_an_order_for_many(field: Field, value: Any) -> bool:
     return field.path[-1] in _COUNTS and isinstance(value, int) and MOST_REPLICAS < value <= 100_000
 
 
-def _names(answer: str, field: Field, write: Write) -> bool:
+def _names(answer: str, field: Field, value: Any, write: Write) -> bool:
     """Whether the answer names the field, or an object around it. Names of manifests are in camel case."""
     names = [step for step in field.path if isinstance(step, str)]
     if field.path == ("value",):
         names += write.variables  # The name of a setting is in the path.
+    if value in field.schema.get("enum", ()):
+        names += write.body  # A valid choice may need other values in other fields.
+    if isinstance(value, str) and re.search("[\ud800-\udfff]", value):
+        names.append("(byte ")  # A document with half a surrogate pair is not JSON, and has positions but no fields.
     text = re.sub("[_-]", "", answer.lower().partition('"message"')[2])
     return any(re.sub("[_-]", "", name.lower()) in text for name in names)
 
