@@ -6,6 +6,7 @@ import json
 import socket
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -128,7 +129,14 @@ class RangeStack:
             self.cluster.wait_ready([1, 2])
             self.wait_answers(2)
 
-        timed("deploy, until another node answers", lambda: deploy("one"))
+        # The command watches a new container for three seconds before it reports success.
+        self.version = "one"
+        with ThreadPoolExecutor(1) as pool:
+            command = pool.submit(timed, "deploy, until the command ends", lambda: self.deploy("one"))
+            try:
+                timed("deploy, until another node answers", lambda: self.wait_answers(2))
+            finally:
+                command.result()
         self.wait_answers(1)
         timed("read the views", self.read_views)
         timed("update", lambda: deploy("two"))
