@@ -33,6 +33,8 @@ def server_context(folder: Path, ca: ClusterCA, names: tuple[str, ...] = (API_NA
 
 
 class _Handler(BaseHTTPRequestHandler):
+    server: Server
+
     def setup(self) -> None:
         self.is_tls = self.request.recv(1, socket.MSG_PEEK) == b"\x16"
         if self.is_tls and self.server.tls is not None:

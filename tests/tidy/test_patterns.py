@@ -12,19 +12,19 @@ STORED = {"consensus/model/quantity.py"}
 """Files that also read what released versions have stored."""
 
 
-def is_loose(call):
+def is_loose(call: ast.Call) -> bool:
     pattern = "".join(str(each.value) for each in ast.walk(call.args[0]) if isinstance(each, ast.Constant))
     parts, flags = re.findall(r"\\.|\[(?:\\.|[^]])+]|.", pattern), ast.unparse(call)
     ends_early = "$" in parts and "re.M" not in flags and called(call) != "re.fullmatch"
     return ends_early or (r"\d" in pattern and not pattern.startswith("b'") and "re.ASCII" not in flags)
 
 
-def find_loose(text):
+def find_loose(text: str) -> list[int]:
     calls = (each for each in ast.walk(ast.parse(text)) if isinstance(each, ast.Call) and each.args)
     return [call.lineno for call in calls if called(call).startswith("re.") and is_loose(call)]
 
 
-def test_no_pattern_is_loose():
+def test_no_pattern_is_loose() -> None:
     assert find_loose('re.match("a$", x)\nre.compile(r"\\d")\nre.compile(r"[$]\\$\\Z")') == [1, 2]
     files = (each for each in sources("api", "consensus", "membership") if "import re\n" in each.text)
     assert [f"{each.name}:{line}" for each in files if each.name not in STORED for line in find_loose(each.text)] == []
