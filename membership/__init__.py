@@ -41,7 +41,8 @@ with `timer_queue.py`, `joining.py` and `changes.py`. `messages.py` defines the 
 with limits for every field. `keyring.py` encrypts packets, and `key_distribution.py` changes the keys of the whole
 cluster. `transport.py` has UDP and the Protocols of the network; `memory.py` and `faults.py` are a simulated network
 that loses, delays, duplicates and cuts. `config.py` explains each setting and has the presets `lan`, `wan` and
-`local`. `counters.py` and `health.py` are the metrics, and `errors.py` is the error tree.
+`local`. `counters.py` and `health.py` are the metrics, and `errors.py` is the error tree. `former_names.py` keeps
+the names of parameters that released versions had.
 """
 
 from membership.changes import Subscription

@@ -135,6 +135,9 @@ class AntiEntropy:
         self._merge(peer, body, now_s)
         self._effects.append(AnswerExchange(number, self._state(now_s, *self._tombstones(body))))
 
+    asked = received
+    """The name in commit 4a334b3."""
+
     def answered(self, token: JoinExchange | SyncExchange, body: ExchangeBody, now_s: float) -> None:
         """Merge the state in the answer to this member's request."""
         error: str | None

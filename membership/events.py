@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from membership.codec import encode_message
 from membership.dissemination import BroadcastQueue
 from membership.effects import Effect, UserEventHeard
+from membership.former_names import accept_former
 from membership.member import MemberTable
 from membership.messages import UserEvent
 
@@ -72,6 +73,10 @@ class EventBoard:
         self._spread(event, now_s)
         self._effects.append(UserEventHeard(event))
 
+    say = send
+    """The name in commit 4a334b3."""
+
+    @accept_former(tell="publish")
     def hear(self, event: UserEvent, now_s: float, *, publish: bool = True) -> None:
         """Handle a received event, unless it is a repetition. Without `publish`, only remember that it was received."""
         if event.author == self._own_name or self._table.get(event.author) is None:

@@ -94,6 +94,9 @@ class ExchangeFailed(Struct, frozen=True):
     reason: str
 
 
+SayEvent = SendEvent
+"""The name in commit 4a334b3."""
+
 Input: TypeAlias = (
     Start
     | PacketReceived

@@ -17,6 +17,7 @@ import trio
 
 from membership.codec import decode_exchange, encode_exchange
 from membership.errors import ExchangeRefused, KeyringError
+from membership.former_names import accept_former
 from membership.keyring import Keyring
 from membership.messages import ExchangeBody, KeyAnswer, KeyOperation, KeyRequest, PushPull, Refusal
 from membership.transport import StreamExchange
@@ -62,19 +63,25 @@ class KeyDistribution:
         self._exchange = exchange
         self._save = save
 
+    @accept_former(told="state")
     def sign(self, state: PushPull) -> PushPull:
         """Add the fingerprint and the generation of the key that this member uses."""
         return msgspec.structs.replace(
             state, key_fingerprint=_fingerprint(self._keyring.used), key_generation=self._keyring.generation
         )
 
+    @accept_former(told="state")
     def is_behind(self, state: PushPull) -> bool:
         """Whether the sender of `state` uses the key of a later rotation."""
         return self._uses_other_key(state) and state.key_generation > self._keyring.generation
 
+    @accept_former(told="state")
     def differs(self, state: PushPull) -> bool:
         """Whether the sender of `state` uses another key, which is not known to be older."""
         return self._uses_other_key(state) and state.key_generation >= self._keyring.generation
+
+    is_apart = differs
+    """The name in commit 4a334b3."""
 
     def _uses_other_key(self, state: PushPull) -> bool:
         return state.key_fingerprint not in (b"", _fingerprint(self._keyring.used))

@@ -29,6 +29,7 @@ from membership.effects import (
 )
 from membership.errors import CodecError, MetaTooLarge
 from membership.events import EventBoard
+from membership.former_names import accept_former
 from membership.gossip import Gossip
 from membership.inputs import (
     Contact,
@@ -178,6 +179,7 @@ class Swim:
         """This member itself."""
         return self._view.own
 
+    @accept_former(happening="event")
     def handle(self, event: Input, now_s: float) -> list[Effect]:
         """Handle one input at the monotonic time `now_s`, in seconds. Returns the effects to perform, in order.
 

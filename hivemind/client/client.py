@@ -2,8 +2,22 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING, Any
+
 from hivemind.client._async.methods import AsyncMethods
+
+if TYPE_CHECKING:
+    from hivemind.client.sync_client import SyncClient as SyncClient
 
 
 class Client(AsyncMethods):
     """The client for trio and asyncio, used in an ``async with`` statement."""
+
+
+def __getattr__(name: str) -> Any:
+    """Import `SyncClient` on first use: programs for commit 4a334b3 take it from this module."""
+    if name != "SyncClient":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from hivemind.client.sync_client import SyncClient
+
+    return SyncClient

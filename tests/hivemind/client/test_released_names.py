@@ -1,0 +1,63 @@
+"""Each public name and parameter that `hivemind.client` and `membership` had in a release is still there."""
+
+import ast
+import importlib
+import inspect
+import io
+import subprocess
+import tarfile
+
+import pytest
+
+from membership.former_names import accept_former
+from tests.support.released import RELEASES, ROOT
+
+
+def released_modules(release):
+    command = ["git", "-C", str(ROOT), "archive", release, "hivemind/client", "membership"]
+    with tarfile.open(fileobj=io.BytesIO(subprocess.check_output(command))) as files:
+        for file in files:
+            name = file.name.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+            if file.name.endswith(".py") and "._" not in name:
+                yield name, ast.parse(files.extractfile(file).read())
+
+
+def find_lost(body, owner, prefix):
+    for node in body:
+        targets = [*getattr(node, "targets", ()), getattr(node, "target", None)]
+        names = [node.name] if hasattr(node, "name") else [each.id for each in targets if isinstance(each, ast.Name)]
+        for name in (name for name in names if not name.startswith("_") or name == "__init__"):
+            if not hasattr(owner, name):
+                if not any(name in vars(each).get("__annotations__", ()) for each in getattr(owner, "__mro__", ())):
+                    yield f"{prefix}.{name}"
+            elif isinstance(node, ast.ClassDef):
+                yield from find_lost(node.body, getattr(owner, name), f"{prefix}.{name}")
+            elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and callable(getattr(owner, name)):
+                yield from (
+                    f"{prefix}.{name}({each})" for each in find_lost_parameters(node.args, getattr(owner, name))
+                )
+
+
+def find_lost_parameters(released, function):
+    present = inspect.signature(function).parameters
+    former = getattr(function, "former_names", {})
+    places = [name for name, each in present.items() if each.kind < each.VAR_POSITIONAL and name not in ("self", "cls")]
+    for place, name in enumerate(each.arg for each in released.args if each.arg not in ("self", "cls")):
+        if places[place : place + 1] != [former.get(name, name)]:
+            yield name
+    if not any(each.kind is each.VAR_KEYWORD for each in present.values()):
+        yield from (each.arg for each in released.kwonlyargs if former.get(each.arg, each.arg) not in present)
+
+
+@pytest.mark.parametrize("release", RELEASES.values())
+def test_no_released_name_is_lost(release):
+    modules = list(released_modules(release))
+    assert len(modules) > 50
+    assert [lost for name, tree in modules for lost in find_lost(tree.body, importlib.import_module(name), name)] == []
+
+
+def test_an_argument_is_taken_under_either_name_but_not_both():
+    double = accept_former(old="new")(lambda new: 2 * new)
+    assert [double(1), double(new=1), double(old=1)] == [2, 2, 2]
+    with pytest.raises(TypeError, match="both 'new' and its former name 'old'"):
+        double(old=1, new=1)
