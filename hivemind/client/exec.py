@@ -13,6 +13,8 @@ import msgspec
 import trio
 from msgspec import Struct
 from trio_websocket import ConnectionClosed, ConnectionRejected, HandshakeError, WebSocketConnection, open_websocket_url
+from wsproto.connection import ConnectionState
+from wsproto.events import Event, Pong
 
 from hivemind.client.address import address, path_part
 from hivemind.client.credentials import Credentials
@@ -165,12 +167,25 @@ async def _opened(
             except (OSError, HandshakeError, trio.BrokenResourceError, trio.TooSlowError) as error:
                 problem = (None if ca is None else untrusted(server, error)) or error
                 continue
+            _skip_late_pongs(socket)
             yield ExecSession(socket)
             return
     if isinstance(problem, ServerUnreachable):
         raise problem
     reason = str(problem) or "the connection was refused"
     raise ServerUnreachable(f"none of the servers {', '.join(servers)} answers: {reason}")
+
+
+def _skip_late_pongs(socket: WebSocketConnection) -> None:
+    """Work around trio-websocket 0.12, which answers a Ping after its own Close frame. wsproto refuses that, and the
+    error of the reader's task reaches the caller as `trio.Cancelled`."""
+    send = socket._send
+
+    async def send_if_allowed(event: Event) -> None:
+        if not isinstance(event, Pong) or socket._wsproto.state is ConnectionState.OPEN:
+            await send(event)
+
+    socket._send = send_if_allowed  # type: ignore[method-assign]
 
 
 async def _verify(server: str, ca: str) -> None:
