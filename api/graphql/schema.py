@@ -128,7 +128,8 @@ class _Builder:
             for name in noun.hidden:
                 del made[name]
             for name in noun.as_json:
-                made[name] = GraphQLField(GraphQLNonNull(Json), resolve=made[name].resolve)
+                is_required = isinstance(made[name].type, GraphQLNonNull)
+                made[name] = GraphQLField(GraphQLNonNull(Json) if is_required else Json, resolve=made[name].resolve)
             for name, renamed in noun.strings.items():
                 made[renamed] = made.pop(name)
             return made | self._links(noun)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from graphql import GraphQLObjectType, get_named_type
+from graphql import GraphQLNonNull, GraphQLObjectType, get_named_type
+from msgspec import inspect
 
 from api.graphql.schema import schema
 from api.plain_noun import PlainNoun
@@ -194,3 +195,14 @@ async def test_the_spec_of_a_job_equals_that_of_rest(world: Any, admin: Any) -> 
     rest = (await admin.get("/jobs/report"))["spec"]
     assert body["data"] == {"job": {"spec": rest}}
     assert rest.items() >= spec.items()
+
+
+@pytest.mark.parametrize("noun", NOUNS, ids=lambda noun: noun.name)
+def test_each_field_that_may_be_null_is_declared_so(noun: Any) -> None:
+    declared = schema().type_map[noun.name].fields
+    nullable = [
+        field.encode_name
+        for field in inspect.type_info(noun.detail_type).fields
+        if isinstance(field.type, inspect.UnionType) and field.type.includes_none
+    ]
+    assert [name for name in nullable if name in declared and isinstance(declared[name].type, GraphQLNonNull)] == []
