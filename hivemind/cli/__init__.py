@@ -66,6 +66,7 @@ short_forms.py          Docker's short forms in flags and files; mount_forms.py:
                         route_forms.py: those of routes
 verbs.py                commands with a single request, such as ``ls`` and ``delete``; listing.py: reads whole lists
 rows.py                 the flags of ``ls`` commands, such as --filter and --format; label_selector.py: --selector
+terminal_text.py        keeps control characters of others' text from the terminal
 output.py               prints tables, JSON and YAML; json_path.py, go_template.py: fields that kubectl's templates
                         choose;
                         table.py: text in columns; readable.py: sizes and times;

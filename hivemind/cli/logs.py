@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from consensus.model.quantity import duration_s
 from hivemind.cli.session import Session, session_options
+from hivemind.cli.terminal_text import ByteOutput
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -135,14 +136,13 @@ def print_all_logs(
     by_time = several and not follow
     switches = {"timestamps": timestamps or by_time, "ignore_case": ignore_case, "previous": previous}
     query = {**{name: True for name, is_set in switches.items() if is_set}, "grep": grep, **query}
-    streams = {"stdout": sys.stdout.buffer, "stderr": sys.stderr.buffer}
+    streams = {"stdout": ByteOutput(sys.stdout), "stderr": ByteOutput(sys.stderr)}
     empty = True
 
     def write(stream: str, data: bytes) -> None:
         nonlocal empty
         empty = empty and not data
         streams[stream].write(data)
-        streams[stream].flush()
 
     async def copy(client: AsyncRequests, source: LogSource, write: Callable[[str, bytes], None]) -> None:
         path = "".join(f"/{path_part(part)}" for part in (*source.owner, "logs"))

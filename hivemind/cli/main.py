@@ -7,6 +7,7 @@ import click
 from hivemind.cli.command_table import CommandTable
 from hivemind.cli.completed_names import complete_names
 from hivemind.cli.session import outer_options
+from hivemind.cli.terminal_text import protect_terminal
 from hivemind.cli.words import Words
 
 
@@ -49,4 +50,5 @@ def cli() -> None:
 
 
 def main() -> None:
+    protect_terminal()
     cli(prog_name="hivemind")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from rich.cells import cell_len
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+
+from hivemind.cli.terminal_text import escape_controls, unfiltered
 
 
 class Bar:
@@ -18,6 +21,7 @@ class Bar:
         self._last_line = ""
 
     def update(self, done: int, total: int, description: str | None = None) -> None:
+        description = description and escape_controls(description)
         self._progress.update(self._task, completed=done, total=total, description=description)
         is_new = description not in (None, self._description)
         self._description = description or self._description
@@ -32,13 +36,13 @@ class Bar:
 
     def say(self, line: str) -> None:
         """Prints a line above the bar, or on its own without a terminal."""
-        self._progress.console.print(line, highlight=False, markup=False, soft_wrap=True)
+        self._progress.console.print(escape_controls(line), highlight=False, markup=False, soft_wrap=True)
 
 
 @contextmanager
 def bar(description: str) -> Iterator[Bar]:
     """Shows a progress bar while the context is open."""
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
-    console = Console(stderr=True)
+    console = Console(file=unfiltered(sys.stderr))
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as progress:
         yield Bar(progress, description)

@@ -19,12 +19,14 @@ from hivemind.cli.exits import remark
 from hivemind.cli.output import field, show, text_of
 from hivemind.cli.session import OUTPUTS, TEMPLATES, Outputs, Session, session_options
 from hivemind.cli.table import visible
+from hivemind.cli.terminal_text import unfiltered
 
 Row = dict[str, Any]
 
 
 _OUTPUTS = Outputs([*OUTPUTS.choices, "wide", "name"])
 _WATCH_S = 2.0
+_CLEAR_SCREEN = "\x1b[2J\x1b[1;1H"
 _DOCKER_FIELDS = {
     "config.env": "environment",
     "config.hostname": "hostname",
@@ -376,7 +378,7 @@ def _watch(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], N
         while True:
             rows = read()
             if rows != before:
-                click.clear()
+                click.echo(_CLEAR_SCREEN if sys.stdout.isatty() else "", unfiltered(sys.stdout), nl=False)
                 write(rows)
             before = rows
             trio.run(trio.sleep, _WATCH_S)

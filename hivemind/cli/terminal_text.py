@@ -1,0 +1,64 @@
+"""Keeps the text of charts, logs and other users from controlling the terminal.
+
+Colours, tabs and line ends pass. All other control characters are shown as escapes, because they can move the cursor,
+set the window's title or fill the clipboard. Pipes and files get the text as it is.
+"""
+
+from __future__ import annotations
+
+import codecs
+import io
+import re
+import sys
+from typing import BinaryIO, TextIO
+
+_CONTROL = re.compile(r"(?!\x1b\[[0-9;:]*m)[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
+_UNFINISHED_COLOUR = re.compile(r"\x1b(?:\[[0-9;:]{0,64})?\Z")
+
+
+def escape_controls(text: str) -> str:
+    return _CONTROL.sub(lambda match: ascii(match[0])[1:-1], text)
+
+
+class _Terminal(io.TextIOWrapper):
+    def write(self, text: str, /) -> int:
+        super().write(escape_controls(text))
+        return len(text)
+
+
+def protect_terminal() -> None:
+    """Filter all text that is printed to a terminal. `sys.__stdout__` and `sys.__stderr__` stay unfiltered."""
+    sys.stdout, sys.stderr = _filtered(sys.stdout), _filtered(sys.stderr)
+
+
+def _filtered(stream: TextIO) -> TextIO:
+    if not isinstance(stream, io.TextIOWrapper) or not stream.isatty():
+        return stream
+    # With a descriptor of its own that stays open, so that the end of this wrapper does not close `stream`.
+    buffer = io.BufferedWriter(io.FileIO(stream.fileno(), "w", closefd=False))
+    return _Terminal(buffer, stream.encoding, stream.errors, line_buffering=True, write_through=True)
+
+
+def unfiltered(stream: TextIO) -> TextIO:
+    """The standard stream behind `stream`, for Hivemind's own drawing."""
+    if not isinstance(stream, _Terminal):
+        return stream
+    return (sys.__stdout__ if stream is sys.stdout else sys.__stderr__) or stream
+
+
+class ByteOutput:
+    """Writes a container's output, which may be cut at any byte, to a standard stream."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._buffer: BinaryIO = stream.buffer
+        self._is_terminal = stream.isatty()
+        self._decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace")
+        self._unfinished = ""
+
+    def write(self, data: bytes) -> None:
+        if self._is_terminal:
+            text = self._unfinished + self._decoder.decode(data)
+            cut = found.start() if (found := _UNFINISHED_COLOUR.search(text)) else len(text)
+            data, self._unfinished = escape_controls(text[:cut]).encode(), text[cut:]
+        self._buffer.write(data)
+        self._buffer.flush()
