@@ -15,7 +15,7 @@ from consensus.model.health_check import HealthCheck, PortName
 from consensus.model.http_route import HttpRoute, route_problems
 from consensus.model.namespace import Reference, short
 from consensus.model.node import HostPort
-from consensus.model.published_port import PublishedPort, canonical
+from consensus.model.published_port import PublishedPort, canonical, check_host_address
 from consensus.model.quantity import Duration, duration_problems, duration_s, unreadable
 from consensus.model.restart import RestartPolicy
 from consensus.model.strategy import ONE_TEST, ABTesting, Amount, Strategy, amount
@@ -297,7 +297,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield f"ports[{i}].{place}", f"{number}/{port.protocol} of service {service!r} leads to port {target}"
             try:
                 front = port.published
-                canonical(port.host_address)
+                check_host_address(canonical(port.host_address))
             except ValueError:
                 yield f"ports[{i}].host_address", f"expected an IP address, got {port.host_address!r}"
                 continue

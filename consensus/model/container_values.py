@@ -5,7 +5,6 @@ The functions raise ValueError with what was expected.
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Literal
@@ -14,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from consensus.model.quantity import unreadable
+from consensus.model.urls import parse_address
 
 ALL = "ALL"
 CAPABILITIES = frozenset((
@@ -152,7 +152,7 @@ def _matching(pattern: re.Pattern[str], text: str, expected: str) -> str:
 
 def _address(text: str, expected: str) -> str:
     try:
-        return str(ipaddress.ip_address(text))
+        return str(parse_address(text))
     except ValueError:
         raise ValueError(f"expected {expected}, got {text!r}") from None
 

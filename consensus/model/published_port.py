@@ -8,6 +8,8 @@ from functools import lru_cache
 
 from msgspec import Struct
 
+from consensus.model.urls import parse_address
+
 
 class PublishedPort(Struct, frozen=True, order=True):
     """A port opened on every node; `protocol` is tcp or udp.
@@ -31,6 +33,17 @@ def number_ranges(numbers: Iterable[int]) -> list[tuple[int, int]]:
     known = set(numbers)
     firsts = sorted(number for number in known if number - 1 not in known)
     return list(zip(firsts, sorted(number for number in known if number + 1 not in known), strict=True))
+
+
+@lru_cache(maxsize=64)
+def check_host_address(text: str) -> None:
+    """Raises ValueError unless `text` is "" or an address that `canonical` gives one spelling.
+
+    ``::1%0`` and ``::ffff:127.0.0.1`` would pass the check for conflicts, and then compete with the port's owner for
+    the socket at ``::1`` or ``127.0.0.1``.
+    """
+    if text and isinstance(address := parse_address(text), ipaddress.IPv6Address) and address.ipv4_mapped:
+        raise ValueError(f"expected {address.ipv4_mapped}, got {text!r}")
 
 
 @lru_cache(maxsize=64)

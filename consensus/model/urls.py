@@ -14,6 +14,7 @@ _URL = re.compile(r"(?P<scheme>[A-Za-z+]+)://(?P<server>[^/?#]*).*")
 _SERVER = re.compile(r"(?P<host>\[[^\]]*\]|[^:]*)(:(?P<port>.*))?", re.DOTALL)
 _HOST_NAME = re.compile(rb"[\w-]+(\.[\w-]+)*\.?")
 _LONGEST_NAME = 253
+_INTERFACE = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,14}")
 
 
 def url_problems(
@@ -54,6 +55,19 @@ def range_problems(field: str, text: str, *, strict: bool) -> Iterator[tuple[str
         is_range = False
     if not is_range:
         yield field, f"expected a range of addresses such as 10.0.0.0/8, got {text[:100]!r}"
+
+
+def parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    """An IP address. Raises ValueError.
+
+    Python allows any text as a zone, also line breaks. Here, only a link-local address may have one: the name of an
+    interface, as in ``fe80::1%eth0``.
+    """
+    address = ipaddress.ip_address(text)
+    _, has_zone, zone = text.partition("%")
+    if has_zone and not (address.is_link_local and _INTERFACE.fullmatch(zone)):
+        raise ValueError(f"expected no zone, or an interface after a link-local address, got {text!r}")
+    return address
 
 
 def without_zone(text: str) -> str:

@@ -13,9 +13,9 @@ from msgspec import Struct
 
 from consensus.model.network_policy import Direction, NetworkPolicy, Peer
 from consensus.model.task import Task
-from consensus.model.urls import without_zone
 from consensus.state import State
 from runtime.network.nft.filter import ContainerAddresses
+from runtime.network.nft.literals import parse_range
 from runtime.network.routes import Backend, Frontend, ServiceAddress
 
 
@@ -82,7 +82,7 @@ def _admitted(
         if not rule.peers:
             return None
         for peer in rule.peers:
-            admitted.update([without_zone(peer.ip_block)] if peer.ip_block else [])
+            admitted.update(map(str, _read_block(peer)))
             admitted.update(addresses.selected_by(peer.selector) if peer.selector is not None else [])
     return frozenset(admitted)
 
@@ -162,4 +162,12 @@ def _is_permitted(
 def _matches_peer(state: State, peer: Peer, task: Task | None, address: str) -> bool:
     if peer.selector is not None:
         return task is not None and state.selects(peer.selector, task)
-    return peer.ip_block is not None and ipaddress.ip_address(address) in ipaddress.ip_network(peer.ip_block)
+    return any(ipaddress.ip_address(address) in network for network in _read_block(peer))
+
+
+def _read_block(peer: Peer) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
+    """The peer's range. A range that the kernel's rules leave out, and report, allows nobody here, either."""
+    try:
+        return [] if peer.ip_block is None else [parse_range(peer.ip_block)]
+    except ValueError:
+        return []

@@ -12,10 +12,11 @@ from msgspec import Struct
 
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.published_port import PublishedPort
+from consensus.model.published_port import PublishedPort, check_host_address
 from consensus.model.service import Service, ServicePort
 from consensus.steps import Steps, pieces
 from runtime.network.frontends import Frontend, PortGroup, ServiceAddress, SinglePort
+from runtime.supervision.containment import contain
 
 MIN_GROUP_PORTS = 32
 """Fewer ports stay single frontends, each of which has its own round of backends."""
@@ -121,13 +122,23 @@ def _add_app_port(
     port: Port,
     targets: Sequence[_Targets],
 ) -> None:
-    if (published := port.published) is not None:
+    if (published := port.published) is not None and _may_open(app, published):
         found = [each.find_published(port, published) if each.app is app else None for each in targets]
         leads[False, published.address, port.protocol, published.host_port] = _shifts(found, published.host_port), None
     number = port.number_in_service
     key = True, service.virtual_ip, port.protocol, number
     if service.virtual_ip and key not in leads:
         leads[key] = _shifts([each.in_service.get((number, port.protocol)) for each in targets], number), None
+
+
+def _may_open(app: App, published: PublishedPort) -> bool:
+    """A stored spec may have an address that requests are refused for. Its port stays closed, and that is reported."""
+    try:
+        check_host_address(published.address)
+    except ValueError as error:
+        contain(f"app {app.name}", error)
+        return False
+    return True
 
 
 def _add_service_port(

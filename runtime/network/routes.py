@@ -14,6 +14,7 @@ from consensus.state import State
 from consensus.steps import Steps, finished, pieces
 from runtime.network.frontends import Frontend as Frontend
 from runtime.network.frontends import ServiceAddress as ServiceAddress
+from runtime.network.nft.literals import encode_address
 from runtime.network.port_layout import LaidOutPort, Variant, lay_out
 from runtime.network.weights import weights_of
 
@@ -159,4 +160,5 @@ def _build_route(
 def _external_backend(endpoint: GivenEndpoint, port: ServicePort) -> Backend:
     number = endpoint.port or port.target
     assert isinstance(number, int), "refused when the service was stored"
-    return Backend(f"{endpoint.ip_address}:{number}", "", number, endpoint.ip_address, number)
+    address = encode_address(endpoint.ip_address)
+    return Backend(f"{address}:{number}", "", number, address, number)

@@ -1,6 +1,7 @@
 """Balancing and network policies in the kernel, on nodes that are in the overlay: one nftables table per IP family.
 
 ruleset        pure: sets, maps and chains as values, and the nft commands that turn one ruleset into another
+literals       pure: the names and values of nftables for text from users
 match          pure: the nft expressions of which the rules consist
 balance        pure: rules that send connections from frontends to backends
 isolation      pure: rules that keep containers in their networks

@@ -8,17 +8,16 @@ other nodes without a check.
 from __future__ import annotations
 
 import ipaddress
-import zlib
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
 
 from consensus.model.network_policy import Direction, NetworkPolicy, Peer, PortRange, Rule, Selector
 from consensus.model.task import Task
-from consensus.model.urls import without_zone
 from consensus.state import State
-from runtime.network.nft import match
+from runtime.network.nft import literals, match
 from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook, NamedSet, Ruleset, set_of
+from runtime.supervision.containment import contained
 
 LOG_GROUP = 4483
 VERDICTS = ("allow", "drop")
@@ -68,13 +67,13 @@ class PolicyId(Struct, frozen=True):
 
     @property
     def short(self) -> str:
-        return f"p{zlib.crc32(self.policy.encode()):08x}"
+        return literals.encode_name("p", self.policy)
 
     def counter(self, verdict: str) -> str:
         return f"{self.short}_{verdict}"
 
     def log_prefix(self, verdict: str) -> str:
-        return f"{verdict} {self.policy}"
+        return literals.encode_log_prefix(verdict, self.policy)
 
 
 class LocalSubnet(Struct, frozen=True):
@@ -90,6 +89,8 @@ def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresse
 
     A policy closes the selected containers for a direction, except for what the rules of any policy allow. So the chain
     of a direction first has the rules of all policies, then counts and drops what none of them allowed.
+
+    A peer or port that nftables cannot express allows nothing, and is reported as an error of its policy.
     """
     family = local.family
     if not policies:
@@ -119,9 +120,9 @@ def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresse
                 conditions = [is_selected]
                 if rule.peers:
                     peers = f"{PolicyId(policy.name).short}_{direction}_{number}"
-                    sets[peers] = set_of(_ranges(rule.peers, addresses, family), family, interval=True)
+                    sets[peers] = set_of(_ranges(policy, rule.peers, addresses, family), family, interval=True)
                     conditions.append(match.equal(other, f"@{peers}"))
-                for port_conditions in _port_conditions(rule, family):
+                for port_conditions in _port_conditions(policy, rule, family):
                     allowing += _verdict(policy, "allow", [*conditions, *port_conditions], match.RETURN)
             dropping += _verdict(policy, "drop", [is_selected])
         chains[direction] = Chain((*allowing, *dropping, (match.DROP,)))
@@ -170,28 +171,32 @@ def _counters(policies: Iterable[NetworkPolicy]) -> Iterable[str]:
     return (PolicyId(policy.name).counter(verdict) for policy in policies for verdict in VERDICTS)
 
 
-def _port_conditions(rule: Rule, family: Family) -> list[list[Expression]]:
+def _port_conditions(policy: NetworkPolicy, rule: Rule, family: Family) -> list[list[Expression]]:
     """The conditions for each port range of a rule. A rule without ports has one list without conditions."""
-    return [_port_condition(port, family) for port in rule.ports] or [[]]
+    conditions: list[list[Expression]] = [] if rule.ports else [[]]
+    for port in rule.ports:
+        with contained(f"network policy {policy.name}"):
+            conditions.append(_port_condition(port, family))
+    return conditions
 
 
 def _port_condition(port: PortRange, family: Family) -> list[Expression]:
-    protocol = port.protocol.lower()
-    same_protocol = match.equal(match.PROTOCOL, family.icmp if protocol == "icmp" else protocol)
+    same_protocol = match.equal(match.PROTOCOL, literals.encode_protocol(port.protocol, family))
     if port.bounds is None:
         return [same_protocol]
     low, high = port.bounds
     return [same_protocol, match.equal(match.PORT, low if low == high else {"range": [low, high]})]
 
 
-def _ranges(peers: Iterable[Peer], addresses: ContainerAddresses, family: Family) -> list[str]:
+def _ranges(policy: NetworkPolicy, peers: Iterable[Peer], addresses: ContainerAddresses, family: Family) -> list[str]:
     """The address ranges of `peers` in one family, merged: an interval set cannot have overlapping ranges."""
     version = 4 if family is IPV4 else 6
-    texts: list[str] = []
+    found: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
     for peer in peers:
         if peer.ip_block is not None:
-            texts.append(without_zone(peer.ip_block))
+            with contained(f"network policy {policy.name}"):
+                found.append(literals.parse_range(peer.ip_block))
         elif peer.selector is not None:
-            texts += addresses.selected_by(peer.selector)
-    networks = [network for network in map(ipaddress.ip_network, texts) if network.version == version]
+            found += map(literals.parse_range, addresses.selected_by(peer.selector))
+    networks = [network for network in found if network.version == version]
     return [str(network) for network in ipaddress.collapse_addresses(networks)]  # type: ignore[type-var]

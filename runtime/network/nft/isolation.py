@@ -7,7 +7,6 @@ that containers admit has a chain. So the rules grow with the networks, and a co
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
 
@@ -17,7 +16,7 @@ from consensus.model.app import App
 from consensus.model.isolation import Isolation
 from consensus.model.task import Task
 from consensus.state import State
-from runtime.network.nft import match
+from runtime.network.nft import literals, match
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Hook, Key, NamedSet, Ruleset, set_of
 from runtime.supervision.containment import Units
 
@@ -209,4 +208,4 @@ def _admitting(groups: frozenset[str], family: Family) -> Chain:
 @lru_cache(_CACHED)
 def _name(prefix: str, groups: frozenset[str]) -> str:
     """The kernel's name for a set or chain: names of networks can be too long."""
-    return f"{prefix}_{hashlib.blake2s(' '.join(sorted(groups)).encode(), digest_size=8).hexdigest()}"
+    return literals.encode_name(prefix, " ".join(sorted(groups)))
