@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack
 
 import structlog
 import trio
@@ -134,7 +135,10 @@ class NodeBuilder:
         if engine.has_buildkit:
             # Otherwise all builds of the node share the directories of `RUN --mount=type=cache`.
             options = replace(options, args={**options.args, "BUILDKIT_CACHE_MOUNT_NS": request.namespace})
-        async with engine.named(held):
+        async with AsyncExitStack() as borrowed:
+            if held:
+                await borrowed.enter_async_context(self._pulls.lent_names.lend(held, engine.image_id))
+                await borrowed.enter_async_context(engine.named(held))
             built = await engine.build(context, options, names[0], limits, show, check_step)
         await engine.tag(built.image_id, names[1:])
         for image, name in zip(request.images, names, strict=True):

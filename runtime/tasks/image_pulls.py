@@ -13,6 +13,7 @@ from consensus.model.image import digest_in, pinned, repository
 from runtime.engine.base import Engine, ImageRef, PullPolicy, PullProgress
 from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed, RegistryRefused
 from runtime.engine.registry_login import NoLogins, RegistryLogin, RegistryLogins, refusal
+from runtime.tasks.lent_names import LentNames
 
 Listener = Callable[[PullProgress], None]
 REFUSAL_S = 60.0
@@ -84,7 +85,11 @@ class _Pull:
 
 
 class ImagePulls:
-    """Pulls at most `parallel_pulls` images at once. If the caller that pulls is cancelled, the next caller pulls."""
+    """Pulls at most `parallel_pulls` images at once. If the caller that pulls is cancelled, the next caller pulls.
+
+    Attributes:
+        lent_names: whoever gives the engine the name of an image does so within `lent_names.use`.
+    """
 
     def __init__(
         self,
@@ -102,11 +107,12 @@ class ImagePulls:
         self._pulls: dict[_Key, _Pull] = {}
         self._refusals: dict[_Key, _Refusal] = {}
         self._resolved: dict[str, ImageRef] = {}
+        self.lent_names = LentNames()
         self._limiter = trio.CapacityLimiter(parallel_pulls)
 
-    def resolved(self, image: str) -> ImageRef | None:
-        """The latest result of `ensure` for `image`."""
-        return self._resolved.get(image)
+    def resolved(self, image: str, namespace: str) -> ImageRef | None:
+        """The latest result of `ensure` for what `image` means in `namespace`."""
+        return self._resolved.get(self.name_on_engine(image, namespace))
 
     def name_on_engine(self, image: str, namespace: str) -> str:
         """The name with which this node's engine creates containers of `image` for `namespace`."""
@@ -125,15 +131,13 @@ class ImagePulls:
         source = None if self._source is None else self._source.find(request.image, request.namespace)
         if source is not None:
             try:
-                found = await self._shared(replace(request, image=source.name), source.login, on_progress)
+                return await self._shared(replace(request, image=source.name), source.login, on_progress)
             except ImagePullFailed as error:
                 reason = next((hint for words, hint in _HINTS.items() if words in str(error)), None)
                 if reason is None:
                     raise
                 reason = reason.format(place=source.login.place)
                 raise ImagePullFailed(f"cannot pull {request.image}, which the cluster holds: {reason}") from error
-            self._resolved[request.image] = found
-            return found
         wanted = request.policy != "never"
         login = await self._logins.login_for(request.image, request.namespace) if wanted else None
         return await self._shared(request, login, on_progress)
@@ -208,14 +212,13 @@ class ImagePulls:
 
     async def _pull_into_room(self, request: ImageRequest, login: RegistryLogin | None, notify: Listener) -> ImageRef:
         """Pull, and if the disk is full, once more after unused images were removed."""
-        try:
-            return await self._engine.ensure_image(
-                request.image, policy=request.policy, login=login, on_progress=notify
-            )
-        except ImagePullFailed as error:
-            if _DISK_FULL not in str(error) or self._keeper is None or not await self._keeper.make_room():
-                raise
-        return await self._engine.ensure_image(request.image, policy=request.policy, login=login, on_progress=notify)
+        with self.lent_names.use(request.image, pulls=request.policy == "always") as image:
+            try:
+                return await self._engine.ensure_image(image, policy=request.policy, login=login, on_progress=notify)
+            except ImagePullFailed as error:
+                if _DISK_FULL not in str(error) or self._keeper is None or not await self._keeper.make_room():
+                    raise
+            return await self._engine.ensure_image(image, policy=request.policy, login=login, on_progress=notify)
 
 
 def _same_image(image: str) -> str:

@@ -167,7 +167,7 @@ class Operations:
         """The operation with the container's anonymous volumes, once they have their data."""
         spec, task_id = operation.spec, operation.task.id
         # A container that is created again after a restart of the daemon has had no EnsureImage.
-        image = self._images.resolved(spec.pinned_image) or await self._images.ensure(
+        image = self._images.resolved(spec.pinned_image, spec.namespace) or await self._images.ensure(
             ImageRequest(spec.pinned_image, spec.namespace, "never" if spec.pull_policy == "never" else "missing"),
             lambda _: None,
         )
@@ -212,7 +212,8 @@ class Operations:
                 await self._deliver(labels.replica_of(task_id), settings)
                 image = self._images.name_on_engine(spec.pinned_image, spec.namespace)
                 await self._volumes.check(engine_id, settings.volumes)
-                await self._files.before_start(settings, image=image, fs_group=spec.fs_group)
+                with self._images.lent_names.use(image) as image:
+                    await self._files.before_start(settings, image=image, fs_group=spec.fs_group)
                 await self._engine.start(engine_id)
             case Inspect(_, engine_id):
                 container = await self._engine.inspect(engine_id)
@@ -251,16 +252,19 @@ class Operations:
             engine_names=await self._volumes.provide(container.volumes),
             address=operation.address or None,
         )
-        image = self._images.resolved(spec.pinned_image)
+        image = self._images.resolved(spec.pinned_image, spec.namespace)
         data = await self._deliver(task_id, container)
         wanted = data.added_to(container_spec(replica, container, image=image, joins=operation.network_of))
         own = {labels.TASK: task.id}
         if "address" in container.env_fields.values():
             own[labels.ADDRESS] = operation.address
-        name = self._images.name_on_engine(wanted.image, spec.namespace)
-        wanted = replace(wanted, image=name, labels={**wanted.labels, **own})
-        name = "" if side is None else side.container.name
-        await self._files.provide(container, task_id, image=wanted.image, fs_group=spec.fs_group, name=name)
+        side_name = "" if side is None else side.container.name
+        with self._images.lent_names.use(self._images.name_on_engine(wanted.image, spec.namespace)) as name:
+            wanted = replace(wanted, image=name, labels={**wanted.labels, **own})
+            await self._files.provide(container, task_id, image=name, fs_group=spec.fs_group, name=side_name)
+            return await self._create_once(wanted)
+
+    async def _create_once(self, wanted: ContainerSpec) -> ContainerState:
         try:
             engine_id = await self._engine.create(wanted)
         except NameConflict:

@@ -51,7 +51,7 @@ async def test_tags_of_one_digest_are_one_pull(autojump_clock: trio.testing.Mock
         for image in (f"web:1@{digest}", f"docker.io/library/web:2@{digest}", f"web@{digest}", "web:1"):
             nursery.start_soon(pulls.ensure, ImageRequest(image, "shop"), lambda _: None)
     assert engine.count("ensure_image") == 2
-    assert pulls.resolved(f"web@{digest}") is not None
+    assert pulls.resolved(f"web@{digest}", "default") is not None
 
 
 class Source:
@@ -71,7 +71,7 @@ async def test_images_of_the_cluster_have_another_name_on_the_engine() -> None:
     pulls = ImagePulls(engine, source=Source(), parallel_pulls=1)
     found = await pulls.ensure(ImageRequest("web:1", "shop"), lambda _: None)
     assert found.image_id == "sha256:127.0.0.1:4484/shop/web:1"
-    assert pulls.resolved("web:1") == found
+    assert (pulls.resolved("web:1", "shop"), pulls.resolved("web:1", "default")) == (found, None)
     assert pulls.name_on_engine("web:1", "shop") == "127.0.0.1:4484/shop/web:1"
     assert pulls.name_on_engine("web:1", "default") == "web:1"
     assert (await pulls.ensure(ImageRequest("web:1", "default"), lambda _: None)).image_id == "sha256:web:1"
