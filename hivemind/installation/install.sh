@@ -103,10 +103,7 @@ check() {
   *) fail "--token, --found and --config exclude each other" ;;
   esac
   [ -z "$config" ] || [ -r "$config" ] || fail "--config: $config cannot be read"
-  case $token in
-  '' | hm1.*.*) ;;
-  *) fail "--token: expected hm1.…, as \`hivemind cluster token\` prints it" ;;
-  esac
+  check_token_and_join
   [ -z "$token" ] || [ "$join" ] || fail "--token needs --join"
   program=${program:-$server}
   [ "$program" ] || fail "--program: expected the address of a node, or the program's archive"
@@ -178,11 +175,27 @@ unpack() {
 END_OF_PYTHON
 }
 
+# Both values end up in a command of sed and in YAML.
+check_token_and_join() {
+  # A pasted token may have white space around it.
+  token=$(printf %s "$token" | tr -d ' \t\r\n')
+  wrong="--token: expected hm1.…, as \`hivemind cluster token\` prints it"
+  case $token in
+  *[!A-Za-z0-9._-]*) fail "$wrong" ;;
+  '' | hm1.*.*) ;;
+  *) fail "$wrong" ;;
+  esac
+  case $join in
+  *[!]A-Za-z0-9._:,%\ [-]*) [ -z "$token" ] || fail "--join: expected HOST or HOST:PORT, or several with commas" ;;
+  esac
+}
+
 write_settings() {
   if [ -e "$unit" ] || { [ -e "$settings" ] && [ -z "$config" ]; }; then
     say "Using the settings in $settings"
     # A machine that has left, or has not joined, needs the new token. Members have no use for it.
     if [ "$token" ] && [ -z "$dry" ] && [ -e "$settings" ]; then
+      # `check` admits no character in these values that means something to sed, or within quotes to YAML.
       sed -i "s/^token: .*/token: $token/; s/^join: .*/join: '$join'/" "$settings"
     fi
     return
