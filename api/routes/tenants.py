@@ -214,6 +214,10 @@ async def delete_tenant(call: Call) -> Answer:
     return Answer(Message(id=tenant.id, message="Tenant deleted successfully"))
 
 
+_TOP_LEVEL_DOMAIN = re.compile(r"[a-z]+|xn--.*")
+"""Containers find the service `example` of a namespace `com` as ``example.com``."""
+
+
 async def add_namespace(call: Call) -> Answer:
     """Add a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any."""
     tenant, body = _managed(call), await call.body(NamespaceBody)
@@ -227,6 +231,12 @@ async def add_namespace(call: Call) -> Answer:
         )
     if previous is not None and previous is not tenant and not body.move:
         raise Conflict(f"namespace {body.namespace!r} belongs to another tenant; an admin can move it with `move`")
+    if previous is None and _TOP_LEVEL_DOMAIN.fullmatch(body.namespace) and call.identity.reach(_UPDATE).nowhere:
+        raise PermissionDenied(
+            f"namespace {body.namespace!r} could be a top-level domain, and its services would answer for names such as"
+            f" example.{body.namespace}: choose a name with a hyphen or a digit, such as {tenant.id}-dev, or ask"
+            " an admin"
+        )
     _authorise_taking(call, [body.namespace])
     moved_from = previous.id if previous is not None and body.move else ""
     await call.propose(AssignNamespace(tenant_id=tenant.id, namespace=body.namespace, previous=moved_from))

@@ -20,11 +20,13 @@ class Client(Struct, frozen=True):
     Attributes:
         isolation: None for clients outside of containers, and for containers with the network of their node.
         neighbours: other namespaces with apps in its networks. Their names follow those of its own namespace.
+        skips_other_tenants: for the first round of a lookup, in which `web.shop` means nothing of another tenant.
     """
 
     namespace: str = DEFAULT
     isolation: Isolation | None = None
     neighbours: tuple[str, ...] = ()
+    skips_other_tenants: bool = False
 
     @property
     def key(self) -> str:

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Set
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -81,6 +82,8 @@ def targets(
     networks, or else the one that had this name while names were unique in the whole cluster. `web.shop` is that of
     namespace `shop`. Names of services that the client may not connect to do not exist for it.
 
+    Namespaces of other tenants come last. Otherwise their app `vip` in a namespace `web` would take `vip.web`.
+
     Kubernetes' names, such as `web.shop.svc.cluster.local`, mean the same.
 
     A service whose ports differ from those of its containers has its virtual address here, because clients would not
@@ -88,6 +91,14 @@ def targets(
     """
     for suffix in _KUBERNETES:
         name = name.removesuffix(suffix)
+    if state.tenants and "." in name:
+        found = _look_up(state, dead, name, replace(client, skips_other_tenants=True), replicas=replicas)
+        if found is not None:
+            return found
+    return _look_up(state, dead, name, client, replicas=replicas)
+
+
+def _look_up(state: State, dead: Set[str], name: str, client: Client, *, replicas: bool) -> tuple[Target, ...] | None:
     bare = name.removesuffix(SUFFIX)
     for candidate in (name, bare) if bare != name else (name, name + SUFFIX):
         found = _of_service(state, dead, candidate, client, replicas=replicas)
@@ -114,9 +125,14 @@ def _key(state: State, table: str, name: str, client: Client) -> str | None:
     found += (in_namespace(neighbour, name) for neighbour in client.neighbours)
     found.append(name)
     bare, _, other = name.rpartition(".")
-    if bare:
+    if bare and not (client.skips_other_tenants and _is_of_other_tenant(state, other, client)):
         found.append(in_namespace(other, bare))
     return next((key for key in found if key in rows and _may_reach(state, table, key, client)), None)
+
+
+def _is_of_other_tenant(state: State, namespace: str, client: Client) -> bool:
+    tenant = state.tenant_of(namespace)
+    return tenant is not None and client.namespace not in tenant.namespaces
 
 
 def _may_reach(state: State, table: str, key: str | None, client: Client) -> bool:
@@ -124,6 +140,9 @@ def _may_reach(state: State, table: str, key: str | None, client: Client) -> boo
     if client.isolation is None:
         return True
     apps = [key] if table == "apps" else state.apps_by_service.get(key, ())
+    if not apps and _is_of_other_tenant(state, namespace := state.services[key].namespace, client):
+        # Such a service has only external endpoints, and so no containers whose networks could decide.
+        return not (state.is_isolated(namespace) or state.is_isolated(client.namespace))
     return client.may_reach(state, (state.apps[app].spec for app in apps))
 
 
