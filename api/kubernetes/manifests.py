@@ -93,6 +93,12 @@ def listed(documents: Iterable[Any]) -> Iterator[Document]:
             yield document
 
 
+def is_named(document: Document) -> bool:
+    """Whether the object has a kind and a name."""
+    metadata = metadata_of(document)
+    return isinstance(document.get("kind"), str) and metadata is not None and bool(metadata.name)
+
+
 def metadata_of(document: Document) -> Metadata | None:
     """None if it is malformed."""
     try:
@@ -144,8 +150,7 @@ class _Manifests:
 
     def wanted(self) -> Wanted:
         for document in self._documents:
-            metadata = metadata_of(document)
-            if not isinstance(document.get("kind"), str) or metadata is None or not metadata.name:
+            if not is_named(document):
                 self._notes.append(Note("object", "expected kind and metadata.name", refused=True))
         if self._notes:
             return self._result({}, {}, {}, frozenset())

@@ -15,7 +15,7 @@ from api.call import Call
 from api.errors import InvalidRequest
 from api.kubernetes.contents import existing_contents
 from api.kubernetes.earlier import earlier_apps, without
-from api.kubernetes.manifests import listed, metadata_of, wanted_of
+from api.kubernetes.manifests import is_named, listed, metadata_of, wanted_of
 from api.route import Route
 from api.stacks.deploying import DeployedObject, delete, deploy
 from consensus.model.namespace import DEFAULT, Name
@@ -89,6 +89,8 @@ async def delete_manifests(call: Call) -> Answer:
     body = await call.body(UnwantedManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
     unwanted, objects = await trio.to_thread.run_sync(wanted_of, body.objects, namespace), list(listed(body.objects))
+    if not all(map(is_named, objects)):
+        raise InvalidRequest("objects: expected kind and metadata.name in each; nothing was deleted")
     try:
         changed = {
             name: reduced

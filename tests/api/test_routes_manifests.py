@@ -292,6 +292,15 @@ async def test_manifests_delete_what_they_made(admin: Any) -> None:
     assert (answer["objects"], answer["message"]) == ([], "There was nothing to delete")
 
 
+@pytest.mark.parametrize("nameless", [{"kind": "Service"}, {"kind": "Ingress", "metadata": {"name": 1}}, {"spec": {}}])
+async def test_an_object_without_a_name_stops_a_deletion(admin: Any, nameless: Any) -> None:
+    await applied(admin, documents())
+    before = await admin.get("/apps")
+    status, body, _ = await admin.request("POST", "/manifests/delete", {"objects": [*documents(), nameless]})
+    assert (status, body["error"]["message"].partition(" in ")[0]) == (400, "objects: expected kind and metadata.name")
+    assert await admin.get("/apps") == before
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [
