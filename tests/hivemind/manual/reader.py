@@ -28,6 +28,7 @@ ENDLESS = re.compile(
 _PROGRAM = (sys.executable, "-m", "tests.support.brief_cli")
 _OUTSIDE = re.compile(r"\b(?:https?|oci)://(?!127\.)([^/\s]+)")
 _CREATED = re.compile(r"^hivemind run .*--name (\S+)")
+_CD = re.compile(r"cd (\S+) && ")
 _EXPORT = re.compile(r"export (\w+)=\S+$")
 _OUTPUT_S = 2.0
 _TIMEOUT_S = 120.0
@@ -45,7 +46,7 @@ class Reader:
     """
 
     def __init__(self, cluster: Cluster, folder: Path, words: Mapping[str, str]) -> None:
-        self._cluster, self._folder, self._words = cluster, folder, words
+        self._cluster, self._home, self._folder, self._words = cluster, folder, folder, words
         inherited = clean_environment()
         program = folder / "bin/hivemind"
         program.parent.mkdir()
@@ -67,6 +68,7 @@ class Reader:
 
         The examples of the page with all commands are independent: several create the same app.
         """
+        self._folder = self._home
         self._save_files(page)
         if given:
             done = self._run(f"set -e; {self._here(given)}")
@@ -91,6 +93,8 @@ class Reader:
         if replaced and (created := _CREATED.search(here)):
             self._run(f"hivemind rm {created[1]}")
         done = self._run(here)
+        if entered := _CD.match(here):
+            self._folder /= entered[1]
         if variable := _EXPORT.match(here):
             self._environment[variable[1]] = done.stdout
         assert done.returncode in (0, Exit.VULNERABLE), f"{where}: {command}: {done.stdout}{done.stderr}"
