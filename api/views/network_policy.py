@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.model.network_policy import EgressRule, IngressRule, NetworkPolicy, Selector
+from consensus.model.node import ConditionKind
 from consensus.state import State
 
 
@@ -14,7 +15,7 @@ class NetworkPolicyItem(Struct, frozen=True, kw_only=True):
     Attributes:
         containers: the containers that it selects now.
         not_enforced_on: the nodes without an overlay, on which it holds only for connections to published ports. The
-            `network` of the node says why.
+            `network` of the node says why. Also the nodes with the condition ``no_isolation``.
     """
 
     name: str
@@ -31,10 +32,14 @@ class NetworkPolicyItem(Struct, frozen=True, kw_only=True):
     not_enforced_on: list[str]
 
 
+def _enforces(state: State, node_id: str) -> bool:
+    return state.filters_packets(node_id) and state.nodes[node_id].condition(ConditionKind.NO_ISOLATION) is None
+
+
 def network_policy_item(state: State, policy: NetworkPolicy) -> NetworkPolicyItem:
     selector = policy.everywhere.selector
     selected = [task for task in state.tasks.values() if task.wanted and state.selects(selector, task)]
-    nodes = {task.node_id for task in selected if task.node_id is not None and not state.filters_packets(task.node_id)}
+    nodes = {task.node_id for task in selected if task.node_id is not None and not _enforces(state, task.node_id)}
     return NetworkPolicyItem(
         name=policy.name,
         namespace=policy.namespace,

@@ -121,7 +121,7 @@ class ConditionView(Struct, frozen=True):
     """A problem of a node that answers.
 
     Attributes:
-        type: ``engine_unavailable``, ``disk_full``, ``port_closed`` or ``domains_closed``.
+        type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed`` or ``no_isolation``.
         message: the cause.
     """
 

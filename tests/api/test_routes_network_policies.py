@@ -5,6 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
+
+from consensus.commands import ReportConditions, StartNode
+from consensus.features import LEVEL
+from consensus.model.network import OverlayMode
+from consensus.model.node import ConditionKind, NodeCondition
+from tests.api.conftest import World
 
 PATH = "/security/network-policies"
 WEB_TO_DB = {
@@ -22,6 +29,24 @@ WEB_TO_DB = {
     "encryption_required": False,
     "traffic_logging": True,
 }
+
+
+@pytest.fixture
+async def world() -> World:
+    made = World()
+    await made.found(feature_level=LEVEL)
+    return made
+
+
+async def test_a_policy_is_not_shown_as_enforced_on_a_node_that_cannot_isolate(admin: Any, world: World) -> None:
+    facts = replace(world.machine.state.nodes["node-1"].facts, overlay=OverlayMode.VXLAN, overlay_reason="")
+    await world.propose(StartNode(node_id="node-1", boot_id="b2", facts=facts))
+    await admin.send("POST", PATH, WEB_TO_DB)
+    await world.deploy("web", replicas=1)
+    assert (await admin.get(f"{PATH}/web-to-db"))["not_enforced_on"] == []
+    condition = NodeCondition(kind=ConditionKind.NO_ISOLATION, message="the probe's packet arrived")
+    await world.propose(ReportConditions("node-1", boot_id="b2", conditions=(condition,)))
+    assert (await admin.get(f"{PATH}/web-to-db"))["not_enforced_on"] == ["node-1"]
 
 
 async def test_the_policy_of_the_api_reference_is_stored_unchanged(admin: Any) -> None:

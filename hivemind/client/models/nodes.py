@@ -53,7 +53,7 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True):
     Attributes:
         containers: the containers that it selects now.
         not_enforced_on: the nodes without an overlay, on which it holds only for connections to published ports. The
-            `network` of the node says why.
+            `network` of the node says why. Also the nodes with the condition ``no_isolation``.
     """
 
     name: str
@@ -201,7 +201,7 @@ class NodeCondition(Struct, frozen=True, kw_only=True):
     """A problem of a node that answers.
 
     Attributes:
-        type: ``engine_unavailable``, ``disk_full``, ``port_closed`` or ``domains_closed``.
+        type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed`` or ``no_isolation``.
         message: the cause.
     """
 

@@ -21,7 +21,7 @@ type NetworkPolicy struct {
 	// Containers: the containers that it selects now.
 	Containers []string `json:"containers,omitempty"`
 	// NotEnforcedOn: the nodes without an overlay, on which it holds only for connections to published ports. The
-	// network of the node says why.
+	// network of the node says why. Also the nodes with the condition no_isolation.
 	NotEnforcedOn []string `json:"not_enforced_on,omitempty"`
 
 	rest string // of a newer server

@@ -103,7 +103,7 @@ type HostPort struct {
 
 // NodeCondition is a problem of a node that answers.
 type NodeCondition struct {
-	// Type: engine_unavailable, disk_full, port_closed or domains_closed.
+	// Type: engine_unavailable, disk_full, port_closed, domains_closed or no_isolation.
 	Type string `json:"type"`
 	// Message: the cause.
 	Message string    `json:"message"`
