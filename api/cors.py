@@ -10,6 +10,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from api.answer import Reply
+from api.proxies import came_by_domain
 from consensus.state import State
 
 _METHODS = "GET, HEAD, POST, PUT, PATCH, DELETE"
@@ -25,7 +26,10 @@ def origins_of_members(state: State, scope: Mapping[str, Any]) -> frozenset[str]
     """The origins of all nodes' APIs, where the dashboard comes from.
 
     They have the scheme of the request in the ASGI `scope`, so that a page that came by TLS never goes on without it.
+    A page from the API's domain gets none: its browser does not trust their certificates, and DNS finds another node.
     """
+    if came_by_domain(scope):
+        return frozenset()
     scheme = "https" if scope["scheme"] in ("https", "wss") else "http"
     return frozenset(f"{scheme}://{_host(node.facts.address)}:{node.facts.api_port}" for node in state.nodes.values())
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from api.answer import Reply, whole
 from api.errors import InvalidRequest, MethodNotAllowed
 from api.install_gateway import Installer
-from api.proxies import Network, client_scheme
+from api.proxies import Network, came_by_domain, client_scheme
 from api.request import Request
 
 SCRIPT = "/install"
@@ -33,7 +33,11 @@ async def answer(installer: Installer, request: Request, trusted_proxies: Sequen
         host = request.headers.get("host", "")
         if _HOST.fullmatch(host) is None:
             raise InvalidRequest(f"the header Host: expected a name or an address, got {host!r}")
-        script = installer.script(client_scheme(request.scope, trusted_proxies), host)
+        if came_by_domain(request.scope):
+            # The script pins the cluster's CA and joins at the peer port, and the domain may lead to neither.
+            script = installer.script_for_own_address()
+        else:
+            script = installer.script(client_scheme(request.scope, trusted_proxies), host)
         return whole(200, script, "text/x-shellscript; charset=utf-8", {"Cache-Control": "no-store"})
     nonce = request.query().text("nonce") or ""
     if nonce and _NONCE.fullmatch(nonce) is None:

@@ -26,6 +26,10 @@ class Installer(Protocol):
         """The install script for a machine that reaches this node as `host`, which may have a port."""
         ...
 
+    def script_for_own_address(self) -> bytes:
+        """Return the install script for a machine that reaches this node at the address that other nodes use."""
+        ...
+
     async def program(self, nonce: str) -> Program:
         """Raises consensus.errors.Unavailable."""
         ...

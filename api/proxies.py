@@ -18,10 +18,36 @@ NO_ADDRESS = "<local>"
 
 _FORWARDED, _X_FORWARDED_FOR = b"forwarded", b"x-forwarded-for"
 _X_FORWARDED_PROTO = b"x-forwarded-proto"
+_X_REAL_IP = b"x-real-ip"
+_BY_DOMAIN = "hivemind.by_domain"
 _SECURE = frozenset({"https", "wss"})
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"?')
 _SEPARATORS = str.maketrans("", "", ",;")
 _PORT = re.compile(r"(?<=[\]0-9]):[0-9]{1,5}\Z")
+
+
+def unwrap_proxied(scope: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the ASGI `scope` of a request from the node's own proxy as if the client had connected itself, by TLS.
+
+    That proxy always overwrites `X-Real-IP`, and passes on only HTTPS. It has already judged the headers of proxies
+    before it, so they are dropped.
+    """
+    headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
+    client = _read(",".join(_lines(headers, _X_REAL_IP)))
+    return {
+        **scope,
+        "client": None if client is None else (str(client), 0),
+        "scheme": "wss" if scope["type"] == "websocket" else "https",
+        "headers": [
+            each for each in headers if each[0].lower() not in (_FORWARDED, _X_FORWARDED_FOR, _X_FORWARDED_PROTO)
+        ],
+        _BY_DOMAIN: True,
+    }
+
+
+def came_by_domain(scope: Mapping[str, Any]) -> bool:
+    """Return whether the request came through the node's own proxy, at the domain of the API."""
+    return _BY_DOMAIN in scope
 
 
 def client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:

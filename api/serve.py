@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Sequence
+from collections.abc import AsyncIterable, Sequence
+from typing import Any
 
 import structlog
 import trio
 from hypercorn.config import Config
 from hypercorn.trio.worker_context import WorkerContext
+from hypercorn.typing import AppWrapper
 from hypercorn.utils import wrap_app
 from msgspec import Struct
 
 from api.app import Api
 from api.hypercorn_fixes.connection import Connection, ConnectionLimits, Tls
+from api.proxies import unwrap_proxied
 
 log = structlog.get_logger()
 BACKLOG = 512
@@ -65,6 +68,12 @@ class _Server:
         hypercorn_config.websocket_max_message_size = 1024 * 1024
         self._hypercorn_config = hypercorn_config
         self._app = wrap_app(app, hypercorn_config.wsgi_max_body_size, "asgi")
+
+        async def answer_proxied(scope: Any, receive: Any, send: Any) -> None:
+            unwrapped: Any = unwrap_proxied(scope)
+            await app(unwrapped, receive, send)
+
+        self._proxied_app = wrap_app(answer_proxied, hypercorn_config.wsgi_max_body_size, "asgi")
         self._config = config
         self._tls = tls
         self._limits = ConnectionLimits(
@@ -78,6 +87,12 @@ class _Server:
         self.connections: dict[Connection, None] = {}
 
     async def handle(self, stream: trio.SocketStream) -> None:
+        await self._serve(stream, self._app, self._tls)
+
+    async def handle_proxied(self, stream: trio.SocketStream) -> None:
+        await self._serve(stream, self._proxied_app, None)
+
+    async def _serve(self, stream: trio.SocketStream, app: AppWrapper, tls: Tls | None) -> None:
         if len(self.connections) >= self._config.max_connections:
             oldest = next((connection for connection in self.connections if connection.is_idle), None)
             if oldest is None:
@@ -85,7 +100,7 @@ class _Server:
                 return
             self.connections.pop(oldest)
             oldest.finish()
-        connection = Connection(self._app, self._hypercorn_config, self.context, self._limits, stream, self._tls)
+        connection = Connection(app, self._hypercorn_config, self.context, self._limits, stream, tls)
         self.connections[connection] = None
         try:
             await connection.run()
@@ -103,12 +118,15 @@ async def serve(
     shutdown: trio.Event,
     config: ServeConfig | None = None,
     tls: Tls | None = None,
+    proxied: AsyncIterable[trio.SocketStream] | None = None,
     task_status: trio.TaskStatus[list[tuple[str, int]]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serves until `shutdown`, then finishes the requests in flight and returns, after about `config.grace_s` at most.
 
     Without `tls`, the port speaks only plain HTTP. `task_status` reports the bound addresses. Raises OSError if an
     address cannot be bound.
+
+    `proxied` yields connections from the node's own proxy, which is trusted to name the client of each request.
     """
     config = config or ServeConfig()
     server = _Server(app, config, tls)
@@ -128,6 +146,8 @@ async def serve(
             async with trio.open_nursery() as accepting:
                 for listener in listeners:
                     accepting.start_soon(_accept, server, listener, connections)
+                if proxied is not None:
+                    accepting.start_soon(_accept_proxied, server, proxied, connections)
                 task_status.started([(str(host), int(port)) for host, port in addresses])
                 await shutdown.wait()
                 accepting.cancel_scope.cancel()
@@ -143,6 +163,13 @@ async def serve(
 
 async def _accept(server: _Server, listener: trio.SocketListener, connections: trio.Nursery) -> None:
     await trio.serve_listeners(server.handle, [listener], handler_nursery=connections)
+
+
+async def _accept_proxied(
+    server: _Server, proxied: AsyncIterable[trio.SocketStream], connections: trio.Nursery
+) -> None:
+    async for stream in proxied:
+        connections.start_soon(server.handle_proxied, stream)
 
 
 async def _end_by_force(server: _Server, grace_s: float, scope: trio.CancelScope) -> None:

@@ -5,6 +5,9 @@
 1. the uploaded certificate that has the domain as its name, in the namespace of the app;
 2. another uploaded certificate of that namespace that is valid for the domain, the one that expires last;
 3. the certificate that the leader obtains for the domain.
+
+The domain of the dashboard and the API skips step 2, and its namespace is the default one. So only a certificate with
+the domain as its name can serve it, and only admins may upload that name.
 """
 
 from __future__ import annotations
@@ -13,9 +16,10 @@ from collections.abc import Iterator, Mapping
 
 from immutables import Map
 
+from consensus.domains import api_domain
 from consensus.model.certificate import Certificate
 from consensus.model.http_route import AUTO, OFF, HttpRoute, wildcard_of
-from consensus.model.namespace import short, split
+from consensus.model.namespace import DEFAULT, short, split
 from consensus.names import key_of
 from consensus.namespaces import homes
 from consensus.state import State
@@ -62,6 +66,10 @@ class CertificateChoice:
         """The key of the certificate that a route uses. It may not be issued yet. The arguments are as above."""
         return self.uploaded(namespace, domain, tls) or (self.obtained(domain) if tls == AUTO else None)
 
+    def key_for_api(self, domain: str) -> str | None:
+        """Return the key of the certificate for the dashboard and the API at `domain`. It may not be issued yet."""
+        return self._named.get((DEFAULT, domain)) or self.obtained(domain)
+
     def obtained(self, domain: str) -> str | None:
         """The key of the certificate that the leader obtains for `domain`."""
         return self._obtained.get(domain)
@@ -87,22 +95,26 @@ def wanted(state: State, choice: CertificateChoice) -> Mapping[str, str]:
             is_auto = any(route.tls == AUTO for route in _routes(state, app, domain))
             if is_auto and choice.uploaded(namespace, domain, AUTO) is None:
                 domains.setdefault(domain, namespace)
+    if (own := api_domain(state)) is not None and choice.key_for_api(own) == choice.obtained(own):
+        domains[own] = DEFAULT
     return domains
 
 
 def used(state: State, choice: CertificateChoice) -> frozenset[str]:
-    """The keys of the certificates that routes use."""
-    keys = (
+    """The keys of the certificates that routes and the API's domain use."""
+    keys = [
         choice.key(state.apps[app].spec.namespace, domain, route.tls)
         for domain, apps in state.apps_by_domain.items()
         for app in apps
         for route in _routes(state, app, domain)
-    )
+    ]
+    if (own := api_domain(state)) is not None:
+        keys.append(choice.key_for_api(own))
     return frozenset(key for key in keys if key is not None)
 
 
 def users(state: State, row: Certificate) -> list[str]:
-    """The apps whose routes need the certificate, and would have none without it.
+    """The apps whose routes need the certificate, and would have none without it; also the API, if it does.
 
     Routes with `tls: auto` do not need an uploaded one, because the leader obtains another.
     """
@@ -115,6 +127,8 @@ def users(state: State, row: Certificate) -> list[str]:
         if (route.tls != AUTO or row.source != "uploaded")
         and choice.key(state.apps[app].spec.namespace, domain, route.tls) == row.name
     }
+    if (own := api_domain(state)) is not None and row.name == choice.key_for_api(own) == choice.obtained(own):
+        found.add("the dashboard and the API")
     return sorted(found)
 
 

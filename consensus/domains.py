@@ -1,7 +1,8 @@
 """Which apps have a domain, and which nodes answer it. Pure.
 
 Several apps may share a domain by paths. It belongs to the tenant whose app has it first; so do names that a tenant's
-wildcard covers. Users of some namespaces cannot take requests from the apps of other namespaces.
+wildcard covers. Users of some namespaces cannot take requests from the apps of other namespaces. No app has
+the domain of the dashboard and the API.
 """
 
 from __future__ import annotations
@@ -11,11 +12,22 @@ from collections.abc import Iterator, Set
 from immutables import Map
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.domain_settings import DomainSettings
+from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.http_route import WILDCARD, HttpRoute, wildcard_of
 from consensus.model.node import ConditionKind, Node, NodeStatus
 from consensus.model.setting import section_of
 from consensus.state import State
+
+
+def api_domain(state: State) -> str | None:
+    """Return the domain of the dashboard and the API, if they have one."""
+    setting = state.settings.get(API_DOMAIN)
+    return None if setting is None else str(setting.value) or None
+
+
+def has_domains(state: State) -> bool:
+    """Return whether the nodes answer any domain, so that they need their `answered_ports`."""
+    return bool(state.apps_by_domain) or api_domain(state) is not None
 
 
 def answered_ports(state: State) -> tuple[int, int]:

@@ -14,7 +14,7 @@ from api.host_access.programs import PERMISSION, Author, authorise_control, auth
 from api.host_access.quota import refuse_replica_volumes
 from api.host_access.values import Scene
 from consensus import commands, data_uses
-from consensus.domains import answered_ports
+from consensus.domains import answered_ports, has_domains
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.host_access import host_access
 from consensus.model.image import image_fields
@@ -224,7 +224,7 @@ def _write_service(state: State, author: Author, command: commands.CreateService
         change = replace(change, endpoints=known.endpoints if change.endpoints is None else change.endpoints)
         before = ServiceChange(ports=ports)
     for i, port in enumerate(change.ports or ()):
-        is_answered = bool(state.apps_by_domain) and port.protocol == "tcp" and port.host_port in answered_ports(state)
+        is_answered = has_domains(state) and port.protocol == "tcp" and port.host_port in answered_ports(state)
         if is_answered and (known is None or (port.host_port, "tcp") not in known.host_ports):
             raise Conflict(
                 f"ports[{i}].host_port: every node answers domains at port {port.host_port}; give an app a domain"

@@ -6,22 +6,24 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.access import Access
+from api.access import Access, Need
 from api.answer import Answer, Message
 from api.call import Call
 from api.deps import CertificateRefused
-from api.errors import InvalidRequest
+from api.errors import InvalidRequest, PermissionDenied
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
 from api.subject import Subject
 from api.views.certificate import CertificateDetail, CertificateItem, certificate_detail, certificate_item
 from consensus.commands import CreateCertificate, DeleteCertificate, RenewCertificate, ReplaceCertificate
+from consensus.domains import api_domain
 from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import DataKey
 
 Pem = Annotated[str, Meta(max_length=256 * 1024)]
+_CHANGE_SETTINGS = Need(Access.ADMIN, "cluster:update")
 
 
 class CertificateContents(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -68,12 +70,21 @@ async def get_certificate(call: Call) -> Answer:
 async def create(call: Call) -> Answer:
     """Upload a certificate. Its private key is encrypted before it is stored."""
     body = await call.new(await call.body(CertificateBody))
+    _guard_api_domain(call, body.name)
     issued, data_key = await _read(call, body)
     row = Certificate(
         name=body.name, namespace=body.namespace, issued=issued, created_at_s=call.now_s, updated_at_s=call.now_s
     )
     await call.propose(CreateCertificate(row=row, data_key=data_key))
     return Answer(Message(id=body.name, name=body.name, message="Certificate created successfully"), status=201)
+
+
+def _guard_api_domain(call: Call, key: str) -> None:
+    """Raise PermissionDenied if `key` names the certificate of the API's domain, and the client may not set that."""
+    if short(key) == api_domain(call.state) and not call.identity.reach(_CHANGE_SETTINGS).everywhere:
+        raise PermissionDenied(
+            f"certificate {short(key)!r} serves the dashboard and the API: only admins of the cluster may change it"
+        )
 
 
 async def _read(call: Call, body: CertificateContents) -> tuple[IssuedCertificate, DataKey]:
@@ -87,6 +98,7 @@ async def _read(call: Call, body: CertificateContents) -> tuple[IssuedCertificat
 async def update(call: Call) -> Answer:
     """Replace an uploaded certificate, as before it expires. Its routes serve the new one at once."""
     row = call.named(call.state.certificates, "certificate_name", "certificate")
+    _guard_api_domain(call, row.name)
     issued, data_key = await _read(call, await call.body(CertificateContents, answer=CertificateDetail))
     await call.propose(ReplaceCertificate(name=row.name, issued=issued, data_key=data_key))
     return Answer(Message(name=short(row.name), message="Certificate updated successfully"))
@@ -95,6 +107,7 @@ async def update(call: Call) -> Answer:
 async def renew(call: Call) -> Answer:
     """Let the cluster obtain a new certificate now, also after a failure."""
     key = call.path["certificate_name"]
+    _guard_api_domain(call, key)
     await call.propose(RenewCertificate(key))
     return Answer(Message(name=short(key), message="Certificate is being renewed"), status=202)
 
@@ -102,6 +115,7 @@ async def renew(call: Call) -> Answer:
 async def delete(call: Call) -> Answer:
     """Delete a certificate that no route names."""
     key = call.path["certificate_name"]
+    _guard_api_domain(call, key)
     await call.propose(DeleteCertificate(key))
     return Answer(Message(name=short(key), message="Certificate deleted successfully"))
 

@@ -11,7 +11,9 @@ from api.noun import Noun, ReadContext
 from api.parameter import NAMESPACE
 from api.route import Route
 from api.views.domain import DomainDetail, DomainItem, domain_detail, domain_item
+from consensus.domains import api_domain
 from consensus.model.http_route import ascii_domain
+from consensus.model.namespace import DEFAULT
 
 
 def _item(context: ReadContext, key: str) -> DomainItem:
@@ -27,8 +29,8 @@ DOMAIN = Noun(
     plural="domains",
     permission="",
     access=Access.SELF,
-    has=lambda state, key: key in state.apps_by_domain,
-    order=lambda state: sorted(state.apps_by_domain),
+    has=lambda state, key: key in state.apps_by_domain or key == api_domain(state),
+    order=lambda state: sorted(filter(None, {*state.apps_by_domain, api_domain(state)})),
     item=_item,
     detail=_detail,
     visible=lambda context, key: key in context.domains,
@@ -44,6 +46,7 @@ async def list_domains(call: Call) -> Answer:
         domain: own
         for domain, routed in sorted(context.domains.items())
         if (own := [each for each in routed if namespace in (None, each[0].spec.namespace)])
+        or (not routed and namespace in (None, DEFAULT))
     }
 
     def item(domain: str) -> DomainItem:

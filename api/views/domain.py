@@ -10,15 +10,16 @@ from msgspec import Struct
 from api.auth.reach import Reach
 from api.views.certificate import certificate_item
 from consensus.certificates import CertificateChoice
-from consensus.domains import problem_on
+from consensus.domains import api_domain, problem_on
 from consensus.model.app import App
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.http_route import OFF, HttpRoute
-from consensus.model.namespace import short
+from consensus.model.namespace import DEFAULT, short
 from consensus.model.setting import section_of
 from consensus.state import State
 
 Routed = Sequence[tuple[App, HttpRoute]]
+"""The routes of a domain. Only the domain of the dashboard and the API has none."""
 
 
 class DomainCertificate(Struct, frozen=True, kw_only=True):
@@ -42,6 +43,7 @@ class DomainItem(Struct, frozen=True, kw_only=True):
     Attributes:
         namespace: that of its apps. If they share it over several, that of the first one.
         url: the shortest address that the domain answers.
+        apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
         answering_nodes: how many nodes answer it, of `nodes`.
         message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is
@@ -91,8 +93,13 @@ class DomainDetail(DomainItem, frozen=True, kw_only=True):
 
 
 def routes_by_domain(state: State, reach: Reach) -> Mapping[str, Routed]:
-    """The routes of each domain, by domain, of the apps that the client may read."""
+    """The routes of each domain, by domain, of the apps that the client may read.
+
+    Clients that read all namespaces also get the API's domain.
+    """
     found: dict[str, list[tuple[App, HttpRoute]]] = {}
+    if reach.everywhere and (own := api_domain(state)) is not None:
+        found[own] = []
     for name in sorted({name for apps in state.apps_by_domain.values() for name in apps}):
         app = state.apps[name]
         for route in app.spec.routes if reach.holds(app.spec.namespace) else ():
@@ -105,8 +112,8 @@ def domain_item(state: State, choice: CertificateChoice, domain: str, routed: Ro
     nodes = list(_nodes(state, domain))
     return DomainItem(
         name=domain,
-        namespace=routed[0][0].spec.namespace,
-        url=min((_url(state, route) for _, route in routed), key=len),
+        namespace=routed[0][0].spec.namespace if routed else DEFAULT,
+        url=min((_url(state, route) for _, route in routed), key=len, default=_url(state, HttpRoute(domain=domain))),
         apps=list(dict.fromkeys(short(app.name) for app, _ in routed)),
         certificate=certificate,
         answering_nodes=sum(each.answers for each in nodes),
@@ -154,10 +161,13 @@ def _certificate(
     state: State, choice: CertificateChoice, domain: str, routed: Routed, now_s: float
 ) -> DomainCertificate | None:
     """That of the first route with one, as in the proxy."""
-    app, route = next(((app, route) for app, route in routed if route.tls != OFF), (None, None))
-    if app is None or route is None:
-        return None
-    key = choice.key(app.spec.namespace, domain, route.tls)
+    if routed:
+        app, route = next(((app, route) for app, route in routed if route.tls != OFF), (None, None))
+        if app is None or route is None:
+            return None
+        key = choice.key(app.spec.namespace, domain, route.tls)
+    else:
+        key = choice.key_for_api(domain)
     if key is not None:
         item = certificate_item(state.certificates[key], now_s)
         return DomainCertificate(name=item.name, status=item.status, reason=item.reason, expires_at=item.expires_at)

@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 from consensus.certificates import exists
-from consensus.domains import answered_ports, is_of_another_tenant, owner_of, specs_with, takes_from_others
+from consensus.domains import (
+    answered_ports,
+    api_domain,
+    has_domains,
+    is_of_another_tenant,
+    owner_of,
+    specs_with,
+    takes_from_others,
+)
 from consensus.draft import Draft
 from consensus.features import DOMAINS_OF_NAMESPACES
 from consensus.model.app_spec import AppSpec
@@ -15,7 +23,7 @@ from consensus.outcomes import Refusal, conflict, invalid
 def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Refuse to publish a port at which the nodes answer domains. An app without domains may keep one that it has."""
     state = draft.state
-    if not (spec.routes or state.apps_by_domain):
+    if not (spec.routes or has_domains(state)):
         return None
     before = state.apps.get(spec.name)
     known = {} if before is None or spec.routes else before.spec.published_addresses
@@ -42,12 +50,14 @@ def _is_foreign(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
 
 
 def route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
-    """Refuse a route that another app has, a domain of another tenant, and a secret that does not exist."""
+    """Refuse a route that another app has, a domain of the API or another tenant, and a missing secret."""
     if not spec.routes:
         return None
     state = draft.state
     for i, route in enumerate(spec.routes):
         place = f"routes[{i}]"
+        if route.domain == api_domain(state):
+            return conflict(f"{place}.domain: {route.domain} belongs to the dashboard and the API (`domains.api`)")
         if is_of_another_tenant(state, route.domain, spec.namespace):
             return conflict(f"{place}.domain: {route.domain} belongs to another tenant")
         owner = owner_of(state, route, but=spec.name)

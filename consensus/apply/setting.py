@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from consensus.commands import ChangeSettings, SetSetting, UnsetSetting
+from consensus.domains import specs_with
 from consensus.draft import Draft
-from consensus.model.domain_settings import DomainSettings
+from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.setting import Setting, SettingKind, Value, kinds, section_of
-from consensus.outcomes import AnyOutcome, Done, invalid, not_found
+from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
 
 
 def set_setting(draft: Draft, command: SetSetting) -> AnyOutcome:
@@ -23,6 +24,9 @@ def change(draft: Draft, command: ChangeSettings) -> AnyOutcome:
             parsed[key] = None if value is None else kind.parsed(value)
         except ValueError as error:
             return invalid(str(error))
+    if domain := parsed.get(API_DOMAIN):
+        for app, _ in specs_with(draft.state, str(domain)):
+            return conflict(f"{API_DOMAIN}: app {app!r} has a route for {domain}; remove it, or choose another domain")
     for key, new in parsed.items():
         if new is not None:
             draft.put(Setting(key=key, value=new, set_at_s=draft.time_s))

@@ -6,9 +6,13 @@ from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Annotated
 
 from msgspec import Meta, Struct
+from msgspec.structs import force_setattr
 
+from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
 from consensus.model.observability_settings import URL_PATTERN, SecretName
 
+API_DOMAIN = "domains.api"
+"""The key of the setting with the domain of the dashboard and the API."""
 OWN_CA = "cluster"
 """The `acme_directory` of clusters that ask no ACME server."""
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
@@ -71,10 +75,25 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             extra_json_schema={"expected": "ranges of addresses such as 10.0.0.0/8, separated by commas"},
         ),
     ] = ""
+    api: Annotated[
+        str,
+        Meta(
+            max_length=255,
+            description="the domain at which every node serves the dashboard and the API, with a certificate",
+            extra_json_schema={
+                "expected": "a domain such as hive.example.com, without scheme, port, path and wildcard;"
+                " an empty text means none"
+            },
+        ),
+    ] = ""
 
     def __post_init__(self) -> None:
         """Raises ValueError."""
         _ = self.trusted_networks
+        if self.api:
+            force_setattr(self, "api", valid_domain(ascii_domain(self.api)))
+        if self.api.startswith(WILDCARD):
+            raise ValueError("expected a domain without a wildcard")
 
     @property
     def trusted_networks(self) -> tuple[IPv4Network | IPv6Network, ...]:

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct, inspect
 
-from consensus.model.domain_settings import DomainSettings
+from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.image_settings import ImageSettings
 from consensus.model.network import OverlaySettings
 from consensus.model.observability_settings import URL_PATTERN, LoggingSettings, MetricsSettings, TracingSettings
@@ -34,8 +34,8 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
         "domains": DomainSettings,
     }
 )
-_LEVELS = {"images": 3, "metrics": 3, "tracing": 3, "logging": 3, "domains": 3}
-"""The feature levels of sections that were added after level 1."""
+_LEVELS = {"images": 3, "metrics": 3, "tracing": 3, "logging": 3, "domains": 3, API_DOMAIN: 4}
+"""The feature levels of sections that were added after level 1, and of settings that are newer than their section."""
 
 
 class Setting(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -137,7 +137,7 @@ def _kinds_of(name: str, section: type[Struct]) -> list[SettingKind]:
                 field.default,
                 notes.get("expected") or _expected(inner),
                 notes.get("description", ""),
-                _LEVELS.get(name, 1),
+                _LEVELS.get(f"{name}.{field.name}") or _LEVELS.get(name, 1),
                 is_url=isinstance(inner, inspect.StrType) and URL_PATTERN in (inner.pattern or ""),
             )
         )

@@ -21,6 +21,7 @@ import trio
 from api.install_gateway import Program
 from consensus.errors import Unavailable
 from consensus.machine import Machine
+from consensus.model.node import NodeFacts
 from consensus.state import State
 from hivemind.installation import unpack
 from hivemind.installation.script import script
@@ -36,9 +37,13 @@ class Installer:
     Args:
         folder: where the program's archive is kept while the daemon runs.
         peer_port: the port at which new nodes join.
+        facts: of this node.
+        speaks_tls: whether the API's port does.
     """
 
-    def __init__(self, folder: Path, peer_port: int, machine: Machine) -> None:
+    def __init__(self, folder: Path, peer_port: int, machine: Machine, facts: NodeFacts, *, speaks_tls: bool) -> None:
+        self._facts = facts
+        self._speaks_tls = speaks_tls
         self._folder = folder
         self._peer_port = peer_port
         self._machine = machine
@@ -51,6 +56,12 @@ class Installer:
         cluster = self._machine.state.cluster
         ca = cluster.ca_certificate_pem.decode() if cluster is not None and scheme == "https" else ""
         return script(f"{scheme}://{host}", f"{name}:{self._peer_port}", ca).encode()
+
+    def script_for_own_address(self) -> bytes:
+        """Return the install script for a machine that reaches this node at the address that other nodes use."""
+        address = self._facts.address
+        host = f"[{address}]" if ":" in address else address
+        return self.script("https" if self._speaks_tls else "http", f"{host}:{self._facts.api_port}")
 
     async def program(self, nonce: str) -> Program:
         """Raises Unavailable if the program cannot be packed."""

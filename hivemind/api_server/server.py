@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import AsyncIterable, Callable
 
 import trio
 from msgspec.structs import replace
@@ -28,10 +28,16 @@ class ApiServer:
     Args:
         certificates: None if the port speaks no TLS.
         door: the registry on loopback, which asks the API who its users are.
+        proxied: the connections of this node's proxy, for the domain of the API.
     """
 
     def __init__(
-        self, config: DaemonConfig, deps: api_deps.Deps, certificates: ApiCertificates | None, door: Door
+        self,
+        config: DaemonConfig,
+        deps: api_deps.Deps,
+        certificates: ApiCertificates | None,
+        door: Door,
+        proxied: AsyncIterable[trio.SocketStream],
     ) -> None:
         self._config = config
         if certificates is not None:
@@ -40,6 +46,7 @@ class ApiServer:
         self._app = create_app(replace(deps, contain=contain))
         self._certificates = certificates
         self._door = door
+        self._proxied = proxied
         self._tls = None if certificates is None else Tls(context=certificates.context, also_plain=config.answers_plain)
         self.shutdown = trio.Event()
         self._running = trio.Lock()
@@ -62,6 +69,7 @@ class ApiServer:
                 shutdown=self.shutdown,
                 config=ServeConfig(grace_s=GRACE_S),
                 tls=self._tls,
+                proxied=self._proxied,
                 task_status=StartSignal(started),
             )
 

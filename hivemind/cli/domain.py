@@ -28,7 +28,8 @@ def domain() -> None:
 
 
 def _with_answering(row: Row) -> Row:
-    return {**row, "answering": f"{row['answering_nodes']}/{row['nodes']}"}
+    apps = row["apps"] or ["(dashboard and API)"]
+    return {**row, "apps": apps, "answering": f"{row['answering_nodes']}/{row['nodes']}"}
 
 
 add_list(domain, "/domains", "domains", _COLUMNS, "List the domains.", row=_with_answering)

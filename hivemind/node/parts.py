@@ -447,6 +447,7 @@ class Parts:
             ),
             ApiCertificates(config, core.identity, machine, member_keys) if config.speaks_tls else None,
             self.images.registry,
+            self.proxy.api_connections,
         )
 
         serve_exchanges(channel, membership)
@@ -677,7 +678,7 @@ def _api_deps(
         builder=images.builds,
         static=static_files(),
         manual=site,
-        installer=Installer(config.data_dir, config.peer_port, core.machine),
+        installer=Installer(config.data_dir, config.peer_port, core.machine, core.facts, speaks_tls=config.speaks_tls),
         settings=api_deps.Settings(
             version=core.facts.version,
             leader_wait_s=config.leader_wait_s,

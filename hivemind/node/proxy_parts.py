@@ -1,8 +1,10 @@
-"""The parts that answer the domains of apps."""
+"""The parts that answer the domains of apps and of the API."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+
+import trio
 
 from consensus.machine import Machine
 from consensus.model.namespace import split
@@ -35,6 +37,7 @@ class ProxyParts:
             other, name = split(reference)
             return secrets.value(other or namespace, name)
 
+        to_api, self.api_connections = trio.open_memory_channel[trio.SocketStream](0)
         requests = config.data_dir / "proxy" / "requests.log"
         self._driver = ProxyDriver(
             node_id=node_id,
@@ -44,6 +47,8 @@ class ProxyParts:
             requests=requests,
             bind=config.bind,
             api=certificates.answers_at,
+            # HAProxy ends TLS, so the API could not verify the certificates of clients.
+            to_api=to_api.send if config.tls_client_ca is None else None,
             certificates=certificates.served,
             secret=secret,
             local_overlay=local_overlay,

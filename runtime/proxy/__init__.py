@@ -15,5 +15,5 @@ ports      where it listens, and whether that is free
 haproxy    the process: starts, reloads and commands it
 figures    how many requests each app got
 access_log the requests themselves; `gateway`: those of all nodes
-relays     connections to replicas on other nodes, where no overlay connects them
+relays     connections to the API, and to replicas on other nodes where no overlay connects them
 """

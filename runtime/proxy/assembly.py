@@ -22,7 +22,7 @@ from runtime.network.routes import Backend
 from runtime.proxy.config import Access, Config, Listening, Surroundings, compile_config
 from runtime.proxy.haproxy import max_connections, worker_user
 from runtime.proxy.htpasswd import users_of
-from runtime.proxy.plan import RouteTarget
+from runtime.proxy.plan import API, RouteTarget
 
 
 class ThisNode(Struct, frozen=True, kw_only=True):
@@ -30,6 +30,7 @@ class ThisNode(Struct, frozen=True, kw_only=True):
     Attributes:
         addresses: those at which domains are answered.
         api: the URL of this node's API.
+        api_socket: where the API answers its own domain; None if it does not.
         folder: in memory, for all files of the proxy.
         relay: the socket through which the daemon leads to a replica of another node.
         secret: returns the value of a secret, by namespace and reference. Raises LookupError.
@@ -38,6 +39,7 @@ class ThisNode(Struct, frozen=True, kw_only=True):
     node_id: str
     addresses: tuple[str, ...]
     api: str
+    api_socket: Path | None
     folder: Path
     relay: Callable[[Backend], Path]
     secret: Callable[[str, str], bytes]
@@ -105,6 +107,7 @@ def assemble(
         surroundings=Surroundings(
             folder=node.folder,
             api=node.api,
+            api_socket=node.api_socket,
             own_address="127.0.0.1" if row is None else row.facts.address,
             relayed=overlay is None and len(state.nodes) > 1,
             run_as=worker_user(),
@@ -135,7 +138,10 @@ def _certificates(
     """The file of each target's certificate, and the contents of these files."""
     choice, served, files = CertificateChoice(state.certificates), dict[str, str](), dict[str, str]()
     for target in targets:
-        key = choice.key(target.namespace, target.route.domain, target.route.tls)
+        if target.app == API:
+            key = choice.key_for_api(target.route.domain)
+        else:
+            key = choice.key(target.namespace, target.route.domain, target.route.tls)
         if key is None or (bundle := bundles.get(key)) is None:
             continue
         name = served[target.name] = f"certificate-{hashlib.blake2s(key.encode(), digest_size=8).hexdigest()}.pem"
@@ -175,4 +181,8 @@ def _addresses(
 def _clients(state: State, targets: Iterable[RouteTarget]) -> dict[str, Clients]:
     if not state.network_policies:
         return {}
-    return {target.name: clients_of(state, [replica.backend for replica in target.replicas]) for target in targets}
+    return {
+        target.name: clients_of(state, [replica.backend for replica in target.replicas])
+        for target in targets
+        if target.app != API
+    }

@@ -24,7 +24,7 @@ from runtime.proxy import apache_hashes, body_limit
 from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
 from runtime.proxy.htpasswd import User
 from runtime.proxy.paths import foreign_names, guard_maps, path_rules, route_key
-from runtime.proxy.plan import PLAIN, RouteTarget
+from runtime.proxy.plan import API, PLAIN, RouteTarget
 
 CHALLENGES = "/.well-known/acme-challenge/"
 ADMITTED, REFUSED = "admitted", "refused"
@@ -74,6 +74,7 @@ class Surroundings(Struct, frozen=True, kw_only=True):
     Attributes:
         folder: the folder of the maps and certificates.
         api: the URL of this node's API, which answers challenges of ACME.
+        api_socket: where the API answers its own domain; None if it does not.
         own_address: of this node, as other nodes know it.
         relayed: whether replicas of other nodes are reached through the daemon.
         run_as: the user and group of the worker processes; None for those of the daemon.
@@ -82,6 +83,7 @@ class Surroundings(Struct, frozen=True, kw_only=True):
 
     folder: Path
     api: str
+    api_socket: Path | None = None
     own_address: str = "127.0.0.1"
     relayed: bool = False
     run_as: tuple[str, str] | None = None
@@ -239,6 +241,12 @@ def _sections(
         users = (f"user {quoted(user.name)} password {quoted(user.hash)}" for user in access.users if not user.by_lua)
         sections.append((f"{name} users", _section(f"userlist {name}", users)))
     rules = [*_policy_rules(lists, surroundings), *_backend(target, access, relayed=surroundings.relayed)]
+    if target.app == API:
+        # URLs of the API may contain tokens, and it has an audit log of its own.
+        rules += [
+            "http-request set-log-level silent",
+            f"server api {server_address(f'unix@{surroundings.api_socket}')}",
+        ]
     return [*sections, (name, _section(f"backend {name}", rules))]
 
 

@@ -19,6 +19,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.domains import api_domain
 from consensus.machine import Machine
 from consensus.model.certificate import PemBundle
 from consensus.model.domain_settings import DomainSettings
@@ -36,10 +37,10 @@ from runtime.proxy.config import Config
 from runtime.proxy.figures import RequestFigures
 from runtime.proxy.haproxy import ConfigRefused, Haproxy, ProxyError, find_program, worker_user, write_private
 from runtime.proxy.live import LiveServers
-from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetTable
+from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetTable, api_target
 from runtime.proxy.ports import addresses_of, check_free
 from runtime.proxy.refusals import find_refused, report
-from runtime.proxy.relays import Relays
+from runtime.proxy.relays import Handler, Relays
 from runtime.supervision.containment import leave_out_failing, note_failures
 
 log = structlog.get_logger()
@@ -99,6 +100,7 @@ class ProxyDriver:
     Args:
         bind: the address of the daemon; see `addresses_of`.
         api, secret: as in `ThisNode`.
+        to_api: hands a connection for the API's domain to the API; None if this node must not serve that domain.
         requests: the file of the access log.
         local_overlay: this node's part of the overlay, if it takes part.
         caught_up: returns when this node's replica of the state is up to date. Until then, a proxy that runs goes on.
@@ -119,7 +121,9 @@ class ProxyDriver:
         local_overlay: Callable[[State, str], LocalOverlay | None],
         conditions: NodeConditions,
         caught_up: Callable[[], Awaitable[None]],
+        to_api: Handler | None = None,
     ) -> None:
+        self._to_api = to_api
         self._machine = machine
         self._folder = folder
         self._certificates = certificates
@@ -136,6 +140,7 @@ class ProxyDriver:
             node_id=node_id,
             addresses=addresses_of(bind),
             api=api,
+            api_socket=None if to_api is None else self._relays.api_path,
             folder=folder.path,
             relay=self._relays.path,
             secret=secret,
@@ -257,6 +262,8 @@ class ProxyDriver:
         """Bring HAProxy in step with `state`, and report what keeps it from answering."""
         self._again_at_s = math.inf
         targets = self._table.targets
+        if (domain := api_domain(state)) is not None:
+            targets = (*targets, api_target(domain, is_served=self._to_api is not None))
         problems: list[str] = []
         try:
             if targets:
@@ -295,7 +302,7 @@ class ProxyDriver:
             )
 
         assembled = await trio.to_thread.run_sync(_assemble_all, targets, assemble_some)
-        await self._relays.update(assembled.relayed, nursery)
+        await self._relays.update(assembled.relayed, nursery, api=self._to_api if settings.api else None)
         try:
             await self._apply(assembled.config, assembled.certificates)
         except ConfigRefused:

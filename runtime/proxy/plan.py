@@ -9,14 +9,16 @@ from msgspec import Struct
 
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
-from consensus.model.http_route import OFF, HttpRoute
-from consensus.model.namespace import short
+from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, HttpRoute
+from consensus.model.namespace import DEFAULT, short
 from consensus.model.service import Service, Strategy
 from consensus.state import State
 from runtime.network.routes import Backend, backend_of
 from runtime.network.weights import weights_of
 from runtime.supervision.containment import Units
 
+API = ""
+"""The `app` of the target that leads to this node's API."""
 UNEXPECTED = "an unexpected error, which the node's log has"
 PLAIN = "plain"
 """The last part of the names of backends whose domains have no certificate."""
@@ -33,7 +35,7 @@ class RouteTarget(Struct, frozen=True, kw_only=True):
     """A route of an app, with the replicas that answer it.
 
     Attributes:
-        app: the app's key in the state.
+        app: the app's key in the state, or `API`.
         strategy: how requests are distributed; see `Strategy`.
         tenant: of the namespace, if it has one.
         problem: why the route is left out; "" if it is not.
@@ -50,6 +52,8 @@ class RouteTarget(Struct, frozen=True, kw_only=True):
     @property
     def name(self) -> str:
         """Names the target in the proxy's configuration, figures and log; `app_of` returns the app in it."""
+        if self.app == API:
+            return "api"
         key = hashlib.blake2s(repr(self.route.key).encode(), digest_size=4).hexdigest()
         name = f"{self.namespace}:{short(self.app)}:{key}"
         return f"{name}:{PLAIN}" if self.route.tls == OFF else name
@@ -59,6 +63,18 @@ def app_of(target: str) -> tuple[str, str] | None:
     """Namespace and bare name of the app in the name of a target; None for the proxy's own answers."""
     parts = target.split(":")
     return (parts[0], parts[1]) if len(parts) > 2 else None
+
+
+def api_target(domain: str, *, is_served: bool) -> RouteTarget:
+    """Return the target of the dashboard and the API. Streams such as logs may be silent for any time."""
+    return RouteTarget(
+        app=API,
+        namespace=DEFAULT,
+        route=HttpRoute(domain=domain, timeout=f"{LONGEST_TIMEOUT_S}s"),
+        strategy="",
+        replicas=(),
+        problem="" if is_served else "this node requires certificates of clients (`tls_client_ca`)",
+    )
 
 
 def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:

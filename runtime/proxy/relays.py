@@ -1,11 +1,12 @@
-"""Unix sockets through which the proxy reaches replicas on other nodes, where no overlay connects them."""
+"""Unix sockets through which the proxy reaches this node's API, and replicas that no overlay connects to it."""
 
 from __future__ import annotations
 
 import hashlib
 import os
 import pwd
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -18,12 +19,14 @@ from runtime.supervision.containment import contained
 
 log = structlog.get_logger()
 
+Handler = Callable[[trio.SocketStream], Awaitable[None]]
+"""Takes over an accepted connection."""
 _BACKLOG = 512
 _ACCEPT_PAUSE_S = 0.1
 
 
 class Relays:
-    """One socket for each replica and port.
+    """One socket for each replica and port, and one for the API.
 
     Args:
         folder: is made for the sockets.
@@ -32,6 +35,7 @@ class Relays:
     """
 
     def __init__(self, folder: Path, dialer: Dialer, *, user: str | None, idle_s: float = 3600.0) -> None:
+        self.api_path = folder / "api"
         self._folder = folder
         self._dialer = dialer
         self._user = user
@@ -43,17 +47,19 @@ class Relays:
         name = f"{backend.task_id}:{backend.container_port}"
         return self._folder / hashlib.blake2s(name.encode(), digest_size=8).hexdigest()
 
-    async def update(self, backends: Iterable[Backend], nursery: trio.Nursery) -> None:
-        """Serve exactly `backends`, with tasks in `nursery`. Open connections to others go on. Raises OSError."""
-        wanted = {self.path(backend): backend for backend in backends}
+    async def update(self, backends: Iterable[Backend], nursery: trio.Nursery, *, api: Handler | None = None) -> None:
+        """Serve exactly `backends` and `api`, with tasks in `nursery`. Other open connections go on. Raises OSError."""
+        wanted: dict[Path, Handler] = {self.path(backend): partial(self._connect, backend) for backend in backends}
+        if api is not None:
+            wanted[self.api_path] = api
         for path in self._scopes.keys() - wanted.keys():
             self._scopes.pop(path).cancel()
             path.unlink(missing_ok=True)
-        for path, backend in wanted.items():
+        for path, handler in wanted.items():
             if path not in self._scopes:
                 listener = await self._listen(path)
                 scope = self._scopes[path] = trio.CancelScope()
-                nursery.start_soon(self._serve, listener, backend, scope, nursery)
+                nursery.start_soon(self._serve, listener, handler, scope, nursery)
 
     def forget(self) -> None:
         """Note that the nursery has ended, so that the next update opens all sockets again."""
@@ -81,7 +87,7 @@ class Relays:
             os.chown(path, pwd.getpwnam(self._user).pw_uid, -1)
 
     async def _serve(
-        self, listener: trio.SocketListener, backend: Backend, scope: trio.CancelScope, nursery: trio.Nursery
+        self, listener: trio.SocketListener, handler: Handler, scope: trio.CancelScope, nursery: trio.Nursery
     ) -> None:
         with scope:
             async with listener:
@@ -89,12 +95,12 @@ class Relays:
                     try:
                         stream = await listener.accept()
                     except OSError as error:
-                        log.warning("relay_accept_failed", replica=backend.task_id, reason=str(error))
+                        log.warning("relay_accept_failed", socket=listener.socket.getsockname(), reason=str(error))
                         await trio.sleep(_ACCEPT_PAUSE_S)
                         continue
-                    nursery.start_soon(self._connect, stream, backend)
+                    nursery.start_soon(handler, stream)
 
-    async def _connect(self, stream: trio.SocketStream, backend: Backend) -> None:
+    async def _connect(self, backend: Backend, stream: trio.SocketStream) -> None:
         with contained(f"container {backend.task_id}"):
             async with stream:
                 await self._relay(stream, backend)

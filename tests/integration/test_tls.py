@@ -26,6 +26,7 @@ from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
 from tests.support.addresses import free_addresses
 from tests.support.cluster import API_PORT, PEER_PORT, Cluster, Node
+from tests.support.leftovers import end_leftovers
 from tests.support.waiting import wait_until
 
 CURL_WRONG_PIN = 90
@@ -128,7 +129,9 @@ def hivemind(*arguments: str, **environment: str) -> subprocess.CompletedProcess
 def test_the_page_of_the_manual(tmp_path: Path, founder: Node) -> None:
     password, home = "correct-horse-1", tmp_path / "home"
     home.mkdir()
-    founder.argv += ["--admin-password", password]
+    # Leftovers are found by the node's name, which other tests must not share.
+    name = f"node-{os.urandom(3).hex()}"
+    founder.argv += ["--admin-password", password, "--name", name]
     founder.start()
     unchecked = ssl._create_unverified_context()
     wait_until(lambda: health(founder, unchecked) == 200, 30, "it answers", errors=(httpx2.TransportError,))
@@ -140,7 +143,14 @@ def test_the_page_of_the_manual(tmp_path: Path, founder: Node) -> None:
     }
     words |= {f"https://{name}:4483": f"https://{founder.address}:{API_PORT}" for name in ("NODE", "10.0.0.1")}
     cluster = SimpleNamespace(nodes=[founder], node=lambda number: founder, admin_password=password)
-    Reader(cluster, home, words).follow(*pages(["tls"]))
+    # No DNS server knows the domain; test_api_domain.py logs in there.
+    words["https://hive.example.com"] = f"https://{founder.address}:{API_PORT}"
+    try:
+        Reader(cluster, home, words).follow(*pages(["tls"]))
+    finally:
+        # The proxy outlives the daemon.
+        founder.stop()
+        end_leftovers(tmp_path, "", [name])
 
 
 def test_one_port_speaks_both_protocols_by_default(tmp_path: Path) -> None:

@@ -529,6 +529,7 @@ def _cluster(scene: Scene) -> dict[str, Any]:
     make, node = scene.daemon.data, "/nodes/{node_id}"
     samples = Samples(scene.stand_ins)
     texts = {"domains.email": "ops@mail.test", "domains.trusted_proxies": "10.0.0.0/8", "metrics.collectors": "node"}
+    texts["domains.api"] = "dashboard.test"
     texts |= dict.fromkeys(("domains.acme_directory", "domains.dns_hook"), scene.stand_ins.http)
 
     def setting(key: str, value: Any, name: str) -> Write:

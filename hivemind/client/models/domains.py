@@ -30,6 +30,7 @@ class Domain(Struct, frozen=True, kw_only=True):
     Attributes:
         namespace: that of its apps. If they share it over several, that of the first one.
         url: the shortest address that the domain answers.
+        apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
         answering_nodes: how many nodes answer it, of `nodes`.
         message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is

@@ -34,7 +34,7 @@ const Certificate = ({ certificate, known = "" }) =>
 const COLUMNS = [
   { title: "Domain", value: (domain) => domain.name, width: "24%" },
   { title: "Status", value: (domain) => `${stateOf(domain)} ${domain.message}`, show: (domain) => html`<${DomainState} domain=${domain} />`, width: "34%" },
-  { title: "Apps", value: (domain) => domain.apps.join(", ") },
+  { title: "Apps", value: (domain) => domain.apps.join(", ") || "Dashboard and API" },
   { title: "Certificate", value: (domain) => domain.certificate?.status ?? "", show: (domain) => html`<${Certificate} certificate=${domain.certificate} known=${domain.message} />` },
   { title: "Nodes", value: (domain) => domain.answering_nodes, show: (domain) => `${domain.answering_nodes} of ${domain.nodes}`, number: true },
 ];
@@ -66,13 +66,14 @@ function Domain({ name }) {
     html`<${Panel} title="Certificate">
       <${Facts} rows=${[
         ["Status", html`<${Status} of=${certificate.status} />`],
-        ["Certificate", certificate.name && html`<a href=${to("certificates", certificate.name, "", domain.routes[0]?.namespace)}>${certificate.name}</a>`],
+        ["Certificate", certificate.name && html`<a href=${to("certificates", certificate.name, "", domain.routes[0]?.namespace ?? domain.namespace)}>${certificate.name}</a>`],
         ["Valid until", exactly(certificate.expires_at)],
         [certificate.status === "valid" ? "Remark" : "Reason", prose(certificate.reason)],
       ]} />
     <//>`}
     <${Panel} title="Routes">
       <ul class="rows">
+        ${!domain.routes.length && html`<li><span class="grow"><${Outside} url=${domain.url} /></span>Dashboard and API</li>`}
         ${domain.routes.map(
           (/** @type {any} */ route) => html`<li key=${`${route.url} ${route.app}`}>
             <span class="grow"><${Outside} url=${route.url} /></span>

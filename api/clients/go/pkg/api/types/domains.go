@@ -10,7 +10,8 @@ type Domain struct {
 	// Namespace: that of its apps. If they share it over several, that of the first one.
 	Namespace string `json:"namespace"`
 	// URL: the shortest address that the domain answers.
-	URL  string   `json:"url"`
+	URL string `json:"url"`
+	// Apps: empty for the domain of the dashboard and the API.
 	Apps []string `json:"apps"`
 	// Certificate: null for plain HTTP.
 	Certificate *DomainCertificate `json:"certificate"`

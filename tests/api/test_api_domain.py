@@ -1,0 +1,97 @@
+"""The setting `domains.api`: its values, its conflicts with apps, and its certificate."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from consensus import commands as c
+from consensus.certificates import CertificateChoice, used, wanted
+from consensus.domains import api_domain
+from consensus.features import LEVEL
+from hivemind.certificates.agenda import agenda
+from tests.api.conftest import NOW_S, World
+from tests.api.test_routes_certificates import body, own
+from tests.api.test_scopes import scoped
+
+DOMAIN = "hive.shop.dev"
+SETTING = "/config/domains.api"
+
+
+@pytest.fixture
+async def world() -> World:
+    made = World()
+    await made.found(feature_level=LEVEL)
+    return made
+
+
+def app(**more: Any) -> dict[str, Any]:
+    return {"name": "web", "image": "nginx", "ports": [{"container_port": 80}], **more}
+
+
+@pytest.mark.parametrize(
+    "value", ["https://a.example", "a.example:443", "a.example/x", "*.example.com", "a\nb", "api._hivemind", " ", 5]
+)
+async def test_only_a_plain_domain_is_accepted(world: World, admin: Any, value: object) -> None:
+    status, error = await admin.send("PUT", SETTING, {"value": value})
+    assert (status, error["message"].startswith("domains.api: expected a domain")) == (400, True)
+    assert api_domain(world.machine.state) is None
+
+
+async def test_the_setting_needs_level_4(make_client: Any) -> None:
+    world = World()
+    await world.found(feature_level=3)
+    admin = make_client(world, await world.login())
+    assert (await admin.send("PUT", SETTING, {"value": DOMAIN}))[0] == 404
+    assert (await admin.send("PUT", "/config/domains.email", {"value": "a@example.com"}))[0] == 200
+
+
+async def test_apps_and_the_api_do_not_share_a_domain(admin: Any) -> None:
+    routed = app(routes=[{"domain": DOMAIN, "path": "/api/auth"}])
+    assert (await admin.send("PUT", SETTING, {"value": "Hive.Shop.dev."}))[0] == 200
+    status, error = await admin.send("POST", "/deploy", routed)
+    assert (status, "belongs to the dashboard and the API" in error["message"]) == (409, True)
+    status, error = await admin.send("POST", "/deploy", app(ports=[{"container_port": 80, "host_port": 443}]))
+    assert (status, "answers domains at port 443" in error["message"]) == (409, True)
+
+    assert (await admin.send("PUT", SETTING, {"value": ""}))[0] == 200
+    assert (await admin.send("POST", "/deploy", routed))[0] < 300
+    status, error = await admin.send("PUT", SETTING, {"value": DOMAIN})
+    assert (status, "app 'web' has a route" in error["message"]) == (409, True)
+
+
+async def test_the_domain_is_listed_and_gets_a_certificate(world: World, admin: Any) -> None:
+    await admin.send("PUT", SETTING, {"value": DOMAIN})
+    (item,) = (await admin.get("/domains"))["domains"]
+    assert (item["url"], item["apps"], item["certificate"]["status"]) == (f"https://{DOMAIN}/", [], "pending")
+    assert (await admin.get(f"/domains/{DOMAIN}"))["routes"] == []
+    assert (await (await scoped(world, ("*", "*", "namespace/ours"))).get("/domains"))["domains"] == []
+
+    (request,) = agenda(world.machine.state, NOW_S).commands
+    assert request == c.RequestCertificate(DOMAIN, "default", "acme")
+    await world.propose(request)
+    state = world.machine.state
+    assert used(state, CertificateChoice(state.certificates)) == {DOMAIN}
+    status, error = await admin.send("DELETE", f"/certificates/{DOMAIN}")
+    assert (status, "used by the dashboard and the API" in error["message"]) == (409, True)
+
+
+async def test_only_admins_choose_the_certificate(world: World, admin: Any) -> None:
+    def is_obtained() -> bool:
+        state = world.machine.state
+        return DOMAIN in wanted(state, CertificateChoice(state.certificates))
+
+    await admin.send("PUT", SETTING, {"value": DOMAIN})
+    nora, contents = await scoped(world, ("*", "*", "namespace/default")), body(own("*.shop.dev"))
+    assert (await nora.send("POST", "/certificates", {**contents, "name": "wildcard"}))[0] == 201
+    assert (await nora.send("POST", "/certificates", {**contents, "name": DOMAIN}))[0] == 403
+    assert is_obtained()
+
+    assert (await admin.send("POST", "/certificates", {**contents, "name": DOMAIN}))[0] == 201
+    assert not is_obtained()
+    path = f"/certificates/{DOMAIN}"
+    for request in (("PUT", path, contents), ("DELETE", path), ("POST", f"{path}/renew")):
+        assert (await nora.send(*request))[0] == 403
+    assert (await admin.send("DELETE", path))[0] == 200
+    assert is_obtained()
