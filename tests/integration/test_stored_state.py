@@ -76,6 +76,15 @@ def answers_of(release: Path) -> dict[str, Any]:
     return json.loads((release / "answers.json").read_text())
 
 
+def _drop_newer_settings(now: dict[str, Any], before: dict[str, Any]) -> None:
+    """Settings that the release did not have are accepted like additional fields, if they have their defaults."""
+    known = {each["key"] for each in before["settings"]}
+    for newer in [each for each in now["settings"] if each["key"] not in known and each["set_at"] is None]:
+        now["settings"].remove(newer)
+        now["total"] -= 1
+        now["pagination"]["total"] -= 1
+
+
 def assert_whole(cluster: OneNode, release: Path, ignored: str) -> None:
     """Compares all answers, after the replicas run again. `ignored` matches the paths that may differ."""
     answers = answers_of(release)
@@ -88,6 +97,8 @@ def assert_whole(cluster: OneNode, release: Path, ignored: str) -> None:
                 if volume["status"] == "missing":
                     data_of(client.post(f"/api/volumes/{volume['name']}/reset?namespace={volume['namespace']}"))
             now = {path: data_of(client.get(f"/api{path}")) for path in answers}
+        if "/config" in answers:
+            _drop_newer_settings(now["/config"], answers["/config"])
         lines = (line for path, was in answers.items() for line in changed(was, now[path], path))
         differences[:] = [line for line in lines if not re.match(ignored, line)]
         return not differences
