@@ -21,6 +21,7 @@ from api.parameter import Parameter
 from api.route import Route
 from consensus.commands import RemoveImageName
 from consensus.model.cluster_image import ClusterImage, tagged
+from consensus.model.container_values import host_address, host_name
 from consensus.model.image_build import BuildEvent, BuildOptions, BuildRequest, ImageName
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
@@ -134,9 +135,18 @@ async def build(call: Call) -> Stream:
 
 def _options(text: str) -> BuildOptions:
     try:
-        return msgspec.json.decode(text, type=BuildOptions)
+        options = msgspec.json.decode(text, type=BuildOptions)
     except msgspec.MsgspecError as error:
         raise InvalidRequest(f"parameter 'options': {explain(str(error), BuildOptions)}") from None
+    for i, entry in enumerate(options.extra_hosts):
+        # The builder writes both parts into /etc/hosts as they are.
+        name, _, address = entry.partition(":")
+        try:
+            host_name(name)
+            host_address(address.removeprefix("[").removesuffix("]"))
+        except ValueError as error:
+            raise InvalidRequest(f"parameter 'options': extra_hosts[{i}]: {error}") from None
+    return options
 
 
 def _line(event: BuildEvent) -> bytes:

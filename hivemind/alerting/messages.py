@@ -40,7 +40,7 @@ def slack(notice: Notice) -> dict[str, Any]:
 
 def email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
     message = EmailMessage()
-    message["Subject"] = f"[Hivemind] {title(notice)}"[:200]
+    message["Subject"] = _encode_header(f"[Hivemind] {title(notice)}")[:200]
     message["From"] = target.sender
     message["To"] = ", ".join(target.to)
     message["Date"] = formatdate(now_s)
@@ -117,6 +117,12 @@ def _line(text: str) -> str:
     """`text` as one line that is not too long."""
     text = " ".join(text.split())
     return text if len(text) <= LINE_LENGTH else f"{text[: LINE_LENGTH - 1]}…"
+
+
+def _encode_header(text: str) -> str:
+    """`text` for a header of a mail. EmailMessage would decode words such as ``=?utf-8?q?=0A?=`` (RFC 2047), and then
+    write the line breaks in them as they are."""
+    return "".join(char if char.isprintable() else " " for char in text).replace("=?", "= ?")
 
 
 def _escaped(text: str) -> str:

@@ -97,9 +97,10 @@ def as_yaml(data: Any) -> str:
         text: str = yaml.dump(data, Dumper=dumper, sort_keys=False, allow_unicode=True, width=_ENDLESS)
         return text
 
-    # libyaml is five times as fast, but escapes characters above U+FFFF, such as emoji.
+    # libyaml is five times as fast, but escapes characters above U+FFFF, such as emoji. PyYAML itself writes
+    # U+0085 so that it reads back as a space; libyaml escapes it as \N.
     text = dump(getattr(yaml, "CSafeDumper", yaml.SafeDumper))
-    return dump(yaml.SafeDumper) if "\\U" in text else text
+    return dump(yaml.SafeDumper) if "\\U" in text and "\\N" not in text else text
 
 
 def _table(rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], headers: bool, wide: bool) -> None:

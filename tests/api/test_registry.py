@@ -179,6 +179,7 @@ async def test_builds_stream_their_log(registry: Any) -> None:
         ("namespace=ours", 400, "parameter 'image'"),
         ('namespace=ours&image=a&options={"network":"host"}', 403, "options.network: containers with access"),
         ('namespace=ours&image=a&options={"tagret":"x"}', 400, "parameter 'options': tagret: unknown field"),
+        ('namespace=ours&image=a&options={"extra_hosts":["a%5Cnb:10.0.0.1"]}', 400, "extra_hosts[0]: expected a host"),
     ):
         refused = await _send(client, "POST", f"/api/images/build?{query}", b"tar")
         assert (refused[0], message in refused[2].decode()) == (status, True), refused
