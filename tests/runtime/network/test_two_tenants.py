@@ -26,7 +26,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.data_mounts.plan import data_plan
 from runtime.network.dns import names
 from runtime.network.dns.clients import Clients
-from runtime.network.frontends import first_port
+from runtime.network.frontends import first_port, port_number
 from runtime.network.nft.compiler import Compiler
 from runtime.network.route_table import RouteTable
 from tests.api.conftest import Client, World
@@ -240,7 +240,10 @@ class Scene:
         table = RouteTable()
         table.update(state, state.apps)
         for frontend, route in table.routes.items():
-            if route.service.startswith("shop/") or getattr(first_port(frontend), "host_port", 0) == 5353:
+            if route.service.startswith("shop/") or (port_number(first_port(frontend)), frontend.protocol) == (
+                5353,
+                "udp",
+            ):
                 seen["port", frontend] = route
         for task in state.tasks.values():
             spec = state.spec_of(task)
