@@ -7,7 +7,7 @@ pass the real kernel. `tests/runtime/proxy/test_guards.py` has the same property
 from __future__ import annotations
 
 import zlib
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -69,7 +69,7 @@ BARE = ("web", "my-db", "sql", "key", "conf", "data", "example", "www.example", 
 NAME = st.sampled_from([*BARE, "web.shop", "vip.web", "web.local", "localhost", "a", "web\n", "data-IN-shop"])
 REFERENCE = st.one_of(NAME, NAME, st.builds("{}/{}".format, st.sampled_from(["shop", "default", "blog"]), NAME))
 TAKEN = ("com", "local", "localhost", "web", "my-db", "xn--p1ai", "svc", "shop", "default", "shop\n")
-NAMESPACE = st.sampled_from(["blog"] * 12 + ["my-db"] * 3 + list(TAKEN))
+NAMESPACE = st.sampled_from(["blog"] * 30 + ["my-db"] * 8 + list(TAKEN))
 ADDRESS = st.sampled_from([NODE, WEB, DB, OUTSIDE, "0.0.0.0", "::", f"::ffff:{NODE}", "::%x", "fe80::1%x", "::1%\n"])
 HOST_PORT = st.sampled_from([5353, 5354, 5355, 5356])
 PROTOCOL = st.sampled_from(["udp", "udp", "tcp"])
@@ -171,6 +171,7 @@ class Scene:
 
     async def set_up(self, shop_level, blog_level):
         world = self.world = World()
+        world.volumes.held = defaultdict(bytes)
         await world.found(feature_level=LEVEL)
         facts = replace(self.state.nodes["node-1"].facts, overlay=OverlayMode.VXLAN)
         await world.propose(c.StartNode(node_id="node-1", boot_id="b2", facts=facts))
