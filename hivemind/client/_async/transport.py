@@ -6,7 +6,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 import httpx2
 
@@ -43,7 +43,11 @@ class AsyncTransport(AsyncRequests):
         super().__init__(
             *servers, credentials=credentials, namespace=namespace, retry_for_s=retry_for_s, timeout_s=timeout_s, ca=ca
         )
-        self._http = httpx2.AsyncClient(transport=transport, verify=trusted_by_clients_of(servers, ca))
+        self._http = httpx2.AsyncClient(
+            transport=transport,
+            verify=trusted_by_clients_of(servers, ca),
+            event_hooks={"request": [_close_after_failed_handshake]},
+        )
 
     async def __aenter__(self) -> Self:
         await self._http.__aenter__()
@@ -179,6 +183,20 @@ class AsyncTransport(AsyncRequests):
                 raise problem
             self._servers.leave(server)
             await sleep(pause_s)
+
+
+async def _close_after_failed_handshake(request: httpx2.Request) -> None:
+    """Work around httpcore, which leaves the socket open if a request is cancelled during its TLS handshake."""
+    streams: list[Any] = []
+
+    async def trace(step: str, details: Mapping[str, Any]) -> None:
+        if step == "connection.connect_tcp.complete":
+            streams.append(details["return_value"])
+        elif step == "connection.start_tls.failed" and streams:
+            await streams.pop().aclose()
+
+    if request.url.scheme == "https":
+        request.extensions["trace"] = trace
 
 
 async def _refuse_errors(answer: httpx2.Response) -> None:

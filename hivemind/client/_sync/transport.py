@@ -7,7 +7,7 @@ import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 import httpx2
 
@@ -44,7 +44,11 @@ class SyncTransport(SyncRequests):
         super().__init__(
             *servers, credentials=credentials, namespace=namespace, retry_for_s=retry_for_s, timeout_s=timeout_s, ca=ca
         )
-        self._http = httpx2.Client(transport=transport, verify=trusted_by_clients_of(servers, ca))
+        self._http = httpx2.Client(
+            transport=transport,
+            verify=trusted_by_clients_of(servers, ca),
+            event_hooks={"request": [_close_after_failed_handshake]},
+        )
 
     def __enter__(self) -> Self:
         self._http.__enter__()
@@ -178,6 +182,20 @@ class SyncTransport(SyncRequests):
                 raise problem
             self._servers.leave(server)
             sleep(pause_s)
+
+
+def _close_after_failed_handshake(request: httpx2.Request) -> None:
+    """Work around httpcore, which leaves the socket open if a request is cancelled during its TLS handshake."""
+    streams: list[Any] = []
+
+    def trace(step: str, details: Mapping[str, Any]) -> None:
+        if step == "connection.connect_tcp.complete":
+            streams.append(details["return_value"])
+        elif step == "connection.start_tls.failed" and streams:
+            streams.pop().close()
+
+    if request.url.scheme == "https":
+        request.extensions["trace"] = trace
 
 
 def _refuse_errors(answer: httpx2.Response) -> None:
