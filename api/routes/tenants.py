@@ -23,6 +23,7 @@ from api.routes.users import make_user
 from api.subject import Subject
 from api.tenants.bodies import MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
 from api.tenants.contents import deletions
+from api.tenants.top_level_domains import is_top_level_domain
 from api.views.tenant import (
     TenantDetail,
     TenantItem,
@@ -214,10 +215,6 @@ async def delete_tenant(call: Call) -> Answer:
     return Answer(Message(id=tenant.id, message="Tenant deleted successfully"))
 
 
-_TOP_LEVEL_DOMAIN = re.compile(r"[a-z]+|xn--.*")
-"""Containers find the service `example` of a namespace `com` as ``example.com``."""
-
-
 async def add_namespace(call: Call) -> Answer:
     """Add a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any."""
     tenant, body = _managed(call), await call.body(NamespaceBody)
@@ -231,11 +228,10 @@ async def add_namespace(call: Call) -> Answer:
         )
     if previous is not None and previous is not tenant and not body.move:
         raise Conflict(f"namespace {body.namespace!r} belongs to another tenant; an admin can move it with `move`")
-    if previous is None and _TOP_LEVEL_DOMAIN.fullmatch(body.namespace) and call.identity.reach(_UPDATE).nowhere:
+    if previous is None and is_top_level_domain(body.namespace) and call.identity.reach(_UPDATE).nowhere:
         raise PermissionDenied(
-            f"namespace {body.namespace!r} could be a top-level domain, and its services would answer for names such as"
-            f" example.{body.namespace}: choose a name with a hyphen or a digit, such as {tenant.id}-dev, or ask"
-            " an admin"
+            f"namespace {body.namespace!r} is a top-level domain, and its services would answer for names such as"
+            f" example.{body.namespace}: choose another name, such as {tenant.id}-dev, or ask an admin"
         )
     _authorise_taking(call, [body.namespace])
     moved_from = previous.id if previous is not None and body.move else ""

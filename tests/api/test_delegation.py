@@ -396,6 +396,13 @@ async def test_an_owner_takes_no_namespace_that_a_role_refers_to(world: World, a
     assert (await admin.send("POST", "/tenants/ours/namespaces", {"namespace": "shop"}))[0] == 200
 
 
+@pytest.mark.parametrize(("name", "status"), [("billing", 200), ("com", 403), ("de", 403), ("dev", 403), ("lan", 403)])
+async def test_an_owner_takes_no_top_level_domain(world: World, admin: Client, name: str, status: int) -> None:
+    sue, _ = await make_tenant(world, admin)
+    assert (await sue.send("POST", "/tenants/ours/namespaces", {"namespace": name}))[0] == status
+    assert (await admin.send("POST", "/tenants/ours/namespaces", {"namespace": name}))[0] == 200
+
+
 async def test_an_owner_does_not_delete_a_member_who_has_got_other_rights(world: World, admin: Client) -> None:
     sue, _ = await make_tenant(world, admin)
     await admin.send("PUT", "/users/joe/role", {"role": "admin"})

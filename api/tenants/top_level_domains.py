@@ -1,0 +1,23 @@
+"""Tells which names of namespaces would hide public or local domains from containers.
+
+Containers find the service `example` of a namespace `com` as ``example.com``. top_level_domains.txt has the names of
+three or more ASCII letters in IANA's root zone, from the ICANN section of the Public Suffix List of December 2026.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from pathlib import Path
+
+_PRIVATE = "consul corp example home internal intranet invalid lan local localdomain localhost private svc test"
+"""Endings that are reserved, or usual in private networks."""
+
+
+@cache
+def _read_names() -> frozenset[str]:
+    return frozenset([*Path(__file__).with_suffix(".txt").read_text(encoding="ascii").split(), *_PRIVATE.split()])
+
+
+def is_top_level_domain(name: str) -> bool:
+    """Whether `name` is in use as one. All names of two letters count, because they are kept for countries."""
+    return (len(name) == 2 and name.isalpha()) or name.startswith("xn--") or name in _read_names()
