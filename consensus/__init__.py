@@ -37,6 +37,7 @@ snapshot.py     encodes and decodes the whole state machine; restoring.py: turns
 proposer.py     proposes a command at any node; the answer comes from the local replica
 errors.py       the errors of a proposal
 signature.py    signatures of webhooks
+bounded_yaml.py  loads all YAML, within the limits of documents
 timestamp.py    points in time in the API's format
 durable.py      replaces files atomically and durably; other packages use it too
 raft/           agreement on the log: PySyncObj, embedded and corrected

@@ -6,7 +6,7 @@ config.py            the daemon's settings from flags, environment, file and def
 own_address.py       at which other nodes reach this machine, also while it boots
 exception_groups.py  the first error of a group
 text_files.py        decodes text files
-bounded_yaml.py      loads all YAML, within limits; go_yaml.py: YAML as Helm and kubectl read it
+go_yaml.py           YAML as Helm and kubectl read it
 
 node/           puts the parts of a node together, and runs them
 machine/        the systemd unit, and the checks of `hivemind doctor`

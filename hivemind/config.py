@@ -19,8 +19,8 @@ import yaml
 from msgspec import Struct
 
 from api.proxies import Network
+from consensus import bounded_yaml
 from consensus.model.network import Encryption, OverlayMode, range_problem
-from hivemind import bounded_yaml
 from hivemind.own_address import own_address
 from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START, MIN_SECRET_LENGTH, SETTINGS, RateLimits, Setting
 

@@ -11,8 +11,8 @@ from typing import Any, ClassVar
 
 import yaml
 
+from consensus import bounded_yaml
 from consensus.model.expansion import Allowance
-from hivemind import bounded_yaml
 
 _BaseDumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 _TAG = "tag:yaml.org,2002:"

@@ -17,6 +17,7 @@ import yaml
 from msgspec import Struct
 
 from api.stacks.compose import ComposeContent, ComposeService
+from consensus import bounded_yaml
 
 TRUE = ("true", "t", "1", "")
 _FILE = re.compile(r"(/etc/traefik|/root(/\.config)?)?/traefik\.(toml|ya?ml)")
@@ -112,7 +113,8 @@ def _read_file(
         if content is None or content.content is None or content.encoding != "text":
             raise ValueError(f"its configuration in {path} is not a part of the project")
         try:
-            tree = tomllib.loads(content.content) if path.endswith(".toml") else yaml.safe_load(content.content)
+            text = content.content
+            tree = tomllib.loads(text) if path.endswith(".toml") else bounded_yaml.load(text, bounded_yaml.FastLoader)
             return _flatten(tree or {})
         except (ValueError, yaml.YAMLError, RecursionError) as error:
             raise ValueError(f"{path} cannot be read: {error}") from None

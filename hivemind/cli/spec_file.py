@@ -102,8 +102,8 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 def _yaml(text: str, file: Path) -> Any:
     import yaml
 
+    from consensus import bounded_yaml
     from consensus.model.expansion import TooLarge
-    from hivemind import bounded_yaml
 
     try:
         with bounded_yaml.open_loader(text, yaml.SafeLoader) as loader:

@@ -11,8 +11,8 @@ from typing import Any
 
 import yaml
 
+from consensus import bounded_yaml
 from consensus.model.expansion import Allowance, TooLarge
-from hivemind import bounded_yaml
 from hivemind.compose.errors import ComposeError
 from hivemind.text_files import decoded
 

@@ -23,13 +23,13 @@ entryPoints: {websecure: {address: ":443", http: {middlewares: [office@docker]}}
 """
 
 
-def deploy(labels, **proxy):
+def deploy(labels, file=FILE, **proxy):
     services = {
         "proxy": {"image": "traefik:v3", "labels": OFFICE, "ports": [{"target": 443, "published": "443"}], **proxy},
         "wiki": {"image": "web", "labels": {**WIKI, **labels}, "expose": ["80"]},
         "tools": {"image": "web", "labels": {f"{ROUTERS}tools.rule": "Host(`tools.test`)"}},
     }
-    return wanted(msgspec.convert({"services": services, "configs": {"t": {"content": FILE}}}, ComposeProject), "s")
+    return wanted(msgspec.convert({"services": services, "configs": {"t": {"content": file}}}, ComposeProject), "s")
 
 
 @pytest.mark.parametrize(
@@ -84,3 +84,9 @@ def test_guarded_requests_fall_to_no_open_route(condition, middleware, priority,
         f"{MIDDLEWARES}login.{middleware}": "ann:x",
     }
     assert bool(deploy(labels, command=FLAGS).refusals) is is_refused
+
+
+def test_a_configuration_that_expands_without_bounds_is_refused():
+    file = "a0: &a0 x\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n},' * 10}]\n" for n in range(12))
+    result = deploy({}, file, configs=[{"source": "t", "target": "/etc/traefik/traefik.yml"}])
+    assert "traefik.yml cannot be read" in str(result.refusals[0])

@@ -22,10 +22,11 @@ from api.errors import InvalidRequest
 from api.helm.charts import ChartError, ChartRequest
 from api.kubernetes.manifests import wanted_of
 from api.stacks.files import ComposeFiles
+from consensus import bounded_yaml
 from consensus.model import path_patterns
 from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.path_patterns import PathPatterns
-from hivemind import bounded_yaml, go_yaml
+from hivemind import go_yaml
 from hivemind.api_server.compose_files import read_compose_file
 from hivemind.cli import apply, helm_chart, spec_file
 from hivemind.helm.chart import from_archive
@@ -140,7 +141,7 @@ def test_all_yaml_is_loaded_in_one_place() -> None:
                 )
                 if loading.fullmatch(called) or hides_name:
                     found.add(str(path.relative_to(ROOT)))
-    assert found == {"hivemind/bounded_yaml.py"}
+    assert found == {"consensus/bounded_yaml.py"}
 
 
 def services(body: str, count: int, first: str = "") -> str:
