@@ -44,6 +44,9 @@ SHORT_LIVED = (
 )
 """Reference cycles that are garbage within one step of the loop, by the beginning of a member's name. Any other cycle
 may be in use when the survivors of a collection are excluded (hivemind/node/heap.py), and then stays for good."""
+COUNTED_BY_ROWS = "State.discarded_copies"
+"""Idle parts keep the State of their last look, with the orders that were open then. How many of these States have an
+order is chance. The orders themselves are counted by their fields, such as `DiscardedCopy.id`."""
 FIRST_CYCLES, MORE_CYCLES = 2, 6
 LEVEL_BYTES_PER_100_CYCLES = 100_000
 ENGINES = [
@@ -70,7 +73,7 @@ def find_growth(before: Census, after: Census) -> dict[str, int]:
     held = Counter(after.references) - Counter(before.references)
     garbage = Counter(after.garbage) - Counter(before.garbage)
     gains = held | Counter({f"garbage: {name}": n for name, n in garbage.items() if not name.startswith(SHORT_LIVED)})
-    return {name: gain for name, gain in gains.items() if gain >= MORE_CYCLES / 2}
+    return {name: gain for name, gain in gains.items() if gain >= MORE_CYCLES / 2 and name != COUNTED_BY_ROWS}
 
 
 def wait_level(node: Node, first: Census, second: Census) -> None:
