@@ -15,6 +15,7 @@ from tests.hivemind.manual.reader import Reader
 from tests.hivemind.manual.shell import PAGES
 from tests.support.apps import deploy, wait_running
 from tests.support.cluster import Cluster
+from tests.support.leaders import wait_all_voting
 from tests.support.waiting import wait_until
 
 IMAGES = {
@@ -55,7 +56,8 @@ def others(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mapping[str, st
 
 @pytest.fixture(scope="module")
 def three(others: Mapping[str, str], three: Cluster) -> Cluster:
-    """Starts after the other servers."""
+    """Starts after the other servers. A new cluster has only one voter at first, who cannot hand over the lead."""
+    wait_all_voting(three)
     return three
 
 
