@@ -52,7 +52,7 @@ def find_link(servers: Sequence[str], token: str | None) -> Link:
         if _shares_a_node(owner, servers) or _plain(servers) or _first_answer(servers)[1] is not None:
             return _pinned(servers, owner.ca)
         return Link(servers)
-    if _are_local(servers):
+    if are_local(servers):
         return Link(servers)
     if known := _pins(saved, servers):
         return _pinned(servers, known[0])
@@ -82,7 +82,7 @@ def link_for_login(servers: Sequence[str], expected: str | None) -> Link:
     if ca is not None and ca in _pins(saved, servers):
         return _pinned(servers, ca)
     # A machine's own clusters come and go at the same address, and no network lies between.
-    known = [] if ca is not None and _are_local(servers) else _pins(saved, servers)
+    known = [] if ca is not None and are_local(servers) else _pins(saved, servers)
     if known:
         found = "no longer speaks TLS with a cluster's CA" if ca is None else f"has the CA {_fingerprint(ca)}"
         advice = "" if ca is not None else "; `hivemind context rm NAME` forgets the pin"
@@ -131,7 +131,7 @@ def _plain(servers: Sequence[str]) -> list[str]:
     return [server for server in servers if urlsplit(server).scheme == "http"]
 
 
-def _are_local(servers: Sequence[str]) -> bool:
+def are_local(servers: Sequence[str]) -> bool:
     """Whether all are ``http://`` URLs on loopback."""
     return len(_plain(servers)) == len(servers) and all(map(_is_loopback, servers))
 

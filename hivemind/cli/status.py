@@ -12,15 +12,16 @@ import click
 
 from hivemind.cli.exits import Exit
 from hivemind.cli.installed_version import installed_version
+from hivemind.cli.link import are_local
 from hivemind.cli.listing import labelled_apps
 from hivemind.cli.output import show
 from hivemind.cli.seconds import Seconds
 from hivemind.cli.session import Session, session_options
-from hivemind.client import ApiError, ClientError
+from hivemind.client import ApiError, ClientError, UntrustedServer
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
-    from hivemind.client import Client
+    from hivemind.client import Client, Response
     from hivemind.client._async.requests import AsyncRequests
 
 _CONTAINER = re.compile(r".+[.-]\d+(\.[0-9a-f]{10})?")
@@ -101,10 +102,22 @@ def _app_of(session: Session, name: str) -> str:
 
 def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
     from hivemind.cli.waiting import look_until
+    from hivemind.client import Client
+
+    async def ask_health(client: Client) -> Response:
+        try:
+            return await client.request("GET", "/health")
+        except UntrustedServer:
+            if not are_local(session.servers):
+                raise
+        # After `admin restore` this machine's cluster has a new CA, and scripts wait before they log in again. The
+        # request needs no credentials.
+        async with Client(*session.servers) as anonymous:
+            return await anonymous.request("GET", "/health")
 
     async def missing(client: Client) -> str | None:
         try:
-            answer = await client.request("GET", "/health")
+            answer = await ask_health(client)
         except ClientError as error:
             return str(error)
         ready = answer.data["components"]["nodes"]["healthy"]

@@ -17,7 +17,13 @@ from hivemind.api_server.certificate import CertificateFiles
 from hivemind.client.pinning import API_NAME
 from hivemind.peer.ca import ClusterCA
 
-DATA = {"token": "the-token", "username": "admin", "expires_at": "2030-01-01T00:00:00Z"}
+DATA = {
+    "token": "the-token",
+    "username": "admin",
+    "expires_at": "2030-01-01T00:00:00Z",
+    "components": {"nodes": {"healthy": 1}},
+}
+"""The answer to every request: enough for a login and for `hivemind wait`."""
 
 
 def make_ca(name: str = "c1") -> ClusterCA:
@@ -56,9 +62,12 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.requests.append("https" if self.is_tls else "http")
+        if "Authorization" in self.headers and not self.is_tls:
+            self.server.tokens_in_clear += 1
         body = json.dumps({"success": True, "data": DATA}).encode()
         self.send_response(200)
         self.send_header("Content-Type", "application/json")
+        self.send_header("X-Hivemind-Leader", "node-1")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -76,6 +85,7 @@ class Server(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.tls = tls
         self.requests: list[str] = []
+        self.tokens_in_clear = 0
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.secure_url = f"https://127.0.0.1:{self.server_port}"
 

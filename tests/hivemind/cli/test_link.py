@@ -132,3 +132,15 @@ def test_a_new_cluster_on_loopback_replaces_the_pin(hivemind: Any, node: Server,
     assert hivemind(*login(node.secure_url)).exit_code == Exit.CONNECTION
     assert OTHER.fingerprint in hivemind(*login(node.url)).stderr
     assert hivemind(*STATUS).exit_code == 0
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_only_on_loopback_does_wait_go_on_with_a_restored_cluster(
+    hivemind: Any, node: Server, tmp_path: Path, request: pytest.FixtureRequest, is_local: bool
+) -> None:
+    if not is_local:
+        request.getfixturevalue("far")
+    hivemind(*login(node.url))
+    node.tls = server_context(tmp_path, OTHER)
+    assert hivemind("wait", "--timeout", "60" if is_local else "1").exit_code == (0 if is_local else Exit.GENERAL)
+    assert (node.requests[1:], node.tokens_in_clear) == (["http"] if is_local else [], 0)
