@@ -123,7 +123,9 @@ def odd_value(rng: random.Random, schema: Schema, valid: Any) -> Any:
 
 def odd_text(rng: random.Random, schema: Schema, valid: str) -> str:
     if schema.get("contentEncoding") == "base64":
-        data = base64.b64decode(valid)
+        # The sample of a field that the request lacks may be any text.
+        is_encoded = len(valid) % 4 == 0 and re.fullmatch(r"[A-Za-z0-9+/]*={0,2}", valid)
+        data = base64.b64decode(valid) if is_encoded else valid.encode()
         return base64.b64encode(data[: rng.randrange(len(data) + 1)] + rng.randbytes(rng.randrange(9))).decode()
     if rng.random() < 0.4 and (of_its_kind := _of_the_same_kind(valid)):
         return rng.choice(of_its_kind)
