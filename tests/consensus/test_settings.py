@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from immutables import Map
 
 from consensus import commands as c
 from consensus.machine import Machine
+from consensus.model.http_route import ascii_domain, valid_domain
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import Setting, kinds, section_of
 from consensus.outcomes import Refusal, RefusalCode
@@ -62,9 +63,14 @@ def test_an_invalid_setting_is_refused_and_changes_nothing(
 @given(
     st.sampled_from(sorted(kinds())), st.booleans() | st.integers(-5, 500) | st.floats(-2, 200) | st.text(max_size=3)
 )
+@example("domains.api", "A.B")
 def test_values_stored_by_other_versions_are_valid_or_replaced_by_the_default(key: str, value: Any) -> None:
     section = section_of(Map({key: Setting(key=key, value=value, set_at_s=1.0)}), kinds()[key].section)
-    assert getattr(section, key.partition(".")[2]) in (value, kinds()[key].default)
+    found = getattr(section, key.partition(".")[2])
+    if key == "domains.api" and found:
+        assert found == valid_domain(ascii_domain(value))
+    else:
+        assert found in (value, kinds()[key].default)
 
 
 @pytest.mark.parametrize(("field", "value"), [("trusted_proxies", "10.0.0.0/99"), ("email", "a b"), ("http_port", 0)])
