@@ -47,12 +47,12 @@ class ChartSource(Struct, frozen=True, kw_only=True):
         return f"{type(self).__name__}({self.chart!r})"
 
 
-async def attempt(work: Awaitable[T]) -> T:
-    """The result of `work`, which finds or renders a chart. Raises InvalidRequest."""
+async def attempt(work: Awaitable[T], field: str = "chart") -> T:
+    """The result of `work`, which finds or renders a chart. Raises InvalidRequest, which names `field`."""
     try:
         return await work
     except ChartError as error:
-        raise InvalidRequest(f"chart: {error}") from None
+        raise InvalidRequest(f"{field}: {error}") from None
 
 
 def charts_of(call: Call) -> Charts:
@@ -123,7 +123,7 @@ async def rendered(
             is_url = url.startswith(("https://", "http://", "oci://"))
             return found or (ChartRepository(url=url, namespace=namespace) if is_url else None)
 
-        archive = await attempt(charts.complete(archive, repository_at))
+        archive = await attempt(charts.complete(archive, repository_at), "archive")
     request = ChartRequest(
         archive=archive,
         values=values,

@@ -388,7 +388,7 @@ async def test(call: Call) -> Answer:
     unknown = [each for each in body.names or () if each not in tests]
     if unknown or not tests:
         missing = f"no test {', '.join(unknown)}; there are: {', '.join(tests)}" if tests else "no tests"
-        raise InvalidRequest(f"release {name!r} has {missing}")
+        raise InvalidRequest(f"{'names: ' if tests else ''}release {name!r} has {missing}")
     chosen = [hook.document for hook in tests.values() if body.names is None or hook.name in body.names]
     options = Options(hook_timeout_s=_seconds(body.timeout))
     change = Change(call, secret, secret.namespace, name, replace(revision, objects=chosen), "test", options)

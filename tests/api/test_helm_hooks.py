@@ -181,7 +181,7 @@ async def test_tests_run_on_demand(admin: Any, world: Any) -> None:
     chart = Chart(admin, world, smoke="test-success", load="test")
     await chart.install()
     error = (await admin.send("POST", f"{PATH}/test", {"names": ["none"]}))[1]
-    assert error["message"] == "release 'web' has no test none; there are: load, smoke"
+    assert error["message"] == "names: release 'web' has no test none; there are: load, smoke"
     _, answer = await admin.send("POST", f"{PATH}/test", {"names": ["smoke"], "detach": True})
     assert answer["status"] == "testing"
     await chart.end("smoke", TaskState.FAILED)
