@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Awaitable, Callable
 
 from api.call import Call
-from api.errors import ApiError, Unavailable, translate
+from api.errors import ApiError, translate
+from api.routes.auth import replace_token_key
 from api.routes.join_tokens import plan_rotation
-from consensus.commands import Batch, DeleteJoinToken, RotateTokenKey
+from consensus.commands import Batch, DeleteJoinToken
 
 
 async def lock_out(call: Call, node_id: str) -> None:
@@ -24,7 +24,8 @@ async def lock_out(call: Call, node_id: str) -> None:
         "the join token": lambda: _replace_join_tokens(call, node_id),
         "the gossip key": call.deps.gossip_keys.rotate,
         "the key of the secrets": call.deps.rotate_member_key,
-        "the key of logins": lambda: _replace_token_key(call),
+        # The old key verifies nothing from now on, because the machine can sign a token for any user with it.
+        "the key of logins": lambda: replace_token_key(call.follow_up(), previous_until_s=0.0),
     }
     failures: dict[str, ApiError] = {}
     for name, step in steps.items():
@@ -43,11 +44,3 @@ async def _replace_join_tokens(call: Call, node_id: str) -> None:
     """Tokens that the machine has not used stay, such as those of cloud machines that are starting."""
     used = sorted(token.id for token in call.state.join_tokens.values() if node_id in token.used_by)
     await call.follow_up().propose(Batch(commands=[plan_rotation(call), *map(DeleteJoinToken, used)]))
-
-
-async def _replace_token_key(call: Call) -> None:
-    """The old key verifies nothing from now on, because the machine can sign a token for any user with it."""
-    if call.deps.seal is None:
-        raise Unavailable("this node cannot seal a new key")
-    sealed = call.deps.seal(secrets.token_bytes(32))
-    await call.follow_up().propose(RotateTokenKey(token_key_sealed=sealed, previous_until_s=0.0))

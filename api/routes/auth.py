@@ -269,14 +269,20 @@ async def delete_key(call: Call) -> Answer:
     return Answer(Message(id=key_id, message=f"API key deleted successfully{also}"))
 
 
+async def replace_token_key(call: Call, *, previous_until_s: float) -> None:
+    """Replace the key that signs tokens. The old key verifies until `previous_until_s`, in Unix time.
+
+    Raises ApiError.
+    """
+    if call.deps.seal is None:
+        raise Unavailable("this node cannot seal a new key")
+    sealed = call.deps.seal(secrets.token_bytes(32))
+    await call.propose(RotateTokenKey(token_key_sealed=sealed, previous_until_s=previous_until_s))
+
+
 async def rotate_keys(call: Call) -> Answer:
     """Sign tokens with a new key from now on."""
-    deps = call.deps
-    if deps.seal is None:
-        raise Unavailable("this node cannot seal a new key")
-    sealed = deps.seal(secrets.token_bytes(32))
-    lifetime_s = deps.settings.token_lifetime_s
-    await call.propose(RotateTokenKey(token_key_sealed=sealed, previous_until_s=call.now_s + lifetime_s))
+    await replace_token_key(call, previous_until_s=call.now_s + call.deps.settings.token_lifetime_s)
     return Answer(Message(message="New tokens are signed with a new key; existing tokens stay valid until they expire"))
 
 
