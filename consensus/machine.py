@@ -84,7 +84,6 @@ class Machine:
         self.checkpoints: dict[int, bytes] = {}
         self._sessions: dict[str, _Session] = {}
         self._parts: dict[CommandId, list[Part]] = {}
-        self._written: dict[tuple[str, Any], None] = {}
         self._on_answer: list[Callable[[CommandId, int, AnyOutcome], None]] = []
         self._on_touch: list[Callable[[Set[str]], None]] = []
         self._on_write: list[Callable[[Written | None], None]] = []
@@ -156,6 +155,7 @@ class Machine:
             frames = "".join(traceback.format_tb(error.__traceback__))
             log.critical("state_machine_stopped", index=index, reason=self.fault, exception=frames)
             outcome = conflict(str(self.failed_entry))
+        self._applying = b""
         self.watch.advance(index)
         return outcome
 
@@ -169,10 +169,9 @@ class Machine:
                 return Done()
             self._applying = whole
             item = decode_entry(whole)
-        self._applying, before, written = item, self.state, self._written
-        written.clear()
+        self._applying, before = item, self.state
         try:
-            outcome = yield from self._apply_once(index, item)
+            outcome, written = yield from self._apply_once(index, item)
         except Exception:
             self.index = index
             raise
@@ -204,14 +203,14 @@ class Machine:
         parts.append(part)
         return None
 
-    def _apply_once(self, index: int, entry: Entry) -> Steps[AnyOutcome]:
-        """Sets `index` when the rest takes no further steps."""
+    def _apply_once(self, index: int, entry: Entry) -> Steps[tuple[AnyOutcome, Written]]:
+        """Return the entry's outcome and the rows that it wrote. Sets `index` when the rest takes no further steps."""
         session = self._session(entry)
         number = entry.id.number
         if number in session.answers:
-            return session.answers[number]
+            return session.answers[number], {}
         if number < session.answered_below:
-            return conflict(f"command {number} of session {entry.id.session} was answered before")
+            return conflict(f"command {number} of session {entry.id.session} was answered before"), {}
         session.answered_below = max(session.answered_below, entry.answered_below)
         for answered in [n for n in session.answers if n < session.answered_below]:
             del session.answers[answered]
@@ -219,20 +218,19 @@ class Machine:
             # The proposer saw another level than that at this index. Every node refuses the command.
             outcome: AnyOutcome = beyond(self.state.feature_level, entry.level)
             session.answers[number] = outcome
-            return outcome
+            return outcome, {}
         draft = Draft(self.state, index=index, time_s=entry.time_s, command_id=entry.id)
         draft, outcome = yield from apply_entry(draft, entry)
         self.index = index
         session.answers[number] = outcome
         self.state = draft.state
-        self._written.update(draft.written)
         self.events.append(draft.events)
         if draft.touched_apps:
             self._touch(draft.touched_apps)
         if entry.origin is not None and entry.origin.trace:
             _notify(self._on_trace, entry.origin.trace, draft.written)
         self._tell_written(draft.written)
-        return outcome
+        return outcome, draft.written
 
     def _session(self, entry: Entry) -> _Session:
         session = self._sessions.get(entry.id.session)
