@@ -97,8 +97,7 @@ async def run_atomically(batch: Call, operations: Sequence[Operation], *, titles
     async with trio.open_nursery() as nursery:
         prepared = await _prepare_all(batch, operations, titles, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
-        command = Batch(commands=[one.command for one in prepared if one.command is not None])
-        outcome = await batch.submit(command, target=target, reach=tuple(one.reach for one in prepared))
+        outcome = await batch.submit_batch([(one.call, one.proposed()) for one in prepared], target=target)
         if isinstance(outcome, Refusal):
             raise _nothing_done(refused(outcome), titles[outcome.operation or 0])
         if not isinstance(outcome, Batched):
@@ -176,7 +175,7 @@ class _Prepared:
         try:
             # A reference cycle would keep the call, and the state in it, until a garbage collection.
             propose = partial(_Prepared._propose, weakref.proxy(self))
-            self._route, self._call = _prepare(batch, operation, number, propose=propose, after=after)
+            self._route, self.call = _prepare(batch, operation, number, propose=propose, after=after)
             if self._route.reads or not self._route.replicated:
                 raise InvalidRequest(f"{self._route.name} cannot be part of an atomic batch")
         except ApiError as error:
@@ -184,7 +183,7 @@ class _Prepared:
 
     @property
     def reach(self) -> Reach | None:
-        return self._call.origin_reach
+        return self.call.origin_reach
 
     @property
     def result(self) -> Result:
@@ -194,7 +193,7 @@ class _Prepared:
 
     async def run(self) -> None:
         try:
-            self._result = await _finish(self._route, self._call)
+            self._result = await _finish(self._route, self.call)
         except Exception as error:
             self._error = translate(error)
         finally:

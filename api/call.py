@@ -37,7 +37,7 @@ from api.parameter import NAMESPACE
 from api.query import Query
 from api.route import Route, RouteTable
 from api.views.container import ContainerItem
-from consensus.commands import AnyCommand
+from consensus.commands import AnyCommand, Batch
 from consensus.features import TRACES
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.namespace import Reach as OriginReach
@@ -271,27 +271,28 @@ class Call:
         }
         return call
 
-    async def submit(
-        self,
-        command: AnyCommand,
-        *,
-        about: tuple[str, str] | None = None,
-        target: str | None = None,
-        reach: tuple[OriginReach | None, ...] | None = None,
-    ) -> AnyOutcome:
-        """As `propose`, but returns a Refusal instead of raising it.
+    async def submit(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
+        """Propose `command` as `propose` does, but return a Refusal instead of raising it."""
+        admit(self.state, self.author, command)
+        return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
 
-        `target`: the target in the audit log. `reach`: that of each command in a batch; by default the route's.
+    async def submit_batch(self, parts: Sequence[tuple[Call, AnyCommand]], *, target: str) -> AnyOutcome:
+        """Propose as one entry the commands that the calls of an atomic batch have submitted.
+
+        `submit` has admitted each of them, in the state before it. `target` is for the audit log.
         """
-        if reach is None:
-            # Otherwise it is a batch, whose commands were admitted one by one, each in the state before it.
-            admit(self.state, self.author, command)
-            reach = (self.origin_reach,)
+        command = Batch(commands=[command for _, command in parts])
+        reach = tuple(call.origin_reach for call, _ in parts)
+        return await self._commit(command, about=None, target=target, reach=reach)
+
+    async def _commit(
+        self, command: AnyCommand, *, about: tuple[str, str] | None, target: str, reach: tuple[OriginReach | None, ...]
+    ) -> AnyOutcome:
         origin = Origin(
             user_id=self.identity.user_id,
             address=self.address,
             action=self.route.name,
-            target=(target or self.target)[:MAX_TARGET_LENGTH],
+            target=target[:MAX_TARGET_LENGTH],
             once=await self._once(),
             guard=self._guard(about),
             reach=reach if any(reach) else (),
