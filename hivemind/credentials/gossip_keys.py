@@ -41,6 +41,7 @@ class GossipKeys:
         await self._round(KeyOperation.REMOVE, self._key(fingerprint))
 
     async def rotate(self) -> str:
+        await self._make_room()
         new = secrets.token_bytes(KEY_BYTES)
         old = self._membership.keyring.keys
         await self.install(new)
@@ -48,6 +49,20 @@ class GossipKeys:
         for key in old:
             await self._round(KeyOperation.REMOVE, key)
         return fingerprint(new)
+
+    async def _make_room(self) -> None:
+        """Check that all members answer, and remove an unused key from a full keyring. Raises KeyRoundRefused.
+
+        A rotation that fails halfway leaves its key installed, so repeated failures could otherwise block all rotations.
+        """
+        found = await self.list()
+        if found.failed:
+            reasons = "; ".join(f"{name}: {reason}" for name, reason in found.failed.items())
+            raise deps.KeyRoundRefused(f"the gossip key was not replaced, because nodes did not answer: {reasons}")
+        keys, used = self._membership.keyring.keys, {ring[0] for ring in found.rings.values()}
+        unused = [key for key in keys if fingerprint(key) not in used]
+        if len(keys) >= MAX_KEYS and unused:
+            await self._round(KeyOperation.REMOVE, unused[-1])
 
     def _key(self, wanted: str) -> bytes:
         for key in self._membership.keyring.keys:

@@ -8,7 +8,9 @@ import pytest
 import trio
 import trio.testing
 
-from membership import KeyOperation, Peer, UserEventHeard, fingerprint
+from api.deps import KeyRoundRefused
+from hivemind.credentials.gossip_keys import GossipKeys
+from membership import MAX_KEYS, KeyOperation, Peer, UserEventHeard, fingerprint
 from membership.keyring import KEY_BYTES
 
 OLD, NEW = b"k" * KEY_BYTES, b"n" * KEY_BYTES
@@ -149,3 +151,18 @@ async def test_subscribers_get_each_event_once_and_slow_ones_only_miss_old_event
             del changes
         assert len(set(numbers)) == 1000
         assert min(numbers) >= 50
+
+
+async def test_failed_rotations_do_not_block_the_next_one(kit: Any, autojump_clock: Any) -> None:
+    async with kit.open_town() as town:
+        members = await town.start_joined(3)
+        await trio.sleep(1)
+        town.kill("n2", "10.0.0.3")
+        with pytest.raises(KeyRoundRefused, match="n2"):
+            await GossipKeys(members[0]).rotate()
+        assert members[0].keyring.keys == members[1].keyring.keys == (OLD,)
+        keys = GossipKeys(members[0], removed=lambda: ["n2"])
+        for number in range(MAX_KEYS - 1):
+            await keys.install(bytes([number]) * KEY_BYTES)
+        new = await keys.rotate()
+        assert [[fingerprint(key) for key in member.keyring.keys] for member in members[:2]] == [[new], [new]]
