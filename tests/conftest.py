@@ -27,6 +27,7 @@ from tests.support.pebble import why_no_pebble
 from tests.support.prometheus import why_no_prometheus
 from tests.support.recorded import recorded
 from tests.support.steady_clock import run_steadily
+from tests.support.stray_cancellation import StrayCancellation
 from tests.support.trivy import why_no_trivy
 
 DOCKER_HOST_VARIABLE = "HIVEMIND_TEST_DOCKER_HOST"
@@ -77,6 +78,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(OrderlyEnd())
+    config.pluginmanager.register(StrayCancellation())
     config.addinivalue_line("markers", "browser: needs Chromium (scripts/test installs it where it can)")
     config.addinivalue_line("markers", "go: needs Go and unshare (scripts/test installs golang-go where it can)")
     config.addinivalue_line("markers", "trivy: needs Trivy (scripts/test installs it where it can)")
