@@ -53,7 +53,7 @@ class GossipKeys:
     async def _make_room(self) -> None:
         """Check that all members answer, and remove an unused key from a full keyring. Raises KeyRoundRefused.
 
-        A rotation that fails halfway leaves its key installed, so repeated failures could otherwise block all rotations.
+        A rotation that fails halfway leaves its key installed, so repeated failures would block all rotations.
         """
         found = await self.list()
         if found.failed:
