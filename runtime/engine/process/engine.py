@@ -419,7 +419,9 @@ class ProcessEngine:
         for task in self._tasks.values():
             if any(mount.kind == "volume" and mount.source == name for mount in task.spec.mounts):
                 raise VolumeInUse(f"volume {name} is in use by {task.spec.name}")
-        await anyio.to_thread.run_sync(self._volumes.remove, name)
+        # Not in the thread: by then a new task may have got this volume, and its start would create one without labels.
+        self._volumes.discard(name)
+        await anyio.to_thread.run_sync(self._volumes.purge)
 
     async def aclose(self) -> None:
         """Does nothing: the engine holds no connections, and tasks keep running under their shims."""

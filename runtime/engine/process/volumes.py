@@ -1,4 +1,4 @@
-"""Named volumes are directories. All methods block; only `remove` can take long.
+"""Named volumes are directories. All methods block; only `purge` can take long.
 
 Without privileges, a process cannot get a file system of its own. So a mount is a symbolic link at its target under the
 task's root (`root/data` for `/data`), and the volume's path is in HIVEMIND_VOLUME_<NAME>. `read_only` is not enforced,
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import re
+import secrets
 import shutil
 import stat
 from collections.abc import Mapping, Sequence
@@ -25,6 +26,8 @@ from runtime.trees import remove_tree
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
 _TMPFS_MODE = 0o1777
+_DISCARDED = "..discarded-"
+"""No name begins with a dot, so the folder of a volume that is being created never has this prefix."""
 
 
 class VolumeFile(Struct, frozen=True, kw_only=True):
@@ -68,18 +71,18 @@ class Volumes:
         states = (self._state(folder) for folder in folders)
         return [state for state in states if labels.items() <= state.labels.items()]
 
-    def remove(self, name: str) -> None:
-        """Remove a volume and its data. VolumeNotFound."""
-        folder = self._path(name)
-        hidden = self._folder / f".{name}"
-        with suppress(OSError):
-            remove_tree(hidden)
+    def discard(self, name: str) -> None:
+        """Take a volume away at once, which frees its name. `purge` removes the data. VolumeNotFound."""
         try:
-            folder.rename(hidden)
+            self._path(name).rename(self._folder / f"{_DISCARDED}{secrets.token_hex(8)}")
         except FileNotFoundError:
             raise VolumeNotFound(f"no volume {name}") from None
-        with suppress(OSError):
-            remove_tree(hidden)
+
+    def purge(self) -> None:
+        """Remove the data of all discarded volumes. What cannot be removed now is left to the next call."""
+        for folder in list(self._folder.glob(f"{_DISCARDED}*")):
+            with suppress(OSError):
+                remove_tree(folder)
 
     def link(self, root: Path, mounts: Sequence[Mount], now_s: float, owner: UserIds | None) -> Mapping[str, Path]:
         """Link the mounts into a task's root, and return the path of each volume by its names. Missing volumes are
