@@ -22,6 +22,7 @@ image_policy.py     what security policies say of images
 indexes.py      rebuilds the indexes of a state
 tenancy.py      what each namespace and tenant uses
 confinement.py  keeps what users of single namespaces write off the process engine
+node_addresses.py   which addresses lead to a node or to its link
 pipeline_turns.py   which runs of pipelines wait for others of their tenant
 data_uses.py    which specs use a secret or a config file
 domains.py      which apps have a domain, and which nodes answer it

@@ -95,11 +95,13 @@ from consensus.commands.volume import (
     ReportCopies,
     ResetVolume,
     RestoreKeptCopy,
+    SealMountOptions,
 )
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import Silence
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.audit import AuditNote
+from consensus.model.backup import S3Target
 from consensus.model.cluster import Cluster
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.dependency import Dependency
@@ -148,6 +150,8 @@ BOUND_CREDENTIALS = 4
 that created them, names of keys are unique for each user, and the scopes of a tenant end with it."""
 CONFINED_WORKLOADS = 4
 """From this level on, apps, jobs and pipelines note that their author's rights are limited."""
+GUARDED_SERVERS = 4
+"""From this level on, volumes and backup schedules note that a user without power over nodes has named their server."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -217,6 +221,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ClaimCopy: 4,
     RenewCopy: 4,
     ReportCopies: 4,
+    SealMountOptions: 4,
 }
 """Commands that were added after level 1. Those that only write a row have the level of its table instead."""
 ROWS_SINCE: Mapping[type[Struct], int] = {table.row: table.level for table in TABLES.values() if table.level > 1}
@@ -304,7 +309,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Origin, "key_id"): 4,
     (Origin, "credentials_version"): 4,
     (UpdateUser, "revoke_keys"): 4,
-    (Volume, "mount_options_sealed"): 4,
+    (Volume, "access"): 4,
+    (S3Target, "guarded"): 4,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
 TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {

@@ -44,6 +44,7 @@ from runtime.tasks.image_pulls import ImagePulls
 from runtime.tasks.inputs import Desired, Permitted, Seen, Unassigned
 from runtime.tasks.operations import Operations
 from runtime.tasks.status_reporter import StatusReporter
+from runtime.user_urls import UserUrls
 from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.cleaner import VolumeCleaner, records_of
 from runtime.volumes.provider import VolumeProvider
@@ -69,6 +70,7 @@ class Agent:
         kept_logs: receives the logs of containers before they are removed.
         conditions: the node's conditions; ENGINE_UNAVAILABLE holds while the engine does not answer.
         unseal: decrypts the passwords of network volumes.
+        urls: checks the servers of network volumes.
         data: delivers secrets and configs; without it, containers that mount any are refused.
         images: pulls images; by default without logins to registries.
     """
@@ -93,6 +95,7 @@ class Agent:
         images: ImagePulls | None = None,
         noted: Callable[[str, TaskStatus], None] | None = None,
         unseal: Callable[[bytes], bytes] | None = None,
+        urls: UserUrls | None = None,
     ) -> None:
         self._config = config or AgentConfig()
         self._config.validate()
@@ -119,6 +122,7 @@ class Agent:
             proposer=proposer,
             mounts=self._mounts,
             unseal=unseal,
+            urls=urls,
         )
         self._anonymous = AnonymousVolumes(
             engine, self.volumes, machine, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers

@@ -3,6 +3,8 @@
 The node reaches services that its users may not reach: those that listen only on the node itself, and the metadata
 server of a cloud. So URLs may not lead to the node's own addresses or link-local ones, unless a setting allows them.
 The ports of apps are open to them, or a git server in the cluster could not serve its pipelines.
+
+The servers of volumes and backups pass the same check. They may not be on other nodes either.
 """
 
 from __future__ import annotations
@@ -19,6 +21,9 @@ import httpx2
 import psutil
 import trio
 
+from consensus.node_addresses import is_of_node
+from consensus.state import State
+
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
 _CONNECT_TIMEOUT_S = 10.0
@@ -26,10 +31,14 @@ _CONNECT_TIMEOUT_S = 10.0
 
 def may_lead_to(address: Address, own: Collection[Address], allowed: Iterable[Network]) -> bool:
     """Whether users may name URLs with this address. `own`: those of this machine's interfaces."""
-    address = getattr(address, "ipv4_mapped", None) or address
+    address = _unmapped(address)
     if any(address in network for network in allowed):
         return True
     return not (address.is_loopback or address.is_link_local or address.is_unspecified or address in own)
+
+
+def _unmapped(address: Address) -> Address:
+    return getattr(address, "ipv4_mapped", None) or address
 
 
 def own_addresses() -> frozenset[Address]:
@@ -66,20 +75,28 @@ class UserUrls:
         ) as client:
             yield client
 
-    async def addresses(self, host: str, port: int) -> list[Address]:
-        """The addresses of `host` that are allowed. Raises OSError, and httpx2.ConnectError if none is."""
+    async def addresses(self, host: str, port: int | None, *, cluster: State | None = None) -> list[Address]:
+        """The addresses of `host` that are allowed. Raises OSError, and httpx2.ConnectError if none is.
+
+        Args:
+            port: None if the caller may connect to any port.
+            cluster: if given, the addresses of all its nodes and containers are refused, too.
+        """
         try:
             found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
         except UnicodeError:
             raise OSError("this cannot be the name of a host") from None
         addresses = list(dict.fromkeys(ipaddress.ip_address(item[4][0]) for item in found))
-        own = frozenset[Address]() if self._leads_to_apps(port) else own_addresses()
+        to_apps = port is not None and self._leads_to_apps(port)
+        own = set[Address]() if to_apps else set(own_addresses())
+        if cluster is not None:
+            own |= {_unmapped(each) for each in addresses if is_of_node(cluster, str(each), at_port_of_apps=to_apps)}
         usable = [address for address in addresses if may_lead_to(address, own, self._allowed)]
         if not usable:
             where = host if host == str(addresses[0]) else f"{host}, {addresses[0]}"
+            rule = "URLs may not lead to the node itself" if cluster is None else "servers may not be on a node"
             raise httpx2.ConnectError(
-                f"URLs may not lead to the node itself or its link ({where}), unless the node's setting"
-                " `allowed_targets` has the address"
+                f"{rule} or its link ({where}), unless the node's setting `allowed_targets` has the address"
             )
         return usable
 

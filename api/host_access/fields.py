@@ -34,7 +34,7 @@ from consensus.model.restart import RestartPolicy
 from consensus.model.service import GivenEndpoint, ServiceChange, ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
-from consensus.model.volume import Volume
+from consensus.model.volume import ServerAccess, Volume
 from consensus.model.workload import Toleration
 
 Check = Callable[[Any, Any, Scene], Objections]
@@ -158,9 +158,10 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         "path": Rule(reserved=values.exported_path),
         # The driver is always Docker's `local`, and the labels stay in the cluster.
         **_all(FREE, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"),
-        # The API makes it from `mount_options`, from which it differs only in passwords without commas.
-        **_all(CONFINED, "mount_options_sealed"),
+        "access": CONFINED,
     },
+    # The API sets both. The sealed options differ from `mount_options` only in passwords without commas.
+    ServerAccess: _all(CONFINED, "options_sealed guarded"),
     BackupSpec: {
         "target": CONFINED,
         **_all(FREE, "name volume schedule time_zone compression keep suspended timeout passphrase_sealed"),
@@ -169,7 +170,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     S3Target: {
         "bucket": Rule(reserved=values.s3_credentials),
         "endpoint": Rule(reserved=values.s3_endpoint),
-        **_all(CONFINED, "prefix region access_key_id secret_key_sealed"),
+        **_all(CONFINED, "prefix region access_key_id secret_key_sealed guarded"),
     },
     Retention: _all(FREE, "count age"),
     # -- services

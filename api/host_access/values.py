@@ -8,10 +8,7 @@ Sources: nfs(5), mount.cifs(8), getrlimit(2), and Kubernetes' Pod Security Stand
 
 from __future__ import annotations
 
-import ipaddress
-import re
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import chain
 from pathlib import PurePosixPath
 from urllib.parse import urlsplit
 
@@ -33,6 +30,7 @@ from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.names import key_for
 from consensus.namespaces import homes, of_scope
+from consensus.node_addresses import is_of_node
 from consensus.state import State
 
 Objections = Iterator[tuple[object, str]]
@@ -60,13 +58,6 @@ _OWN_LABELS = frozenset(("hivemind.stack", "hivemind.release", "hivemind.hook"))
 _MOST_ULIMITS = {"rtprio": 0, "nice": 20}
 """Higher values let processes take the processors from the daemon. A limit `nice` of 20 is the usual niceness 0."""
 _NODE_PORTS = {(22, "tcp"): "SSH", (4484, "tcp"): "the registry", (4789, "udp"): "VXLAN", (51842, "udp"): "WireGuard"}
-_NODE_RANGES = (
-    "0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "::/127", "fe80::/10",
-    # Docker's default bridge, and the metadata servers of Alibaba, Azure and AWS that are not link-local.
-    "172.17.0.0/16", "100.100.100.200/32", "168.63.129.16/32", "fd00:ec2::/32",
-)  # fmt: skip
-_ODD_ADDRESS = re.compile(r"(.*\.)?([0-9]+|0x[0-9a-f]*)")
-"""Resolvers read names such as ``127.1`` and ``0x7f000001`` as addresses."""
 
 
 class Scene(Struct, frozen=True):
@@ -212,21 +203,6 @@ def endpoint_address(address: str, owner: Struct, scene: Scene) -> Objections:
         yield owner, f"{address} is an address of containers; give their app this service instead"
     elif is_of_node(state, address):
         yield owner, f"{address} leads to a node itself or to its link"
-
-
-def is_of_node(state: State, host: str) -> bool:
-    """Whether `host`, an address or a name, is known to mean a node or its link. Names are not resolved."""
-    host = host.strip("[]").partition("%")[0].rstrip(".").lower()
-    try:
-        address = ipaddress.ip_address(host)
-    except ValueError:
-        return host.rpartition(".")[2] == "localhost" or _ODD_ADDRESS.fullmatch(host) is not None
-    text = str(getattr(address, "ipv4_mapped", None) or address)
-    network = Network() if state.cluster is None else state.cluster.network
-    # The first address of each subnet of the overlay is its node's.
-    return in_ranges(chain(_NODE_RANGES, network.ranges, network.ranges6), text) or any(
-        node.facts.address == text for node in state.nodes.values()
-    )
 
 
 # -- volumes

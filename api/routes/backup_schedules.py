@@ -27,6 +27,7 @@ from api.views.backup import (
 )
 from api.views.fields import same_fields
 from consensus.commands import CreateBackupSchedule, DeleteBackupSchedule, TriggerBackup, UpdateBackupSchedule
+from consensus.features import GUARDED_SERVERS
 from consensus.model.backup import (
     BackupSchedule,
     BackupSpec,
@@ -82,7 +83,22 @@ def _target(call: Call, given: DirectoryTarget | S3Body, known: BackupSpec | Non
         if sealed is not None and moves and not call.reach.everywhere:
             # The key may be an admin's, and also open the backups of other namespaces.
             raise InvalidRequest("target.secret_access_key: required with another endpoint, region, bucket or prefix")
-    return S3Target(**same_fields(S3Place, given), secret_key_sealed=sealed)
+    return S3Target(**same_fields(S3Place, given), secret_key_sealed=sealed, guarded=_is_guarded(call, given, known))
+
+
+def _is_guarded(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
+    """Whether nodes must check where the endpoint leads. That depends on who has chosen the place.
+
+    So an admin who suspends a member's schedule does not approve its endpoint, and a member who gives an admin's
+    schedule a new key does not stop it.
+    """
+    if given.endpoint is None or call.state.feature_level < GUARDED_SERVERS:
+        return False
+    before = None if known is None else known.target
+    if not isinstance(before, S3Target) or before.endpoint != given.endpoint:
+        return not call.author.may_change_nodes
+    moves = (before.bucket, before.prefix) != (given.bucket, given.prefix)
+    return before.guarded or (moves and not call.author.may_change_nodes)
 
 
 def _spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> BackupSpec:

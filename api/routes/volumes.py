@@ -17,11 +17,10 @@ from api.route import Route
 from api.subject import Subject
 from api.views.volume import VolumeItem, volume_item
 from consensus.commands import CreateVolume, DeleteVolume
-from consensus.features import FIELDS_SINCE
-from consensus.model.mount_passwords import hide_passwords
+from consensus.features import FIELDS_SINCE, GUARDED_SERVERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.quantity import Memory
-from consensus.model.volume import Volume
+from consensus.model.volume import ServerAccess, Volume
 from consensus.volume_copies import absent_note
 
 
@@ -88,19 +87,18 @@ async def create(call: Call) -> Answer:
         without_quota=body.without_quota,
     )
     refuse_problems(volume.problems())
+    if volume.is_remote and not call.author.may_change_nodes and call.state.feature_level >= GUARDED_SERVERS:
+        volume = replace(volume, access=ServerAccess(guarded=True))
     await call.propose(CreateVolume(volume=_seal_passwords(call, volume)))
     return Answer(Message(name=body.name, message="Volume created successfully"), status=201)
 
 
 def _seal_passwords(call: Call, volume: Volume) -> Volume:
     """`volume` with the passwords of its mount options encrypted, so that the log and backups do not have them."""
-    options, seal = volume.mount_options or "", call.deps.seal
-    if seal is None or call.state.feature_level < FIELDS_SINCE[Volume, "mount_options_sealed"]:
+    seal = call.deps.seal
+    if seal is None or call.state.feature_level < FIELDS_SINCE[Volume, "access"] or not volume.has_password_to_seal:
         return volume
-    # Docker takes what follows a comma in a password for an option, so the checks of options must go on seeing it.
-    if ",," in options or (shown := hide_passwords(options)) == options:
-        return volume
-    return replace(volume, mount_options=shown, mount_options_sealed=seal(options.encode()))
+    return volume.with_sealed_options(seal((volume.mount_options or "").encode()))
 
 
 async def delete(call: Call) -> Answer:

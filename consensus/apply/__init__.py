@@ -147,6 +147,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.DeletePriorityClass: priority.delete,
     commands.CreateVolume: volume.create,
     commands.BindVolume: volume_data.bind,
+    commands.SealMountOptions: volume.seal_options,
     commands.ResetVolume: volume_data.reset,
     commands.RestoreKeptCopy: volume_data.restore_kept,
     commands.ClaimCopy: volume_data.claim,

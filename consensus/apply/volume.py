@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import backup, volume_copy
-from consensus.commands import CreateVolume, DeleteVolume
+from consensus.commands import CreateVolume, DeleteVolume, SealMountOptions
 from consensus.draft import Draft
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
@@ -45,6 +45,16 @@ def create(draft: Draft, command: CreateVolume) -> AnyOutcome:
             volume_copy.make_live(draft, volume.name, volume.node_id, command.engine_name, line=draft.mint())
         elif volume.cloned_from is None:
             volume_copy.allow_new(draft, volume.name, volume.node_id)
+    return Done()
+
+
+def seal_options(draft: Draft, command: SealMountOptions) -> AnyOutcome:
+    volume = draft.state.volumes.get(command.name)
+    if volume is None:
+        return not_found("volume", command.name)
+    if volume.created_at_s != command.created_at_s or not volume.has_password_to_seal:
+        return conflict(f"volume {volume.name!r} has changed meanwhile")
+    draft.put(volume.with_sealed_options(command.options_sealed))
     return Done()
 
 

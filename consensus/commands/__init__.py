@@ -182,6 +182,7 @@ from consensus.commands.volume import (
     ReportCopies,
     ResetVolume,
     RestoreKeptCopy,
+    SealMountOptions,
 )
 
 
@@ -251,6 +252,7 @@ AnyCommand = (
     | AdoptAnonymousVolumes
     | EndVolumeAdoption
     | ResetVolume
+    | SealMountOptions
     | RestoreKeptCopy
     | DeleteKeptCopy
     | ClaimCopy
@@ -482,6 +484,7 @@ __all__ = [
     "ScaleApp",
     "SchedulePipeline",
     "ScheduleRun",
+    "SealMountOptions",
     "SetMaintenance",
     "SetMember",
     "SetNodeStatus",

@@ -14,6 +14,17 @@ class CreateVolume(Command, frozen=True):
     engine_name: str = ""
 
 
+class SealMountOptions(Command, frozen=True):
+    """Replaces the passwords that an earlier version has stored in a volume's mount options by `options_sealed`.
+
+    Refused unless the volume is the one that was created at `created_at_s`.
+    """
+
+    name: str
+    created_at_s: float
+    options_sealed: bytes
+
+
 class BindVolume(Command, frozen=True):
     """Records that a local volume's data is now on `node_id`, in the copy `engine_name`.
 

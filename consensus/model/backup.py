@@ -55,9 +55,14 @@ class S3Place(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unkn
 
 
 class S3Target(S3Place, frozen=True, kw_only=True, omit_defaults=True, tag_field="type", tag="s3"):
-    """An S3 target as the cluster stores it. The secret key is encrypted, and only members can decrypt it."""
+    """An S3 target as the cluster stores it. The secret key is encrypted, and only members can decrypt it.
+
+    `guarded`: whether a user without power over nodes has chosen the place. Nodes then refuse an endpoint whose name
+    leads to a node or its link.
+    """
 
     secret_key_sealed: bytes | None = None
+    guarded: bool = False
 
     def problems(self) -> Iterator[tuple[str, str]]:
         yield from super().problems()

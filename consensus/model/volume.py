@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import Literal
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from consensus.model.container import HIDDEN
 from consensus.model.mount_passwords import hide_passwords
@@ -31,6 +32,20 @@ _USED_BY = {
 _NEEDED_BY = {"path": ("hostpath", "nfs", "network"), "server": ("nfs", "network"), "filesystem": ("network",)}
 
 
+class ServerAccess(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """How nodes reach the server of a volume.
+
+    Attributes:
+        options_sealed: the mount options with their passwords, encrypted with the member key. If it is set, the
+            volume's `mount_options` has them without.
+        guarded: whether a user without power over nodes has named the server. Nodes then resolve its name themselves,
+            and refuse the addresses of nodes and their links.
+    """
+
+    options_sealed: bytes | None = None
+    guarded: bool = False
+
+
 class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A volume as the cluster stores it.
 
@@ -40,8 +55,6 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
             supports no quotas.
         cloned_from: the volume whose data was copied.
         snapshot: whether the volume is a read-only copy of `cloned_from`.
-        mount_options_sealed: the options with their passwords, encrypted with the member key. If it is set,
-            `mount_options` has them without.
     """
 
     name: str
@@ -58,7 +71,29 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
     without_quota: Literal["warn", "refuse"] = "warn"
     cloned_from: str | None = None
     snapshot: bool = False
-    mount_options_sealed: bytes | None = None
+    access: ServerAccess | None = None
+
+    @property
+    def mount_options_sealed(self) -> bytes | None:
+        return None if self.access is None else self.access.options_sealed
+
+    @property
+    def is_guarded(self) -> bool:
+        return self.access is not None and self.access.guarded
+
+    @property
+    def has_password_to_seal(self) -> bool:
+        """Whether `mount_options` has a password in clear text that can be encrypted.
+
+        Docker takes what follows a comma in a password for an option, so the checks of options must go on seeing it.
+        """
+        options = self.mount_options or ""
+        return self.mount_options_sealed is None and ",," not in options and hide_passwords(options) != options
+
+    def with_sealed_options(self, sealed: bytes) -> Volume:
+        """The volume without its passwords in clear text. `sealed` is its `mount_options`, encrypted."""
+        access = ServerAccess(options_sealed=sealed, guarded=self.is_guarded)
+        return replace(self, mount_options=hide_passwords(self.mount_options or ""), access=access)
 
     @property
     def is_bound(self) -> bool:

@@ -57,6 +57,7 @@ from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.gossip_keys import GossipKeys
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.credentials.member_key_rotation import MemberKeyRotation
+from hivemind.credentials.mount_passwords import MountPasswordSealer
 from hivemind.credentials.registry_logins import ClusterLogins
 from hivemind.credentials.renewal import Renewal
 from hivemind.credentials.sealing import MemberKeys
@@ -269,6 +270,9 @@ class Parts:
             member_keys=member_keys,
             lifetime_s=config.token_key_lifetime_s,
         )
+        self.mount_passwords = MountPasswordSealer(
+            machine, core.proposer, leads=lambda: core.raft.is_leader, seal=member_keys.seal
+        )
 
         self.conditions = NodeConditions()
         host_paths = HostPaths(machine, core.engine, local=core.engine_is_local)
@@ -377,6 +381,7 @@ class Parts:
             data=self.data_delivery,
             noted=tracing.containers.note,
             unseal=member_keys.unseal,
+            urls=user_urls,
         )
         self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, machine, core.engine, caught_up)
         self.vitals = VitalsSampler(
@@ -400,6 +405,7 @@ class Parts:
             volume_data,
             state=lambda: machine.state,
             unseal=member_keys.unseal,
+            urls=user_urls,
         )
         self.backup_runner = BackupRunner(node_id, machine, core.proposer, backups, self.cluster_view.caught_up)
         volumes = VolumeGateway(
@@ -508,6 +514,7 @@ class Parts:
             *self.cloud.list_parts(),
             Part("node-certificate", self.renewal.run, optional=False),
             Part("token-key", self.token_key_rotation.run),
+            Part("mount-passwords", self.mount_passwords.run),
             Part("member-key", self.member_key_rotation.run, optional=False),
         ]
 

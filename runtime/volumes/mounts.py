@@ -63,14 +63,21 @@ def is_of_engine(volume: Volume | None) -> bool:
     return volume is None or volume.type in ("local", "nfs", "network")
 
 
-def driver_options(volume: Volume | None) -> Mapping[str, str]:
-    """The options of the engine's `local` driver."""
+def driver_options(volume: Volume | None, address: str = "") -> Mapping[str, str]:
+    """The options of the engine's `local` driver.
+
+    `address`: the checked address of a guarded volume's server. The engine and the kernel then get no name to resolve.
+    """
     if volume is None:
         return {}
     if volume.type == "local":
         return {} if volume.size_bytes is None else {"size": str(volume.size_bytes)}
-    options = f"addr={volume.server}"
+    server = address or volume.server
+    options = f"addr={server}"
+    if address and volume.filesystem in ("cifs", "smb3"):
+        # A DFS referral would send the kernel to another server.
+        options += ",nodfs"
     if volume.mount_options:
         options += f",{volume.mount_options}"
-    device = f":{volume.path}" if volume.type == "nfs" else f"//{volume.server}{volume.path}"
+    device = f":{volume.path}" if volume.type == "nfs" else f"//{server}{volume.path}"
     return {"type": volume.filesystem or "nfs", "o": options, "device": device}

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+import httpx2
 import structlog
 import trio
 from msgspec.structs import replace
@@ -26,7 +27,8 @@ from consensus.state import State
 from consensus.volume_copies import live_copy, missing_message, records_copies
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
-from runtime.engine.errors import ContainerNotFound, InvalidSpec
+from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
+from runtime.user_urls import UserUrls
 from runtime.volumes.directories import is_interrupted, undo_interrupted
 from runtime.volumes.inventory import CREATED, IDENTIFIED, NAMESPACE, is_legacy_data
 from runtime.volumes.mounts import driver_options, is_of_engine
@@ -45,6 +47,7 @@ class VolumeProvider:
         state: returns the present state of this node's replica.
         mounts: returns the names of the volumes that a task mounts.
         unseal: decrypts what is sealed for the cluster's members, and raises CryptoError if it cannot.
+        urls: checks the servers of guarded volumes; by default no address of a node is allowed.
 
     Attributes:
         uses: the uses of volumes on this node.
@@ -60,7 +63,9 @@ class VolumeProvider:
         proposer: Proposer,
         mounts: Callable[[str], Collection[str]],
         unseal: Callable[[bytes], bytes] | None = None,
+        urls: UserUrls | None = None,
     ) -> None:
+        self._urls = urls or UserUrls()
         self._unseal = unseal
         self._engine = engine
         self._proposer = proposer
@@ -89,13 +94,18 @@ class VolumeProvider:
         Raises:
             VolumeNotHere: the volume has had data here, which is missing. The message says how to go on.
             VolumeBusy: the cluster cannot record a new copy now, or a container of another node writes to the data.
-            InvalidSpec: the volume's size must be enforced, but cannot be.
+            InvalidSpec: the volume's size must be enforced, but cannot be, or its server is not allowed.
         """
         volume = self.find(name)
         if not records_copies(self.state()):
             return await made_whole(name, await self._provide_legacy(name))
         if volume is not None and volume.is_remote:
-            return await self._create(name, self._unique_name(name, repr(volume.created_at_s)))
+            # The options of an engine's volume never change, so a server with a new address needs a new one.
+            address = await self._resolve_server(volume) if volume.is_guarded else ""
+            if self.find(name) != volume:
+                raise _changed(name)
+            seed = f"{volume.created_at_s!r}@{address}" if address else repr(volume.created_at_s)
+            return await self._create(name, self._unique_name(name, seed), address=address)
         return await made_whole(name, await self._provide_copy(name))
 
     async def check(self, engine_id: str, mounts: Iterable[VolumeMount]) -> None:
@@ -221,6 +231,18 @@ class VolumeProvider:
     def _unique_name(self, name: str, seed: str) -> str:
         return unique_name(self.cluster_id, self.node_id, name, seed)
 
+    async def _resolve_server(self, volume: Volume) -> str:
+        """An allowed address of the volume's server. Raises InvalidSpec if it has none."""
+        host = (volume.server or "").strip("[]")
+        try:
+            addresses = await self._urls.addresses(host, None, cluster=self.state())
+        except httpx2.ConnectError as error:
+            raise InvalidSpec(f"volume {volume.name}: {error}") from None
+        except OSError as error:
+            raise EngineError(f"volume {volume.name}: server {host}: {error.strerror or error}") from None
+        # IPv4 first, as in Docker. The lowest one, so that the order of DNS records makes no further engine volumes.
+        return str(min(addresses, key=lambda address: (address.version, int(address))))
+
     def _open_passwords(self, volume: Volume | None) -> Volume | None:
         """`volume` with the passwords in its mount options. Raises InvalidSpec if this node cannot decrypt them."""
         if volume is None or volume.mount_options_sealed is None:
@@ -233,14 +255,18 @@ class VolumeProvider:
             " volume again"
         )
 
-    async def _create(self, name: str, engine_name: str, *, like: str = "", legacy: bool = False) -> VolumeState:
-        """Create an engine's volume, or return the one of that name."""
+    async def _create(
+        self, name: str, engine_name: str, *, like: str = "", legacy: bool = False, address: str = ""
+    ) -> VolumeState:
+        """Create an engine's volume, or return the one of that name. `address`: see `driver_options`."""
         volume, own = self.find(like or name), {**self._own, labels.VOLUME: name}
+        if volume is not None and volume.is_guarded and not address:
+            raise _changed(name)
         if (itself := self.find(name)) is not None:
             own[CREATED] = repr(itself.created_at_s)
         if not legacy:
             own |= {IDENTIFIED: "yes", NAMESPACE: split(name)[0] or (DEFAULT if volume is None else volume.namespace)}
-        options = dict(driver_options(self._open_passwords(volume)))
+        options = dict(driver_options(self._open_passwords(volume), address))
         try:
             return await self._engine.create_volume(engine_name, labels=own, options=options)
         except InvalidSpec as error:

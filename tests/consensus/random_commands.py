@@ -425,6 +425,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.EndBackup(rng.choice(_SCHEDULES), rng.randint(1, 3), rng.choice(["", "no room"])),
     lambda rng, _: c.DeleteVolume(rng.choice(_VOLUMES), force=rng.random() < 0.5),
     lambda rng, _: c.ResetVolume(rng.choice(_VOLUMES)),
+    lambda rng, _: c.SealMountOptions(rng.choice(_VOLUMES), 0.0, b"sealed"),
     lambda rng, _: c.ClaimCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(["", *_COPIES])),
     lambda rng, _: c.RenewCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(_COPIES)),
     lambda rng, _: c.RestoreKeptCopy(copy_id(rng.choice(_COPIES)), rng.choice(_VOLUMES)),

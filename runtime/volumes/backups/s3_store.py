@@ -12,11 +12,13 @@ from contextlib import aclosing, asynccontextmanager, contextmanager
 from functools import cache
 from typing import Any, TypeVar
 
+import httpx2
 import structlog
 import trio
 
 from consensus.model.backup import S3Target
 from consensus.model.volume_data import StoredBackup
+from runtime.volumes.backups.s3_addresses import Resolve, pin_addresses
 from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
@@ -67,9 +69,19 @@ class S3Store:
 
     Args:
         expected_bytes: the approximate size of the backups to write, rather too high than too low.
+        resolve: if given, requests go only to the addresses that it returns.
     """
 
-    def __init__(self, target: S3Target, secret_key: str | None, schedule: str, expected_bytes: int = 0) -> None:
+    def __init__(
+        self,
+        target: S3Target,
+        secret_key: str | None,
+        schedule: str,
+        expected_bytes: int = 0,
+        *,
+        resolve: Resolve | None = None,
+    ) -> None:
+        self._resolve = resolve
         self._target = target
         self._secret_key = secret_key
         prefix = target.prefix if not target.prefix or target.prefix.endswith("/") else target.prefix + "/"
@@ -235,7 +247,7 @@ class S3Store:
 
             target, session = self._target, Session()
             session.register_component("data_loader", _service_descriptions())
-            self._cached_client = session.create_client(
+            client = session.create_client(
                 "s3",
                 region_name=target.region,
                 endpoint_url=target.endpoint,
@@ -251,6 +263,9 @@ class S3Store:
                     response_checksum_validation="when_required",
                 ),
             )
+            if self._resolve is not None:
+                pin_addresses(client, self._resolve)
+            self._cached_client = client
         return self._cached_client
 
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
@@ -273,5 +288,5 @@ class S3Store:
             raise StoreError(
                 f"{where}: {error.operation_name} was answered {answer.get('Code', '?')}: {answer.get('Message', '')}"
             ) from error
-        except (BotoCoreError, OSError) as error:
+        except (BotoCoreError, OSError, httpx2.ConnectError) as error:
             raise StoreError(f"{where}: {error}") from error

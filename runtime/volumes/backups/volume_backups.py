@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import IO, cast
 
 import structlog
@@ -23,6 +24,7 @@ from consensus.model.volume_data import (
 )
 from consensus.state import State
 from consensus.volume_copies import records_copies
+from runtime.user_urls import UserUrls
 from runtime.volumes import sealing
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.names import backup_name, backups_of, expired, owner_mark, parse_name
@@ -49,7 +51,8 @@ class FinishedBackup(Struct, frozen=True, kw_only=True):
 class VolumeBackups:
     """All methods raise VolumeError; `make` also raises StoreError.
 
-    `unseal` decrypts secrets that are sealed for the cluster's members.
+    `unseal` decrypts secrets that are sealed for the cluster's members. `urls` checks guarded S3 endpoints; by
+    default no address of a node is allowed.
     """
 
     def __init__(
@@ -58,7 +61,9 @@ class VolumeBackups:
         *,
         state: Callable[[], State],
         unseal: Callable[[bytes], bytes],
+        urls: UserUrls | None = None,
     ) -> None:
+        self._urls = urls or UserUrls()
         self._data = data
         self._state = state
         self._unseal = unseal
@@ -167,7 +172,8 @@ class VolumeBackups:
         if isinstance(target, S3Target):
             sealed = target.secret_key_sealed
             secret_key = None if sealed is None else self._unseal_secret(sealed, "secret_access_key").decode()
-            return S3Store(target, secret_key, word(spec.name), expected_bytes)
+            resolve = partial(self._urls.addresses, cluster=self._state()) if target.guarded else None
+            return S3Store(target, secret_key, word(spec.name), expected_bytes, resolve=resolve)
         return DirectoryStore(target.path, word(spec.name))
 
     def _passphrase(self, spec: BackupSpec) -> bytes | None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from immutables import Map
 
-from consensus.model.volume import Volume
+from consensus.model.volume import ServerAccess, Volume
 from consensus.state import State
 from hivemind.credentials.sealing import MemberKeys
 from runtime.engine.errors import InvalidSpec
@@ -22,19 +22,19 @@ FILMS = Volume(
     server="nas",
     path="/films",
     mount_options="password=<hidden>",
-    mount_options_sealed=KEYS.seal(b"password=tulip"),
+    access=ServerAccess(options_sealed=KEYS.seal(b"password=tulip")),
     created_at_s=1.0,
 )
 
 
-async def create_with(keys: MemberKeys) -> Any:
+async def create_with(keys: MemberKeys, volume: Volume = FILMS) -> Any:
     """The options that the engine gets on a node with these keys."""
 
     async def create_volume(name: str, *, labels: Any, options: Any) -> Any:
         return options
 
     engine: Any = SimpleNamespace(create_volume=create_volume)
-    state = State(volumes=Map(films=FILMS))
+    state = State(volumes=Map(films=volume))
     provider = VolumeProvider(
         engine, cluster_id="c", node_id="n", state=lambda: state, proposer=engine, mounts=list, unseal=keys.unseal
     )

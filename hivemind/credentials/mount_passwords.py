@@ -1,0 +1,55 @@
+"""Encrypts the passwords that versions before feature level 4 have stored in the mount options of volumes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import structlog
+import trio
+
+from consensus.commands import SealMountOptions
+from consensus.errors import ConsensusError
+from consensus.features import COMMANDS_SINCE
+from consensus.machine import Machine
+from consensus.outcomes import Refusal
+from consensus.proposer import Proposer
+
+log = structlog.get_logger()
+
+CHECK_S = 10.0
+
+
+class MountPasswordSealer:
+    """Works while `leads` says that this node leads. `seal` encrypts with the member key.
+
+    It keeps looking, because the cluster reaches the level only after its last node was upgraded.
+    """
+
+    def __init__(
+        self, machine: Machine, proposer: Proposer, *, leads: Callable[[], bool], seal: Callable[[bytes], bytes]
+    ) -> None:
+        self._machine = machine
+        self._proposer = proposer
+        self._leads = leads
+        self._seal = seal
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            if self._leads() and self._machine.state.feature_level >= COMMANDS_SINCE[SealMountOptions]:
+                try:
+                    await self._seal_all()
+                except ConsensusError as error:
+                    log.info("mount_passwords_not_sealed", reason=str(error))
+            await trio.sleep(CHECK_S)
+
+    async def _seal_all(self) -> None:
+        for volume in self._machine.state.volumes.values():
+            if volume.mount_options is None or not volume.has_password_to_seal:
+                continue
+            command = SealMountOptions(volume.name, volume.created_at_s, self._seal(volume.mount_options.encode()))
+            outcome = (await self._proposer.propose(command)).outcome
+            if isinstance(outcome, Refusal):
+                log.info("mount_passwords_not_sealed", volume=volume.name, reason=outcome.message)
+            else:
+                log.info("mount_passwords_sealed", volume=volume.name)
