@@ -37,6 +37,7 @@ from runtime.scanning.server import ScanServer
 from runtime.scanning.trivy import Trivy
 from runtime.supervision.supervisor import Part
 from runtime.tasks.image_pulls import ImagePulls
+from runtime.tasks.lent_names import LentNames
 
 
 class ImageParts:
@@ -83,7 +84,10 @@ class ImageParts:
         self.registry = Door(self.distribution, bind=config.bind, port=config.registry_port)
         self.upkeep = RegistryUpkeep(node_id, machine, core.proposer, self._content, caught_up)
         source = ClusterSource(lambda: machine.state, self.registry, obstacle=_registry_obstacle(core))
-        self.pulls = ImagePulls(engine, logins, self.cleaner, source, parallel_pulls=parallel_pulls)
+        lent_names = LentNames(None if docker is None else docker.builds, config.data_dir)
+        self.pulls = ImagePulls(
+            engine, logins, self.cleaner, source, parallel_pulls=parallel_pulls, lent_names=lent_names
+        )
         most = StepLimits(cpu_cores=core.facts.cpu_cores, memory_bytes=core.facts.memory_bytes // 2)
         self.step_limits = lambda namespace: share(machine.state, namespace, most)
         self.builder = NodeBuilder(
@@ -133,6 +137,7 @@ class ImageParts:
 
     def list_parts(self) -> list[Part]:
         return [
+            Part("lent-image-names", self.pulls.lent_names.run),
             Part("image-cleaner", self.cleaner.run),
             # The daemon does not wait for the registry's port, which another program may hold.
             Part("registry", lambda: self.registry.run()),

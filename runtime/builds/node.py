@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack
 
 import structlog
 import trio
@@ -118,6 +117,8 @@ class NodeBuilder:
         if engine.has_buildkit and (obstacle := self._cgroups.obstacle):
             await show(f"the steps have no limits of CPU and memory: {obstacle}")
         names = [name_at(self._door.address, request.namespace, image) for image in request.images]
+        # Before the checks, which must see the images that the build will get.
+        await self._pulls.lent_names.take_back()
         options, held = await self._with_bases(request, show)
         if request.confined and any(map(is_usual_frontend, held)):
             raise BuildFailed("an image of the namespace may not stand for the frontend docker/dockerfile")
@@ -135,10 +136,7 @@ class NodeBuilder:
         if engine.has_buildkit:
             # Otherwise all builds of the node share the directories of `RUN --mount=type=cache`.
             options = replace(options, args={**options.args, "BUILDKIT_CACHE_MOUNT_NS": request.namespace})
-        async with AsyncExitStack() as borrowed:
-            if held:
-                await borrowed.enter_async_context(self._pulls.lent_names.lend(held, engine.image_id))
-                await borrowed.enter_async_context(engine.named(held))
+        async with self._pulls.lent_names.lend(held):
             built = await engine.build(context, options, names[0], limits, show, check_step)
         await engine.tag(built.image_id, names[1:])
         for image, name in zip(request.images, names, strict=True):

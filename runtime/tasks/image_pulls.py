@@ -99,6 +99,7 @@ class ImagePulls:
         source: ImageSource | None = None,
         *,
         parallel_pulls: int,
+        lent_names: LentNames | None = None,
     ) -> None:
         self._engine = engine
         self._keeper = keeper
@@ -107,7 +108,7 @@ class ImagePulls:
         self._pulls: dict[_Key, _Pull] = {}
         self._refusals: dict[_Key, _Refusal] = {}
         self._resolved: dict[str, ImageRef] = {}
-        self.lent_names = LentNames()
+        self.lent_names = lent_names or LentNames()
         self._limiter = trio.CapacityLimiter(parallel_pulls)
 
     def resolved(self, image: str, namespace: str) -> ImageRef | None:
@@ -212,6 +213,7 @@ class ImagePulls:
 
     async def _pull_into_room(self, request: ImageRequest, login: RegistryLogin | None, notify: Listener) -> ImageRef:
         """Pull, and if the disk is full, once more after unused images were removed."""
+        await self.lent_names.take_back(request.image)
         with self.lent_names.use(request.image, pulls=request.policy == "always") as image:
             try:
                 return await self._engine.ensure_image(image, policy=request.policy, login=login, on_progress=notify)

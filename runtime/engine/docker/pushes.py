@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
-
-import anyio
+from collections.abc import Sequence
 
 from runtime.engine.docker.errors import translated
 from runtime.engine.docker_api import Docker, DockerError
@@ -33,24 +30,10 @@ class DockerPushes:
                 repository, _, tag = name.rpartition(":")
                 await self._docker.images.tag(image, repository, tag=tag)
 
-    @asynccontextmanager
-    async def named(self, images: Mapping[str, str]) -> AsyncIterator[None]:
-        """Give `images`, ids by name, these names until the end of the block. Raises EngineError."""
-        before: dict[str, str] = {}
-        for name in images:
-            with suppress(ImageNotFound):
-                before[name] = await self.image_id(name)
-        try:
-            for name, image_id in images.items():
-                await self.tag(image_id, [name])
-            yield
-        finally:
-            with anyio.CancelScope(shield=True), translated({}):
-                for name in images:
-                    if name in before:
-                        await self.tag(before[name], [name])
-                    else:
-                        await self._docker.images.delete(name)
+    async def untag(self, name: str) -> None:
+        """Take a name from its image, which is removed if it has no other. Raises EngineError."""
+        with translated({404: ImageNotFound}):
+            await self._docker.images.delete(name)
 
     async def push(self, name: str, login: RegistryLogin) -> None:
         """Push an image. Raises EngineError."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+import shutil
 from types import SimpleNamespace
 
 import pytest
@@ -11,9 +12,10 @@ from trio.testing import wait_all_tasks_blocked
 
 from consensus.model.image_build import BuildRequest
 from runtime.builds.node import NodeBuilder
+from runtime.engine.base import ImageRef
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
-from runtime.engine.errors import EngineBusy
+from runtime.engine.errors import EngineBusy, EngineError, EngineUnavailable, ImageNotFound
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
@@ -21,9 +23,37 @@ from runtime.tasks.lent_names import LentNames
 from tests.runtime.builds.test_node import _KEEPER, _LIMITS, _context
 from tests.support.images import BUSYBOX_IMAGE
 
+PRIVATE, USUAL = "sha256:private", {"web:latest": "sha256:usual"}
+LOANS = {"web:latest": PRIVATE, "fresh:1": PRIVATE}
+
+
+class Names:
+    """An engine with images, and without a registry. `changed` is called before and after each change of a name."""
+
+    def __init__(self, ids, changed=lambda: None):
+        self.ids, self.changed = {**ids, **{each: each for each in (PRIVATE, *ids.values())}}, changed
+
+    async def image_id(self, name):
+        if name not in self.ids:
+            raise ImageNotFound(name)
+        return self.ids[name]
+
+    async def ensure_image(self, image, **_):
+        return ImageRef(image_id=await self.image_id(image), digest=None, architecture="amd64")
+
+    async def tag(self, image, names):
+        self.changed()
+        self.ids |= dict.fromkeys(names, await self.image_id(image))
+        self.changed()
+
+    async def untag(self, name):
+        self.changed()
+        del self.ids[name]
+        self.changed()
+
 
 @pytest.mark.docker
-async def test_others_keep_their_image_while_a_build_has_its_name(docker_host):
+async def test_others_keep_their_image_while_a_build_has_its_name(docker_host, tmp_path):
     plain, held, fresh = (f"local/{word}-{secrets.token_hex(4)}:1" for word in ("plain", "held", "fresh"))
     seen = []
 
@@ -37,7 +67,7 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host):
 
     async with Docker(docker_host) as docker:
         engine = DockerEngine(docker)
-        pulls = ImagePulls(engine, source=source, parallel_pulls=1)
+        pulls = ImagePulls(engine, source=source, parallel_pulls=1, lent_names=LentNames(engine.builds, tmp_path))
         await engine.builds.tag(BUSYBOX_IMAGE, [plain])
         usual = await engine.builds.image_id(plain)
         labelled = _context(f"FROM {BUSYBOX_IMAGE}\nLABEL of={held}\n")
@@ -51,6 +81,11 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host):
                 seen.append((await pulls.ensure(ImageRequest(plain, "blog"), print)).image_id)
                 with pytest.raises(EngineBusy, match="a build on this node"):
                     await pulls.ensure(ImageRequest(fresh, "blog"), print)
+                # A new daemon finds the engine and the folder as a killed one leaves them.
+                restarted = ImagePulls(engine, parallel_pulls=1, lent_names=LentNames(engine.builds, tmp_path))
+                seen.append((await restarted.ensure(ImageRequest(plain, "blog", "never"), print)).image_id)
+                with pytest.raises(ImageNotFound):
+                    await restarted.ensure(ImageRequest(fresh, "blog", "never"), print)
                 building.cancel()
 
         door = SimpleNamespace(address="127.0.0.1:1", problem="")
@@ -61,7 +96,7 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host):
         try:
             with trio.CancelScope() as building:
                 await builder.build(request, _context(f"FROM {plain}\nRUN sleep 600\n"), look)
-            assert seen == [private.image_id, usual]
+            assert seen == [private.image_id, usual, usual]
             assert await engine.builds.image_id(plain) == usual
         finally:
             for each in (plain, held):
@@ -70,13 +105,10 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host):
 
 async def test_a_name_is_lent_only_after_the_calls_that_use_it():
     """A container's creation has decided on the plain name, and reaches the engine after the build has begun."""
-    names, lent, done = LentNames(), trio.Event(), trio.Event()
-
-    async def find_id(name):
-        return "sha256:usual"
+    names, lent, done = LentNames(Names(USUAL)), trio.Event(), trio.Event()
 
     async def build():
-        async with names.lend(["web:latest"], find_id):
+        async with names.lend({"web:latest": PRIVATE}):
             lent.set()
             await done.wait()
 
@@ -94,3 +126,69 @@ async def test_a_name_is_lent_only_after_the_calls_that_use_it():
         done.set()
     with names.use("web") as plain:
         assert plain == "web"
+
+
+async def assert_usual_images(engine, names):
+    """Containers neither get the lent image nor wait for it."""
+    with names.use("web:latest") as image:
+        assert await engine.image_id(image) == USUAL["web:latest"], "for a container that exists already"
+    pulls = ImagePulls(engine, parallel_pulls=1, lent_names=names)
+    assert (await pulls.ensure(ImageRequest("web:latest", "blog", "always"), print)).image_id == USUAL["web:latest"]
+    with pytest.raises(ImageNotFound):
+        await pulls.ensure(ImageRequest("fresh:1", "blog"), print)
+    assert engine.ids == Names(USUAL).ids
+
+
+async def test_a_daemon_may_be_killed_at_any_point_of_a_build(tmp_path):
+    remains = []
+
+    def keep_remains():
+        for asks in ("container", "build", "nothing"):
+            remains.append((asks, Names(engine.ids), shutil.copytree(folder, tmp_path / str(len(remains)))))
+
+    engine, folder = Names(USUAL, keep_remains), tmp_path / "daemon"
+    folder.mkdir()
+    async with LentNames(engine, folder).lend(LOANS):
+        assert LOANS.items() <= engine.ids.items()
+    assert len(remains) == 3 * 8
+    for asks, left, data_dir in remains:
+        names = LentNames(left, data_dir)
+        if asks == "container":
+            await assert_usual_images(left, names)
+        elif asks == "build":
+            async with names.lend({}):
+                assert left.ids == Names(USUAL).ids
+        else:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(names.run)
+                while left.ids != Names(USUAL).ids:
+                    await trio.lowlevel.checkpoint()
+                nursery.cancel_scope.cancel()
+
+
+async def test_names_stay_guarded_if_the_engine_fails_at_the_end_of_a_build(tmp_path):
+    def fail():
+        raise EngineUnavailable("connection refused")
+
+    engine = Names(USUAL)
+    names = LentNames(engine, tmp_path)
+    with pytest.raises(EngineUnavailable):
+        async with names.lend(LOANS):
+            engine.changed = fail
+    engine.changed = lambda: None
+    await assert_usual_images(engine, names)
+
+
+async def test_a_name_that_a_person_has_given_anew_stays(tmp_path):
+    engine = Names(USUAL)
+    async with LentNames(engine, tmp_path).lend(LOANS):
+        engine.ids["fresh:1"] = USUAL["web:latest"]
+    assert engine.ids["fresh:1"] == USUAL["web:latest"]
+
+
+async def test_no_name_is_lent_without_its_record(tmp_path):
+    engine = Names(USUAL)
+    with pytest.raises(EngineError, match="cannot be recorded"):
+        async with LentNames(engine, tmp_path / "missing").lend(LOANS):
+            pass
+    assert engine.ids == Names(USUAL).ids

@@ -21,11 +21,13 @@ from runtime.engine.docker.step_cgroups import OOM_SCORE, StepLimits
 from runtime.engine.docker_api import Docker
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
+from runtime.tasks.lent_names import LentNames
 from tests.support.images import BUSYBOX_IMAGE
 
 pytestmark = pytest.mark.docker
 
 _KEEPER: Any = SimpleNamespace(must_ask=lambda *_: False)
+_PULLS: Any = SimpleNamespace(lent_names=LentNames())
 _LIMITS = StepLimits(cpu_cores=0.5, memory_bytes=64 * 1024**2)
 
 
@@ -60,9 +62,9 @@ async def test_steps_are_ended_that_need_more_memory_than_they_may_have(docker_h
     async def emit(event: BuildEvent) -> None:
         events.append(event)
 
-    door, unused = SimpleNamespace(address="127.0.0.1:1", problem=""), None
+    door = SimpleNamespace(address="127.0.0.1:1", problem="")
     async with Docker(docker_host) as docker:
-        parts: Any = (DockerEngine(docker).builds, door, _KEEPER, unused, NoLogins(), NodeConditions())
+        parts: Any = (DockerEngine(docker).builds, door, _KEEPER, _PULLS, NoLogins(), NodeConditions())
         builder = NodeBuilder("n1", *parts, lambda _: _LIMITS, most_s=200.0)
         await builder.build(BuildRequest(namespace="default", images=["large:1"]), _context(steps), emit)
     assert "exit code 137: it was killed" in events[-1].error, events
@@ -73,8 +75,7 @@ async def test_builds_that_hang_or_fill_a_disk_are_ended(docker_host: str) -> No
     conditions, door = NodeConditions(), SimpleNamespace(address="127.0.0.1:1", problem="")
     seconds = str(1000 + secrets.randbelow(1_000_000))
     async with Docker(docker_host) as docker:
-        unused: Any = None
-        parts = (DockerEngine(docker).builds, door, _KEEPER, unused, NoLogins(), conditions)
+        parts = (DockerEngine(docker).builds, door, _KEEPER, _PULLS, NoLogins(), conditions)
         events: list[BuildEvent] = []
 
         async def emit(event: BuildEvent) -> None:
