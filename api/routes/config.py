@@ -7,12 +7,13 @@ from msgspec import Struct
 from api.access import Access
 from api.answer import Answer, Message
 from api.call import Call
-from api.errors import InvalidRequest, NotFound
+from api.errors import InvalidRequest, NotFound, refused
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
 from consensus.commands import SetSetting, UnsetSetting
 from consensus.model.setting import SettingKind, Value, kinds
+from consensus.outcomes import beyond
 from consensus.state import State
 from consensus.timestamp import iso_utc
 
@@ -80,6 +81,7 @@ async def set_setting(call: Call) -> Answer:
     except ValueError as error:
         # Before it is proposed: a URL with a login must not enter the log of the cluster.
         raise InvalidRequest(str(error)) from None
+    _require_level(call, kind.key)
     await call.propose(SetSetting(kind.key, body.value))
     return Answer(Message(name=kind.key, message="Setting changed successfully"))
 
@@ -87,8 +89,19 @@ async def set_setting(call: Call) -> Answer:
 async def unset_setting(call: Call) -> Answer:
     """Restore the default of a setting."""
     key = call.path["key"]
+    _require_level(call, key)
     await call.propose(UnsetSetting(key))
     return Answer(Message(name=key, message="Setting restored to its default"))
+
+
+def _require_level(call: Call, key: str) -> None:
+    """Refuse a setting that some nodes do not know yet, with the reason.
+
+    The state machine answers that there is no such setting, because older versions must give the same answer.
+    """
+    kind = kinds().get(key)
+    if kind is not None and kind.level > call.state.feature_level:
+        raise refused(beyond(call.state.feature_level, kind.level))
 
 
 def _kind(call: Call) -> SettingKind:

@@ -10,6 +10,7 @@ from consensus import commands as c
 from consensus.certificates import CertificateChoice, used, wanted
 from consensus.domains import api_domain
 from consensus.features import LEVEL
+from consensus.model.setting import kinds
 from hivemind.certificates.agenda import agenda
 from tests.api.conftest import NOW_S, World
 from tests.api.test_routes_certificates import body, own
@@ -39,12 +40,20 @@ async def test_only_a_plain_domain_is_accepted(world: World, admin: Any, value: 
     assert api_domain(world.machine.state) is None
 
 
-async def test_the_setting_needs_level_4(make_client: Any) -> None:
+@pytest.mark.parametrize("level", [2, 3])
+async def test_a_setting_that_some_nodes_do_not_know_names_the_feature_level(make_client: Any, level: int) -> None:
     world = World()
-    await world.found(feature_level=3)
+    await world.found(feature_level=level)
     admin = make_client(world, await world.login())
-    assert (await admin.send("PUT", SETTING, {"value": DOMAIN}))[0] == 404
-    assert (await admin.send("PUT", "/config/domains.email", {"value": "a@example.com"}))[0] == 200
+    assert kinds()["domains.api"].level == 4
+    for key, kind in kinds().items():
+        for method, sent in (("PUT", {"value": kind.default}), ("DELETE", None)):
+            status, answer = await admin.send(method, f"/config/{key}", sent)
+            if kind.level <= level:
+                assert status == 200, key
+            else:
+                assert status == 409, key
+                assert f"needs feature level {kind.level}, the cluster is at {level}" in answer["message"]
 
 
 async def test_apps_and_the_api_do_not_share_a_domain(admin: Any) -> None:
