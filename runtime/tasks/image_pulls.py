@@ -63,11 +63,16 @@ class ImageSource(Protocol):
 
 
 class _Key(Struct, frozen=True):
-    """What pulls must have in common to be shared. Without the login, a namespace would get images of another one."""
+    """What pulls must have in common to be shared.
+
+    Without the login, a namespace would get images of another one. Requests without a login have their `namespace`,
+    because that decides whether they may use an image that is on the node.
+    """
 
     image: str
     policy: PullPolicy
-    login: str
+    login: str = ""
+    namespace: str = ""
 
 
 class _Refusal(Struct, frozen=True):
@@ -144,7 +149,8 @@ class ImagePulls:
         return await self._shared(request, login, on_progress)
 
     async def _shared(self, request: ImageRequest, login: RegistryLogin | None, on_progress: Listener) -> ImageRef:
-        key = _Key(_same_image(request.image), request.policy, "" if login is None else login.source)
+        key = _Key(_same_image(request.image), request.policy)
+        key = replace(key, namespace=request.namespace) if login is None else replace(key, login=login.source)
         refused = None if request.by_user else self._refusals.get(key)
         if refused is not None and refused.login == login and trio.current_time() < refused.until_s:
             raise RegistryRefused(refused.message)

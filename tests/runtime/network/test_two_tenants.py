@@ -1,7 +1,8 @@
 """Whatever one tenant's owner writes through the API, another tenant's names, ports, files and images stay as they are.
 
 The writes pass the real routes and the real state machine, and every container that they ask for runs. The packets
-pass the real kernel. `tests/runtime/proxy/test_guards.py` has the same property for HAProxy's routes.
+pass the real kernel. `tests/runtime/proxy/test_guards.py` has the same property for HAProxy's routes, and
+`tests/runtime/test_two_tenants.py` for what the engine gets.
 """
 
 from __future__ import annotations
