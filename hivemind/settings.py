@@ -287,7 +287,7 @@ SETTINGS: tuple[Setting, ...] = (
         "allowed_targets",
         _networks,
         "addresses and networks",
-        "Addresses of this machine and its links that URLs of users may lead to: charts, webhooks, repositories.",
+        "Addresses of this machine and its links that URLs of users may lead to: charts, webhooks, git, storage.",
         repeatable=True,
     ),
     Setting(
