@@ -6,6 +6,7 @@ import json
 import re
 from typing import Any
 
+import httpx2
 import msgspec
 import pytest
 from playwright.sync_api import Page, WebSocketRoute, expect
@@ -124,6 +125,43 @@ def test_users_keys_and_tenants(open_page: Any) -> None:
     expect(page.get_by_role("img", name="CPU: 0 of 8")).to_be_visible()
     act(page, "Delete")
     expect(page.get_by_text("No tenants yet.")).to_be_visible()
+
+
+@pytest.mark.parametrize("keeps_keys", [True, False])
+def test_a_new_password_ends_the_keys_unless_they_are_kept(open_page: Any, cluster: Any, keeps_keys: bool) -> None:
+    name = f"paula-{keeps_keys}".lower()
+    login = (name, "green-tulip-harbor")
+    with cluster.client(1) as client:
+        client.post("/api/users", json={"username": name, "password": login[1]}).raise_for_status()
+        key = client.post("/api/auth/api-keys", json={"name": "ci"}, auth=login).json()["data"]["key"]
+    page = open_page("users")
+    page.get_by_role("row", name=name).get_by_role("button", name="Password").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Keep the API keys").set_checked(keeps_keys)
+    dialog.get_by_label("New password", exact=True).fill("violet-anchor-meadow")
+    dialog.get_by_role("button", name="Password").click()
+    expect(dialog).to_have_count(0)
+    answer = httpx2.get(f"{cluster.node(1).url}/api/apps", headers={"Authorization": f"Bearer {key}"}, trust_env=False)
+    assert answer.status_code == (200 if keeps_keys else 401)
+
+
+def test_the_first_refused_request_after_the_end_of_a_login_asks_for_a_new_one(open_page: Any, cluster: Any) -> None:
+    """The node closes the connection only at its next heartbeat, which this test keeps from the page."""
+
+    def hide_the_close(browser_side: WebSocketRoute) -> None:
+        browser_side.connect_to_server().on_close(lambda code, reason: None)
+
+    login = ("quinn", "green-tulip-harbor")
+    with cluster.client(1) as client:
+        client.post("/api/users", json={"username": login[0], "password": login[1]}).raise_for_status()
+        page = open_page(
+            "apps", user=login, prepare=lambda page: page.route_web_socket(re.compile("/api/requests"), hide_the_close)
+        )
+        expect(page.get_by_role("link", name="web", exact=True)).to_be_visible()
+        client.delete("/api/users/quinn").raise_for_status()
+    # Not by the mouse, because the dialog may be open already and cover the link.
+    page.locator("nav a", has_text="Nodes").dispatch_event("click")
+    expect(page.get_by_role("dialog", name="Log in again")).to_be_visible()
 
 
 def test_a_setting_is_validated(open_page: Any) -> None:

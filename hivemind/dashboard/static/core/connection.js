@@ -88,12 +88,12 @@ function connect() {
   };
 }
 
-/** Gives up a connection without waiting for its end. @param {WebSocket} made */
-function drop(made) {
+/** Gives up a connection without waiting for its end. @param {WebSocket} made @param {number} [code] */
+function drop(made, code = 0) {
   if (socket !== made) return;
   made.onclose = null;
   made.close();
-  closed(0);
+  closed(code);
 }
 
 /** @param {number} code */
@@ -124,6 +124,12 @@ async function refused() {
   }
 }
 
+/** The node closes the connection of an ended login only at its next heartbeat. Until then, the page would look live. */
+async function checkLogin() {
+  const made = socket;
+  if (made !== null && (await refused())) drop(made, REFUSED);
+}
+
 /** @param {any} message */
 function receive(message) {
   if (message.greeting) {
@@ -144,6 +150,7 @@ function receive(message) {
   if (!one) return;
   if (message.piece !== undefined) return one.piece?.(message.piece);
   pending.delete(message.id);
+  if (message.status === 401) checkLogin();
   one.resolve({ status: message.status, body: message.body, tag: message.tag, index: message.index });
 }
 
