@@ -20,10 +20,12 @@ async def lock_out(call: Call, node_id: str) -> None:
         ApiError: some steps failed; the message names them.
     """
     # Joining comes first, or the machine could fetch the new keys. Logins come last, since the client's own ends.
+    # The machine may still receive the log, so the final join token and key of logins are sealed with the new key.
     steps: dict[str, Callable[[], Awaitable[object]]] = {
         "the join token": lambda: _replace_join_tokens(call, node_id),
         "the gossip key": call.deps.gossip_keys.rotate,
         "the key of the secrets": call.deps.rotate_member_key,
+        "the interim join token": lambda: call.follow_up().propose(plan_rotation(call)),
         # The old key verifies nothing from now on, because the machine can sign a token for any user with it.
         "the key of logins": lambda: replace_token_key(call.follow_up(), previous_until_s=0.0),
     }

@@ -71,7 +71,7 @@ class MemberKeyRotation:
         channel.serve(FETCH_SERVICE, self._serve_fetch)
 
     async def rotate(self) -> str:
-        """Returns the fingerprint of the new key.
+        """Returns the fingerprint of the new key, which this node uses from then on.
 
         Raises:
             KeyRoundRefused: a node did not take the key, or is too old. The old key stays in use.
@@ -96,6 +96,8 @@ class MemberKeyRotation:
         outcome = (await self._proposer.propose(RotateMemberKey(successors, data_key))).outcome
         if isinstance(outcome, Refusal):
             raise KeyRoundRefused(outcome.message)
+        # Without waiting for `run`: the caller may seal new secrets next, which the old key must not open.
+        await self.in_step()
         return fingerprint(key)
 
     async def _ask_all(self, service: str, body: Any) -> None:

@@ -90,7 +90,8 @@ class Leaving:
         log.info("left", node=self._node_id)
 
     async def _until_agreed(self, command: SetMaintenance | RemoveNode) -> None:
-        while True:
+        # The leader refuses the proposals of a removed node, such as the repetition of one whose answer came late.
+        while self._node_id not in self._machine.state.removed_nodes:
             try:
                 committed = await self._proposer.propose(command)
             except ConsensusError as error:

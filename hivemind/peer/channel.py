@@ -114,8 +114,10 @@ class PeerChannel:
         self._services.contact = handler
 
     def refuse_removed(self, why_removed: Callable[[str], str | None]) -> None:
-        """Refuse new connections of removed nodes. `why_removed` returns the reason for a node id, or None for a
-        member."""
+        """Refuse new connections and all calls of removed nodes. Their open links stay, since they may still vote.
+
+        `why_removed` returns the reason for a node id, or None for a member.
+        """
         self._services.why_removed = why_removed
 
     def listen(self, receiver: LinkReceiver) -> None:

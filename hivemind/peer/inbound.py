@@ -8,7 +8,7 @@ import trio
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
 from hivemind.peer.errors import FrameTooLarge, PeerRefusal
-from hivemind.peer.messages import Answer, Cancel, Failure, LinkMessage, Message, Ping, Pong, Refused, Request
+from hivemind.peer.messages import REMOVED, Answer, Cancel, Failure, LinkMessage, Message, Ping, Pong, Refused, Request
 from hivemind.peer.metrics import Counters
 from hivemind.peer.outbox import Outbox
 from hivemind.peer.services import LinkReceiver, Services
@@ -96,6 +96,9 @@ class InboundCalls:
 
     async def _answer(self, request: Request) -> bytes:
         self._counters.calls_served += 1
+        # The hello was checked, too, but connections outlast a removal, and would serve the keys that follow it.
+        if (reason := self._services.why_removed(self._peer)) is not None:
+            return self._connection.encode(Failure(request.id, REMOVED, reason))
         try:
             body = await self._services.call(self._peer, request.service, request.body)
             return self._connection.encode(Answer(request.id, body))

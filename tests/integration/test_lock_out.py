@@ -6,7 +6,9 @@ import shutil
 from pathlib import Path
 
 import httpx2
+import pytest
 
+from hivemind.peer.identity import Identity
 from tests.support.cluster import Cluster
 from tests.support.leaders import wait_all_voting
 from tests.support.waiting import wait_until
@@ -39,3 +41,26 @@ def test_a_machine_that_is_locked_out_joins_only_with_the_new_token(tmp_path: Pa
         (tmp_path / "join-token").write_text(cluster.join_token())
         stolen.start()
         cluster.wait_ready([1, 2, 3])
+
+
+@pytest.mark.parametrize("leads", [False, pytest.param(True, marks=pytest.mark.soak)])
+def test_a_machine_that_still_runs_does_not_get_the_new_keys(tmp_path: Path, leads: bool) -> None:
+    """It fetched them on a connection from before its removal, while it waited for its containers to stop."""
+    with Cluster(data_dir=tmp_path, options=["--preset", "local"]) as cluster:
+        wait_all_voting(cluster)
+        stolen = cluster.node(3)
+        slow = ["sh", "-c", "trap '' TERM; while :; do sleep 1; done"]
+        app = {"name": "slow", "image": "busybox", "command": slow, "mode": "global", "stop_grace_period": "3s"}
+        with cluster.client(3) as client:
+            client.post("/api/deploy", json=app).raise_for_status()
+            wait_until(lambda: client.get("/api/apps/slow").json()["data"]["running_replicas"] == 3, 60)
+        if leads:
+            assert cluster.cli(1, "cluster", "transfer-leader", stolen.name).returncode == 0
+        before = Identity.load(stolen.data_dir)
+        done = cluster.cli(1, "node", "rm", stolen.name, "--force", "--rotate-keys")
+        assert done.returncode == 0, done.stdout + done.stderr
+        stolen.wait()
+        kept, member = Identity.load(stolen.data_dir), Identity.load(cluster.node(1).data_dir)
+        assert (kept.member_keys, kept.keyring) == (before.member_keys, before.keyring)
+        assert member.member_key not in kept.member_keys
+        assert member.keyring != kept.keyring

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import trio
 from msgspec.structs import replace
+from nacl.exceptions import CryptoError
 
 from api.deps import KeyRoundRefused
 from consensus import sealed
@@ -162,3 +163,12 @@ async def test_of_two_rotations_at_once_the_second_is_refused(nodes: Cluster) ->
     outcome = (await proposer.propose(RotateMemberKey({before: b"newer"}, data_key))).outcome
     assert isinstance(outcome, Refusal)
     assert machine.state.cluster.ca_key_sealed == b"new"
+
+
+async def test_values_that_are_sealed_right_after_a_rotation_have_the_new_key(nodes: Cluster) -> None:
+    """A lock-out seals new secrets at once, before `run` has noticed the rotation. A removed node has the old key."""
+    _, _, _, first, _ = nodes
+    old = first.key
+    await first.rotation.rotate()
+    with pytest.raises(CryptoError):
+        unseal(first.keys.seal(b"the key of logins"), old)

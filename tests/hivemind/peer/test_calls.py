@@ -365,3 +365,18 @@ async def test_a_renewed_identity_is_used_without_dropping_connections(cluster: 
 
 def reasons(logs: Any) -> str:
     return "\n".join(str(entry.get("reason")) for entry in logs)
+
+
+async def test_a_removed_node_is_refused_also_on_a_connection_from_before(cluster: Any) -> None:
+    member, removed = cluster.channel("n1"), cluster.channel("n2")
+    reasons: dict[str, str] = {}
+    for channel in (member, removed):
+        channel.serve("echo", echo)
+        channel.refuse_removed(reasons.get)
+    await cluster.start(member, removed)
+    await removed.call("n1", "echo", None, timeout_s=5)
+    reasons["n2"] = "n2 was removed"
+    with pytest.raises(PeerRefusal, match="n2 was removed"):
+        await removed.call("n1", "echo", None, timeout_s=5)
+    assert removed.metrics().dialled == 1
+    assert (await removed.call("n2", "echo", None, timeout_s=5))["peer"] == "n2", "it may still call itself"
