@@ -15,6 +15,9 @@ from msgspec.structs import replace
 from consensus.model.namespace import short
 from consensus.model.wait import Wait, wait_in
 
+HOLDER = "_network"
+"""The name of the container that holds a replica's network. Users' names do not begin with an underscore."""
+
 
 class TaskState(enum.IntEnum):
     """The progress of a task. Within one run (`restart_count`), the number never decreases."""
@@ -154,6 +157,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         waits_for: why the task has no node although one fits, or why its container is not started although it is ready.
             `placement_message` or `status.message` says the same in words.
         containers: the statuses of the init containers and sidecars, by name. `status` is that of the main container.
+            `HOLDER` is among them while `status` does not have the address of the replica's network.
 
     No field may be added: see `TaskStatus`.
     """
@@ -185,6 +189,18 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def wanted(self) -> bool:
         return self.desired_state is DesiredState.RUNNING
+
+    @property
+    def addresses(self) -> tuple[str | None, str | None]:
+        """The IPv4 and IPv6 address of the replica's network, also while only init containers or sidecars run in it."""
+        status = self.containers.get(HOLDER, self.status)
+        return (None, None) if status.state.terminal else (status.ip_address, status.ip6_address)
+
+    @property
+    def awaits_address(self) -> bool:
+        """Whether a container of the task may start at any moment, or has started, at an address that is not known."""
+        may_run = (self.wanted and not self.ended and not self.status.final) or not self.status.state.terminal
+        return self.node_id is not None and may_run and self.addresses[0] is None
 
     @property
     def lacks_place(self) -> bool:

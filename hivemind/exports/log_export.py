@@ -23,7 +23,7 @@ from consensus.model.export import ExportStatus
 from consensus.model.namespace import short
 from consensus.model.observability_settings import LoggingSettings
 from consensus.model.setting import section_of
-from consensus.model.task import Task, TaskState, TaskStatus
+from consensus.model.task import HOLDER, Task, TaskState, TaskStatus
 from hivemind.exports.container_log import ContainerLog
 from hivemind.exports.courier import Courier
 from hivemind.exports.delivery import Delivery, TargetAway, TargetRefuses
@@ -150,7 +150,7 @@ class LogExport:
             for task in state.tasks_on_node(self._node_id):
                 if task.status.state < TaskState.STARTING:
                     continue
-                for name in ("", *task.containers):
+                for name in ("", *(name for name in task.containers if name != HOLDER)):
                     origin = self._origin(task, name)
                     present.add(origin.id)
                     if origin.id not in known:

@@ -26,7 +26,7 @@ from api.auth.passwords import Argon2Hasher
 from consensus.machine import Machine
 from consensus.model.network import OverlayMode
 from consensus.model.node import NodeFacts
-from consensus.model.task import Task
+from consensus.model.task import Task, TaskStatus
 from consensus.proposer import ClusterProposer
 from consensus.raft import RaftConfig, RaftNode
 from hivemind.api_server import upkeep
@@ -319,6 +319,7 @@ class Parts:
             bridge=BRIDGE,
             conditions=self.conditions,
             caught_up=self.cluster_view.caught_up,
+            unreported=lambda: self.agent.unreported,
             config=PacketRulesConfig(longest_adoption_s=config.offline_start_after_s),
         )
         dead = DeadNodes(membership)
@@ -364,6 +365,11 @@ class Parts:
             DataValues(machine, secret_values),
             remote=not core.engine_is_local,
         )
+
+        def note_status(task_id: str, status: TaskStatus) -> None:
+            packet_rules.note_report()
+            tracing.containers.note(task_id, status)
+
         self.agent = Agent(
             node_id=node_id,
             cluster_id=core.identity.cluster_id,
@@ -379,7 +385,7 @@ class Parts:
             conditions=self.conditions,
             images=self.images.pulls,
             data=self.data_delivery,
-            noted=tracing.containers.note,
+            noted=note_status,
             unseal=member_keys.unseal,
             urls=user_urls,
         )

@@ -14,6 +14,7 @@ from msgspec import Struct
 from consensus.model.network_policy import Direction, NetworkPolicy, Peer
 from consensus.model.task import Task
 from consensus.state import State
+from runtime.network.dns.addresses import parsed_subnet
 from runtime.network.nft.filter import ContainerAddresses
 from runtime.network.nft.literals import parse_range
 from runtime.network.routes import Backend, Frontend, ServiceAddress
@@ -106,14 +107,14 @@ class PolicyCheck:
         if not state.network_policies:
             return True
         if self._indexed.tasks is not state.tasks:
-            self._by_address = {t.status.ip_address: t for t in state.tasks.values() if t.status.ip_address is not None}
+            self._by_address = {address: task for task in state.tasks.values() if (address := task.addresses[0])}
         if self._indexed.network_policies is not state.network_policies:
             self._policies = [policy.everywhere for policy in state.network_policies.values()]
         self._indexed, policies = state, self._policies
         source, protocol, port = self._by_address.get(client), frontend.protocol, backend.container_port
-        if source is not None and not _is_permitted(
-            state, policies, "egress", source, (target, backend.address), protocol, port
-        ):
+        sources = self._list_starting(state, client) if source is None else [source]
+        remote = target, backend.address
+        if not all(_is_permitted(state, policies, "egress", each, remote, protocol, port) for each in sources):
             return False
         return target is None or _is_permitted(state, policies, "ingress", target, (source, client), protocol, port)
 
@@ -125,13 +126,21 @@ class PolicyCheck:
         other = None if target is None else state.isolation_of(state.spec_of(target))
         if target is not None and other is None:
             return True
-        source = next(
-            (t for t in state.tasks_on_node(self._node_id) if t.status.ip_address == client and not t.ended), None
-        )
-        own = None if source is None else state.isolation_of(state.spec_of(source))
+        source = next((task for task in state.tasks_on_node(self._node_id) if task.addresses[0] == client), None)
+        sources = self._list_starting(state, client) if source is None else [source]
+        possible = [own for task in sources if (own := state.isolation_of(state.spec_of(task))) is not None]
         if other is None:
-            return own is None or not own.internal
-        return other.admits is None if own is None else own.may_connect(other)
+            return not any(own.internal for own in possible)
+        if other.admits is not None and (source is None or not possible):
+            return False
+        return all(own.may_connect(other) for own in possible)
+
+    def _list_starting(self, state: State, client: str) -> list[Task]:
+        """The tasks of this node whose containers may have the unknown address `client`."""
+        node = state.nodes.get(self._node_id)
+        if node is None or node.subnet is None or ipaddress.ip_address(client) not in parsed_subnet(node.subnet):
+            return []
+        return [task for task in state.tasks_on_node(self._node_id) if task.awaits_address]
 
     def _is_this_node(self, state: State, client: str) -> bool:
         node = state.nodes.get(self._node_id)

@@ -18,12 +18,12 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.task import DesiredState, TaskState, TaskStatus
+from consensus.model.task import HOLDER, DesiredState, Health, TaskState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.health.checkup import adopted_verdict
 from runtime.tasks.inputs import Desired
-from runtime.tasks.side_specs import HOLDER, side_specs
+from runtime.tasks.side_specs import side_specs
 from runtime.volumes.uses import ALIVE
 
 MAIN = ""
@@ -125,7 +125,7 @@ class Replica:
             task,
             id=self.id_of(name),
             desired_state=max(task.desired_state, ends),
-            status=task.containers.get(name, TaskStatus()),
+            status=TaskStatus() if name == HOLDER else task.containers.get(name, TaskStatus()),
             run="",
             waits_for=None,
             containers={},
@@ -194,7 +194,8 @@ class Replica:
     def statuses(self, members: Members) -> dict[str, TaskStatus]:
         """The statuses of the init containers and sidecars, for the cluster. The addresses are those of the replica.
 
-        While the replica is cut off, the holder is among them, so that the replica gets no requests.
+        While the replica is cut off, the holder is among them, so that the replica gets no requests. It is also
+        there while the main container does not run: packet rules and names need the address for the other containers.
         """
         known = self.desired.task.containers
         statuses = {name: members[name].status if name in members else known.get(name) for name in self.specs}
@@ -203,8 +204,12 @@ class Replica:
             for name, status in statuses.items()
             if name != HOLDER and status is not None
         }
+        holder = members[HOLDER].container if _present_network(members) is not None else None
+        network = TaskStatus() if holder is None else TaskStatus(ip_address=holder.address, ip6_address=holder.address6)
         if self.is_cut_off(members):
-            reported[HOLDER] = TaskStatus(state=TaskState.STARTING)
+            reported[HOLDER] = replace(network, state=TaskState.STARTING)
+        elif network.ip_address is not None and MAIN in members and not _has_address(members[MAIN].status):
+            reported[HOLDER] = replace(network, state=TaskState.RUNNING, health=Health.HEALTHY)
         return reported
 
     def _awaited(self, name: str, members: Members) -> Awaited:
@@ -245,6 +250,10 @@ def _present_network(members: Members) -> Network | None:
     if holder is None or holder.status != "running" or holder.started_at_s is None:
         return None
     return Network(holder.engine_id, holder.started_at_s, holder.address or "")
+
+
+def _has_address(status: TaskStatus) -> bool:
+    return status.ip_address is not None and not status.state.terminal
 
 
 def _alive(member: Member) -> bool:

@@ -14,10 +14,9 @@ from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import ScratchMount
 from consensus.model.restart import RestartPolicy
 from consensus.model.side_container import SETTINGS, SideContainer
+from consensus.model.task import HOLDER
 from runtime.engine.base import HOLDER_IMAGE
 
-HOLDER = "_network"
-"""The name of the container that holds the network. Users' names do not begin with an underscore."""
 _OF_NETWORK = (
     "name",
     "namespace",

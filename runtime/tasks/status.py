@@ -61,9 +61,10 @@ def started(
 def interrupted(status: TaskStatus) -> TaskStatus:
     """The status of a task whose container stopped with its engine or machine. The run continues when it is restarted.
 
-    The unknown health keeps requests away until then.
+    The unknown health keeps requests away until then. The engine may give the addresses to other containers.
     """
-    return replace(status, health=Health.UNKNOWN, service_health=None, message=INTERRUPTED)
+    stopped = replace(status, ip_address=None, ip6_address=None)
+    return replace(stopped, health=Health.UNKNOWN, service_health=None, message=INTERRUPTED)
 
 
 def is_interrupted(status: TaskStatus) -> bool:

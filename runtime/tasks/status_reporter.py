@@ -13,7 +13,7 @@ from consensus.commands import ReportTasks, TaskReport
 from consensus.errors import ConsensusError
 from consensus.features import FIELDS_SINCE
 from consensus.machine import Machine
-from consensus.model.task import TaskState, TaskStatus
+from consensus.model.task import HOLDER, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter
 from consensus.outcomes import Refusal
 from consensus.proposer import Proposer
@@ -84,7 +84,13 @@ class StatusReporter:
         if self._noted is not None:
             self._noted(task_id, status)
         self._reports[task_id] = TaskReport(task_id, status, waits_for, dict(containers or {}))
-        self._send_in(self._batch_s if self._is_urgent(task_id, status) else self._progress_batch_s)
+        is_urgent = self._is_urgent(task_id, status) or self._has_new_network(task_id, containers or {})
+        self._send_in(self._batch_s if is_urgent else self._progress_batch_s)
+
+    def _has_new_network(self, task_id: str, containers: Mapping[str, TaskStatus]) -> bool:
+        """Whether init containers are about to start. They get no names until the cluster knows their address."""
+        task = self._machine.state.tasks.get(task_id)
+        return HOLDER in containers and task is not None and task.addresses[0] != containers[HOLDER].ip_address
 
     def _is_urgent(self, task_id: str, status: TaskStatus) -> bool:
         if status.state in _STARTING:

@@ -10,11 +10,10 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import ScratchMount
 from consensus.model.side_container import SideContainer
-from consensus.model.task import Task
+from consensus.model.task import HOLDER, Task
 from runtime import labels
 from runtime.agent import Agent
 from runtime.engine.errors import ContainerNotRunning
-from runtime.tasks.side_specs import HOLDER
 from tests.runtime.local_cluster import NODE
 from tests.runtime.place import Place, running
 from tests.support.images import BUSYBOX_IMAGE

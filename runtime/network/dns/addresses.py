@@ -36,7 +36,7 @@ def task_at(state: State, address: str) -> Task | None:
     for node in state.nodes.values():
         if any(parsed in parsed_subnet(subnet) for subnet in (node.subnet, node.subnet6) if subnet):
             for task in state.tasks_on_node(node.id):
-                if address in (task.status.ip_address, task.status.ip6_address) and not task.ended:
+                if address in task.addresses:
                     return task
     return None
 

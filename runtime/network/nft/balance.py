@@ -252,9 +252,12 @@ def _source_rules(overlay: LocalOverlay) -> tuple[tuple[Expression, ...], ...]:
     # An unfiltered bridge would carry the answers of a local backend past the rule that restores the virtual address.
     within_node = (match.TRANSLATED, match.equal(match.SOURCE, match.network(overlay.subnet)))
     to_local = match.equal(match.TARGET, match.network(overlay.subnet))
+    # Other nodes then check this node's containers, and cannot see that a connection came through a published port.
+    is_published = match.unequal(match.ORIGINAL_TARGET, match.network(overlay.service_range))
+    unfiltered = ((*within_node, to_local, match.MASQUERADE), (*within_node, is_published, *to_other_nodes))
     return (
         hairpin,
-        *(() if overlay.is_bridge_filtered else ((*within_node, to_local, match.MASQUERADE),)),
+        *(() if overlay.is_bridge_filtered else unfiltered),
         *from_excluded,
         *from_this_machine,
         (match.TRANSLATED, *from_outside, *to_other_nodes),

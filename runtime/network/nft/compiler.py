@@ -6,9 +6,11 @@ from collections.abc import Collection, Iterable, Mapping, Set
 
 from msgspec.structs import replace
 
+from consensus.commands import TaskReport
 from consensus.model.network import IPV6 as IPV6_CAPABILITY
 from consensus.model.network import Network, OverlayMode
 from consensus.model.published_port import PublishedPort
+from consensus.model.task import Task
 from consensus.state import State
 from consensus.steps import Steps, finished, pieces
 from runtime.network.frontends import PortGroup
@@ -62,6 +64,18 @@ def local_subnet6(state: State, node_id: str) -> LocalSubnet | None:
     return LocalSubnet(IPV6, own, gateways)
 
 
+def _observe_tasks(state: State, unreported: Mapping[str, TaskReport]) -> dict[str, Task]:
+    """The tasks with their reports, by id, as far as these have news about addresses."""
+    observed = {}
+    for task_id, report in unreported.items():
+        stored = state.tasks.get(task_id)
+        if stored is not None and report.status.follows(stored.status):
+            task = replace(stored, status=report.status, containers=report.containers)
+            if (task.addresses, task.awaits_address) != (stored.addresses, stored.awaits_address):
+                observed[task_id] = task
+    return observed
+
+
 class Compiler:
     """
     Attributes:
@@ -90,6 +104,7 @@ class Compiler:
         self._local_addresses: dict[str, frozenset[str]] = {}
         self._hairpins = balance.hairpins(())
         self._policy_rules, self._policy_rules6 = Ruleset(), _NO_IPV6
+        self._observed: dict[str, Task] = {}
         self._members = Members()
         self._checked_networks: list[CheckedNetwork] = []
         self._network_rules: dict[Family, Ruleset] = {}
@@ -104,9 +119,10 @@ class Compiler:
         proxied: Mapping[Frontend, int],
         taken: Set[PublishedPort] = frozenset(),
         own_networks: Iterable[OwnNetwork] = (),
+        unreported: Mapping[str, TaskReport] | None = None,
     ) -> Ruleset | None:
         """Takes all steps of `update_in_steps` at once."""
-        return finished(self.update_in_steps(state, touched_apps, proxied, taken, own_networks))
+        return finished(self.update_in_steps(state, touched_apps, proxied, taken, own_networks, unreported))
 
     def update_in_steps(
         self,
@@ -115,6 +131,7 @@ class Compiler:
         proxied: Mapping[Frontend, int],
         taken: Set[PublishedPort] = frozenset(),
         own_networks: Iterable[OwnNetwork] = (),
+        unreported: Mapping[str, TaskReport] | None = None,
     ) -> Steps[Ruleset | None]:
         """Brings the rulesets up to date and returns `ruleset`.
 
@@ -123,6 +140,8 @@ class Compiler:
             proxied: the port on this node's gateway address where the user-space proxy serves a frontend.
             taken: published ports that another program holds on this node.
             own_networks: the networks of this machine, which may lie within the overlay's ranges.
+            unreported: by task id, this node's reports that are not in `state` yet. Networks and policies follow them,
+                so that a new container does not wait for a leader.
         """
         overlay = local_overlay(state, self._node_id)
         if overlay is None:
@@ -153,11 +172,18 @@ class Compiler:
             rules = [self._group_rules[group] for group in sorted(self._group_rules, key=balance.chain_name)]
             self._base_chains = balance.base_chains(overlay, rules)
         self._update_hairpins(state, overlay, touched)
+        previously_observed, self._observed = self._observed, _observe_tasks(state, unreported or {})
         self._update_networks(state, overlay, written | state.task_owners if overlay_changed else written)
-        if overlay_changed or any(getattr(state, name) is not getattr(previous_state, name) for name in _POLICY_INPUTS):
+        has_new_rows = any(getattr(state, name) is not getattr(previous_state, name) for name in _POLICY_INPUTS)
+        if overlay_changed or has_new_rows or previously_observed != self._observed:
             self._update_policies(state, overlay)
         self.ruleset, self.ruleset6 = self._assemble(), self._assemble6()
         return self.ruleset
+
+    @property
+    def restricts(self) -> bool:
+        """Whether the rules enforce any network or policy."""
+        return bool(self._policy_rules.chains) or any(rules.chains for rules in self._network_rules.values())
 
     def take_changed_udp(self) -> tuple[LocalOverlay | None, dict[Frontend, Set[Endpoint]]]:
         """The overlay, and the UDP frontends that lost a backend since the last call, with their current backends."""
@@ -240,10 +266,12 @@ class Compiler:
         # Without policies no addresses are needed, and collecting them visits all tasks.
         tasks = state if policies else State()
         subnet = LocalSubnet(IPV4, overlay.subnet, overlay.node_addresses)
-        self._policy_rules = policy_rules(policies, ContainerAddresses(tasks), subnet)
+        self._policy_rules = policy_rules(policies, ContainerAddresses(tasks, IPV4, self._observed), subnet)
         subnet6 = local_subnet6(state, overlay.node_id)
         self._policy_rules6 = (
-            _NO_IPV6 if subnet6 is None else policy_rules(policies, ContainerAddresses(tasks, IPV6), subnet6)
+            _NO_IPV6
+            if subnet6 is None
+            else policy_rules(policies, ContainerAddresses(tasks, IPV6, self._observed), subnet6)
         )
 
     def _update_networks(self, state: State, overlay: LocalOverlay, touched: Collection[str]) -> None:
@@ -251,7 +279,7 @@ class Compiler:
         checked = [CheckedNetwork(IPV4, overlay.subnet, overlay.node_addresses, overlay.ranges, overlay.service_range)]
         if own6 is not None and cluster is not None:
             checked.append(CheckedNetwork(IPV6, own6.subnet, own6.node_addresses, cluster.network.ranges6))
-        if not self._members.update(state, touched) and checked == self._checked_networks:
+        if not self._members.update(state, touched, self._observed) and checked == self._checked_networks:
             return
         self._checked_networks = checked
         self._network_rules = {network.family: self._members.rules(network) for network in checked}

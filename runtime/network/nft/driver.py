@@ -1,20 +1,21 @@
 """Keeps the kernel's tables up to date with this node's copy of the State.
 
 Each change is one transaction that contains only the differences. Other programs may flush the tables. So the driver
-checks them regularly, and replaces them as a whole if chains or rules are missing. Containers that depend on
-the rules start only while these are in the kernel and a probe has shown that they apply.
+checks them regularly, and replaces them as a whole if chains, rules or elements are missing. Containers that
+depend on the rules start only while these are in the kernel and a probe has shown that they apply.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Set
+from collections.abc import Awaitable, Callable, Mapping, Set
 from itertools import islice
 
 import structlog
 import trio
 from msgspec import Struct
 
+from consensus.commands import TaskReport
 from consensus.isolation_needs import needs_isolation
 from consensus.machine import Machine
 from consensus.model.node import ConditionKind
@@ -67,6 +68,7 @@ class PacketRules:
         bridge: the name of the containers' bridge.
         caught_up: returns when this node's replica of the state is up to date.
         conditions: gets the condition `no_isolation` while there is a `problem`.
+        unreported: returns this node's reports that the cluster has not accepted yet, by task id; see `note_report`.
 
     Attributes:
         problem: why the kernel's rules are not up to date or not effective; None if they are.
@@ -83,6 +85,7 @@ class PacketRules:
         bridge: str,
         caught_up: Callable[[], Awaitable[None]],
         conditions: NodeConditions | None = None,
+        unreported: Callable[[], Mapping[str, TaskReport]] = dict,
         nft: Nft | None = None,
         config: PacketRulesConfig | None = None,
     ) -> None:
@@ -94,6 +97,7 @@ class PacketRules:
         self._next_round = trio.Event()
         self._is_awaited = False
         self._caught_up = caught_up
+        self._unreported = unreported
         self._nft = nft or Nft()
         self._config = config or PacketRulesConfig()
         self._node_id = node_id
@@ -134,6 +138,11 @@ class PacketRules:
                 return
         reason = self.problem or "its packet rules are not loaded yet"
         raise NetworkNotReady(f"not started, because node {self._node_id} cannot isolate it: {reason}")
+
+    def note_report(self) -> None:
+        """Notes that `unreported` has a new report, which may have the address of a container that has just started."""
+        if self._compiler.restricts:
+            self._changed.set()
 
     async def enforced_changed(self) -> None:
         """Waits until `enforced` changes."""
@@ -264,7 +273,7 @@ class PacketRules:
             self._changed.set()
 
     async def _check_tables(self) -> None:
-        """Reads the counters, and marks the tables for replacement if their chains are not as expected."""
+        """Reads the counters, and marks the tables for replacement if chains or sets are not as expected."""
         if self._in_kernel is None:
             return
         try:
@@ -272,23 +281,41 @@ class PacketRules:
             generation = await self._nft.generation()
             if generation == self._seen_generation:
                 return
-            actual, rules = await self._nft.chains(), await self._nft.count_rules()
+            is_complete = await self._has_all_rules() and await self._has_all_elements()
         except NftError as error:
             self._set_problem(str(error))
             self._in_kernel = self._in_kernel6 = None
             return
+        if is_complete:
+            self._seen_generation = generation
+        else:
+            self._in_kernel = self._in_kernel6 = None
+
+    def _list_loaded(self) -> list[Ruleset]:
+        return [ruleset for ruleset in (self._in_kernel, self._in_kernel6) if ruleset is not None]
+
+    async def _has_all_rules(self) -> bool:
+        actual, rules = await self._nft.chains(), await self._nft.count_rules()
         expected = {
             (ruleset.family.table, name): len(chain.rules)
-            for ruleset in (self._in_kernel, self._in_kernel6)
-            if ruleset is not None
+            for ruleset in self._list_loaded()
             for name, chain in ruleset.chains.items()
         }
         # `nft flush table` leaves the chains, without their rules.
-        if {chain: rules.get(chain, 0) for chain in actual} != expected:
-            log.warning("packet_rules_were_changed", missing=len(expected.keys() - actual))
-            self._in_kernel = self._in_kernel6 = None
-        else:
-            self._seen_generation = generation
+        if {chain: rules.get(chain, 0) for chain in actual} == expected:
+            return True
+        log.warning("packet_rules_were_changed", missing=len(expected.keys() - actual))
+        return False
+
+    async def _has_all_elements(self) -> bool:
+        for ruleset in self._list_loaded():
+            expected = {name: len(each.elements) for name, each in ruleset.sets.items() if each.elements}
+            actual = await self._nft.count_elements(ruleset.family, expected.keys())
+            # The kernel stores a range as up to two elements.
+            if incomplete := [name for name, count in expected.items() if actual[name] < count]:
+                log.warning("packet_rules_were_changed", incomplete_sets=len(incomplete))
+                return False
+        return True
 
     async def _read_counters(self) -> None:
         packets: Counter[str] = Counter()
@@ -306,8 +333,10 @@ class PacketRules:
         touched, self._touched_apps = self._touched_apps, set()
         state = self._machine.state
         proxied, taken = dict(self._mesh.proxied), self._mesh.taken
+        unreported = dict(self._unreported())
         try:
-            wanted = await run_paced(self._compiler.update_in_steps(state, touched, proxied, taken, self._own_networks))
+            steps = self._compiler.update_in_steps(state, touched, proxied, taken, self._own_networks, unreported)
+            wanted = await run_paced(steps)
         except BaseException:
             self._touched_apps |= touched
             raise

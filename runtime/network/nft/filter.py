@@ -8,7 +8,7 @@ other nodes without a check.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
@@ -28,24 +28,32 @@ _NODES, _CONTAINERS = "nodes", "containers"
 
 
 class ContainerAddresses:
-    """The addresses of all containers in one family, and which of them selectors are about."""
+    """The addresses of all containers in one family, and which of them selectors are about.
 
-    def __init__(self, state: State, family: Family = IPV4) -> None:
+    Args:
+        observed: by id, the tasks that this node knows better than `state` does.
+    """
+
+    def __init__(self, state: State, family: Family = IPV4, observed: Mapping[str, Task] | None = None) -> None:
         self._state = state
         # By app and revision, whose tasks all have the same labels.
         self._tasks: dict[tuple[str, int], Task] = {}
         self._addresses: dict[tuple[str, int], list[str]] = {}
-        for task in state.tasks.values():
-            status = task.status
-            address = status.ip_address if family is IPV4 else status.ip6_address
-            if address is None or status.state.terminal:
+        for stored in state.tasks.values():
+            task = observed.get(stored.id, stored) if observed else stored
+            address = task.addresses[family is not IPV4]
+            if address is None and not task.awaits_address:
                 continue
             spec = task.app, task.revision
             if state.specs[spec].network_mode == "host":
                 # The address is the node's own. Policies are about containers.
                 continue
             self._tasks.setdefault(spec, task)
-            self._addresses.setdefault(spec, []).append(address)
+            self._addresses.setdefault(spec, []).extend(() if address is None else (address,))
+
+    def has_any(self, selector: Selector) -> bool:
+        """Whether the selector is about a container that runs or is about to start."""
+        return any(self._state.selects(selector, task) for task in self._tasks.values())
 
     def selected_by(self, selector: Selector) -> list[str]:
         selected = (spec for spec, task in self._tasks.items() if self._state.selects(selector, task))
@@ -98,7 +106,7 @@ def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresse
     sets: dict[str, NamedSet] = {_NODES: set_of(sorted(local.node_addresses), family)}
     chains: dict[str, Chain] = {}
     closed: dict[Direction, set[str]] = {"ingress": set(), "egress": set()}
-    is_egress_limited = False
+    limited: set[Direction] = set()
     directions: tuple[tuple[Direction, Expression, Expression], ...] = (
         ("ingress", match.target(family), match.source(family)),
         ("egress", match.source(family), match.target(family)),
@@ -112,7 +120,8 @@ def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresse
             selected = addresses.selected_by(policy.selector)
             closed[direction] |= set(selected)
             allows_all = any(not (rule.ports or rule.peers) for rule in policy.rules(direction))
-            is_egress_limited |= direction == "egress" and bool(selected) and not allows_all
+            if not allows_all and (selected or addresses.has_any(policy.selector)):
+                limited.add(direction)
             name = f"{PolicyId(policy.name).short}_selected"
             sets[name] = set_of(selected, family)
             is_selected = match.equal(own, f"@{name}")
@@ -128,12 +137,15 @@ def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresse
         chains[direction] = Chain((*allowing, *dropping, (match.DROP,)))
         sets[f"closed_{direction}"] = set_of(sorted(closed[direction]), family)
     sets[_CONTAINERS] = set_of(addresses.all, family)
-    chains["forward"] = _forward(local, is_egress_limited=is_egress_limited)
+    chains["forward"] = _forward(local, limited)
     return Ruleset(sets, chains, frozenset(_counters(policies)), family)
 
 
-def _forward(local: LocalSubnet, *, is_egress_limited: bool) -> Chain:
-    """Sends new connections of closed containers through the chains of their directions."""
+def _forward(local: LocalSubnet, limited: set[Direction]) -> Chain:
+    """Sends new connections of closed containers through the chains of their directions.
+
+    `limited`: the directions in which a policy closes some container.
+    """
     source, target = match.source(local.family), match.target(local.family)
     rules: list[tuple[Expression, ...]] = [
         *([] if local.family is IPV4 else [(match.NEIGHBOUR_DISCOVERY, match.ACCEPT)]),
@@ -143,14 +155,11 @@ def _forward(local: LocalSubnet, *, is_egress_limited: bool) -> Chain:
         (match.equal(source, "@closed_egress"), match.jump("egress")),
         (match.equal(target, "@closed_ingress"), match.jump("ingress")),
     ]
-    if is_egress_limited:
-        # The cluster learns a container's address shortly after its start. Until then any policy might select it.
-        unknown_containers = (
-            match.equal(source, match.network(local.subnet)),
-            match.unequal(source, f"@{_CONTAINERS}"),
-            match.DROP,
-        )
-        rules.append(unknown_containers)
+    for direction in sorted(limited):
+        # The node learns a container's address shortly after its start. Until then any policy might select it.
+        own = source if direction == "egress" else target
+        is_local = match.equal(own, match.network(local.subnet))
+        rules.append((is_local, match.unequal(own, f"@{_CONTAINERS}"), match.unequal(own, f"@{_NODES}"), match.DROP))
     return Chain(tuple(rules), Hook("filter", "forward", _BEFORE_DOCKER))
 
 

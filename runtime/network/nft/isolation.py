@@ -3,6 +3,10 @@
 The node of the client checks each connection when its backend is known. The chain is of type nat, which only the first
 packet of a connection passes. Each group has a set with the addresses of its members, and each combination of groups
 that containers admit has a chain. So the rules grow with the networks, and a container is one element of a few sets.
+
+The engine chooses a container's address when it starts the container. So while a restricted task has no address, all
+nodes treat the unknown addresses of its node's subnet as restricted. The node of the server checks a connection, too,
+if the client's node cannot: that node has no working rules, or the cluster does not know the server's address yet.
 """
 
 from __future__ import annotations
@@ -14,6 +18,7 @@ from msgspec import Struct
 
 from consensus.model.app import App
 from consensus.model.isolation import Isolation
+from consensus.model.node import ConditionKind
 from consensus.model.task import Task
 from consensus.state import State
 from runtime.network.nft import literals, match
@@ -22,6 +27,10 @@ from runtime.supervision.containment import Units
 
 _CHECKS, _MEMBERS, _INTERNAL, _CONFINED = "networks", "isolated", "internal", "confined"
 _NODES = "node_addresses"
+_KNOWN, _UNREPORTED = "known_addresses", "unreported"
+_STARTS_PROTECTED, _STARTS_INTERNAL, _STARTS_CONFINED = "starts_protected", "starts_internal", "starts_confined"
+_UNFILTERED = "unfiltered"
+"""These four sets have subnets of nodes, each as its first address: changes of ranges would need the nft command."""
 _CACHED = 16384
 """Names and chains that are kept, because all rules are made again when a container starts."""
 _BEFORE_MASQUERADE = 80
@@ -48,20 +57,35 @@ class Network(Struct, frozen=True):
 
 
 class _Member(Struct, frozen=True):
-    """A container: its addresses by family, as far as it has any yet."""
+    """A container: its addresses by family, as far as it has any yet.
+
+    Attributes:
+        starts_on: the node on which it may get an address at any moment; None if it has one, or will not run.
+        is_unreported: whether only this node knows the addresses.
+    """
 
     addresses: Mapping[Family, str]
     isolation: Isolation
+    starts_on: str | None = None
+    is_unreported: bool = False
+
+
+class _Surroundings(Struct, frozen=True):
+    """What the rules need to know besides the members.
+
+    Attributes:
+        subnets: by node id, the IPv4 and IPv6 subnet of the nodes that start restricted containers or cannot isolate.
+        unfiltered: the ids of the nodes that cannot isolate.
+        known: the IPv4 and IPv6 address of each container on the nodes that start restricted containers.
+    """
+
+    subnets: Mapping[str, tuple[str | None, str | None]] = {}
+    unfiltered: frozenset[str] = frozenset()
+    known: frozenset[tuple[str | None, str | None]] = frozenset()
 
 
 _CLOSED = Isolation(frozenset(), admits=frozenset(), internal=True, confined=True)
 """For containers whose networks are unknown after an error: they must not be more open than they should be."""
-
-
-def _find_addresses(task: Task) -> dict[Family, str]:
-    status = task.status
-    given = () if status.state.terminal else ((IPV4, status.ip_address), (IPV6, status.ip6_address))
-    return {family: address for family, address in given if address}
 
 
 def _restricts(state: State, app: App) -> bool:
@@ -77,10 +101,47 @@ class Members:
         self._apps = Units("app")
         self._admitted: set[str] = set()
         """All groups that containers have ever admitted."""
+        self._observed: Mapping[str, Task] = {}
+        self._starting: set[str] = set()
+        """The nodes on which restricted containers may get an address at any moment."""
+        self._surroundings = _Surroundings()
 
-    def update(self, state: State, touched_apps: Collection[str]) -> bool:
-        """Brings the members up to date, and returns whether they differ. `touched_apps`: see `Compiler.update`."""
-        touched_apps = {*touched_apps, *self._apps.failed}
+    def update(self, state: State, touched_apps: Collection[str], observed: Mapping[str, Task]) -> bool:
+        """Brings the members up to date, and returns whether their rules may differ.
+
+        Args:
+            touched_apps: see `Compiler.update`.
+            observed: by id, the tasks that this node knows better than `state` does.
+        """
+        observed_apps = {task.app for task in (*self._observed.values(), *observed.values())}
+        self._observed = observed
+        has_changed = self._update_members(state, {*touched_apps, *observed_apps, *self._apps.failed})
+        if has_changed:
+            self._starting = {each.starts_on for each in self._all() if each.starts_on and each.isolation.restricts}
+        before, self._surroundings = self._surroundings, self._find_surroundings(state)
+        return has_changed or before != self._surroundings
+
+    def _find_surroundings(self, state: State) -> _Surroundings:
+        nodes = [node for node in state.nodes.values() if node.filters_packets]
+        unfiltered = frozenset(node.id for node in nodes if node.condition(ConditionKind.NO_ISOLATION))
+        listed = unfiltered | self._starting
+        tasks = (task for node_id in self._starting for task in state.tasks_on_node(node_id))
+        return _Surroundings(
+            subnets={node.id: (node.subnet, node.subnet6) for node in nodes if node.id in listed},
+            unfiltered=unfiltered,
+            known=frozenset(self._observed.get(task.id, task).addresses for task in tasks),
+        )
+
+    def _describe(self, stored: Task, isolation: Isolation) -> _Member:
+        task = self._observed.get(stored.id, stored)
+        return _Member(
+            {family: address for family, address in zip((IPV4, IPV6), task.addresses, strict=True) if address},
+            isolation,
+            starts_on=task.node_id if task.awaits_address else None,
+            is_unreported=task is not stored and task.addresses != stored.addresses,
+        )
+
+    def _update_members(self, state: State, touched_apps: Collection[str]) -> bool:
         if not self._update(state, touched_apps):
             return False
         admitted = {
@@ -101,7 +162,7 @@ class Members:
             with self._apps.guard(app):
                 members = list(self._members(state, app)) if self._may_matter(state, app) else []
             if app in self._apps.failed:
-                members = [_Member(_find_addresses(task), _CLOSED) for task in state.tasks_of_app(app)]
+                members = [self._describe(task, _CLOSED) for task in state.tasks_of_app(app)]
             if members != self._by_app.get(app, []):
                 has_changed = True
                 self._by_app[app] = members
@@ -122,14 +183,14 @@ class Members:
     def _members(self, state: State, app: str) -> Iterator[_Member]:
         isolations: dict[int, Isolation | None] = {}
         for task in state.tasks_of_app(app):
-            if task.ended:
+            if task.ended and task.addresses[0] is None:
                 continue
             if task.revision not in isolations:
                 isolations[task.revision] = state.isolation_of(state.specs[task.app, task.revision])
             isolation = isolations[task.revision]
             if isolation is None or not (isolation.restricts or isolation.joins & self._admitted):
                 continue
-            yield _Member(_find_addresses(task), isolation)
+            yield self._describe(task, isolation)
 
     def _all(self) -> Iterator[_Member]:
         for members in self._by_app.values():
@@ -164,15 +225,36 @@ class Members:
                 _NODES: set_of(sorted(network.node_addresses), family),
                 _INTERNAL: set_of(internal, family),
                 _CONFINED: set_of(confined, family),
+                **self._list_exceptions(network, members),
                 **{_name("in", frozenset((group,))): set_of(addresses, family) for group, addresses in groups.items()},
             },
             chains={_CHECKS: _checks(network), **{name: _admitting(admits, family) for admits, name in chains.items()}},
             family=family,
         )
 
+    def _list_exceptions(self, network: Network, members: Collection[_Member]) -> dict[str, NamedSet]:
+        """The sets about containers that are starting, and about nodes that cannot isolate."""
+        family, around, index = network.family, self._surroundings, int(network.family is not IPV4)
+
+        def list_subnets(node_ids: Iterable[str]) -> NamedSet:
+            subnets = (around.subnets[node_id][index] for node_id in node_ids if node_id in around.subnets)
+            return set_of((subnet.partition("/")[0] for subnet in subnets if subnet), family)
+
+        starting = [(member.starts_on, member.isolation) for member in members if member.starts_on is not None]
+        known = (address for addresses in around.known if (address := addresses[index]))
+        unreported = (each.addresses[family] for each in members if each.is_unreported and family in each.addresses)
+        return {
+            _STARTS_PROTECTED: list_subnets(node_id for node_id, own in starting if own.admits is not None),
+            _STARTS_INTERNAL: list_subnets(node_id for node_id, own in starting if own.internal),
+            _STARTS_CONFINED: list_subnets(node_id for node_id, own in starting if own.confined),
+            _UNFILTERED: list_subnets(around.unfiltered),
+            _KNOWN: set_of((*known, *network.node_addresses), family),
+            _UNREPORTED: set_of(unreported, family),
+        }
+
 
 def _checks(network: Network) -> Chain:
-    """Checks connections of this node's containers. Other nodes have checked those of theirs."""
+    """Checks connections of this node's containers, and those that other nodes could not check."""
     source, target = match.source(network.family), match.target(network.family)
     outside = [match.unequal(target, match.network(range_)) for range_ in network.ranges]
     published: list[tuple[Expression, ...]] = []
@@ -182,18 +264,31 @@ def _checks(network: Network) -> Chain:
         published.append((match.TRANSLATED, is_published))
     # The engine's other networks have the containers of builds and pipelines, which are in no group.
     foreign = (_FROM_A_BRIDGE, *(match.unequal(source, match.network(range_)) for range_ in network.ranges))
+
+    def is_unknown(address: Expression, starts: str) -> tuple[Expression, ...]:
+        """Matches an address that may be that of a container which starts on a node in the set `starts`."""
+        return match.equal(match.subnet_of(address, network.subnet), f"@{starts}"), match.unequal(address, f"@{_KNOWN}")
+
+    from_containers = [match.equal(source, match.network(range_)) for range_ in network.ranges]
+    to_containers = [match.equal(target, match.network(range_)) for range_ in network.ranges]
+    is_remote = match.unequal(source, match.network(network.subnet))
+    is_unreported = match.equal(target, f"@{_UNREPORTED}")
     rules: list[tuple[Expression, ...]] = [
         *((*foreign, *conditions, match.ACCEPT) for conditions in published),
         (*foreign, match.goto_by(target, _MEMBERS)),
-        (match.unequal(source, match.network(network.subnet)), match.ACCEPT),
+        (*foreign, *is_unknown(target, _STARTS_PROTECTED), match.DROP),
         (match.equal(source, f"@{_NODES}"), match.ACCEPT),
+        *((each, *is_unknown(target, _STARTS_PROTECTED), match.DROP) for each in from_containers),
+        *((each, is_remote, is_unreported, match.goto_by(target, _MEMBERS)) for each in from_containers),
+        (is_remote, match.unequal(match.subnet_of(source, network.subnet), f"@{_UNFILTERED}"), match.ACCEPT),
         *match.accept_name_queries(network.family, _NODES),
         (match.equal(source, f"@{_INTERNAL}"), *outside, match.DROP),
+        (*is_unknown(source, _STARTS_INTERNAL), *outside, match.DROP),
         *((*conditions, match.ACCEPT) for conditions in published),
         (match.goto_by(target, _MEMBERS),),
+        *((match.equal(source, f"@{_CONFINED}"), each, match.DROP) for each in to_containers),
+        *((*is_unknown(source, _STARTS_CONFINED), each, match.DROP) for each in to_containers),
     ]
-    is_confined = match.equal(source, f"@{_CONFINED}")
-    rules += [(is_confined, match.equal(target, match.network(range_)), match.DROP) for range_ in network.ranges]
     return Chain(tuple(rules), Hook("nat", "postrouting", _BEFORE_MASQUERADE))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from typing import Any
 
 from runtime.network.nft.ruleset import IPV4, Expression, Family
@@ -55,6 +56,11 @@ def unequal(left: Expression, right: Any) -> Expression:
 def network(text: str) -> Expression:
     address, _, length = text.partition("/")
     return {"prefix": {"addr": address, "len": int(length)}}
+
+
+def subnet_of(address: Expression, subnet: str) -> Expression:
+    """The first address of the subnet that has `address`, among subnets of the size of `subnet`."""
+    return {"&": [address, str(ipaddress.ip_network(subnet).netmask)]}
 
 
 def concatenation(*parts: Expression) -> Expression:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import socket
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 
 from runtime.network.netlink_dump import dump
@@ -19,6 +19,7 @@ from runtime.network.nft.errors import NftError
 _NETLINK_NETFILTER = 12
 _GET_CHAIN, _GET_GENERATION, _GET_OBJECT = 4, 16, 19
 _GET_RULE, _CHAIN_OF_RULE = 7, 2
+_GET_ELEMENTS, _SET_NAME, _ELEMENTS = 13, 2, 3
 _TABLE, _OBJECT_NAME, _CHAIN_NAME, _KIND, _DATA = 1, 2, 3, 3, 4
 _COUNTER, _PACKETS, _GENERATION = 1, 2, 1
 _FAMILY_HEADER_BYTES = 4
@@ -66,6 +67,16 @@ def count_rules(table: str) -> Counter[tuple[str, str]]:
         for body in _dump(*request(_GET_RULE, family, text(_TABLE, table))):
             rule = dict(attributes(body[_FAMILY_HEADER_BYTES:]))
             counts[name, _text(rule[_CHAIN_OF_RULE])] += 1
+    return counts
+
+
+def count_elements(family: str, table: str, sets: Iterable[str]) -> Counter[str]:
+    """The number of elements by the name of their set or map."""
+    counts = Counter[str]()
+    for name in sets:
+        for body in _dump(*request(_GET_ELEMENTS, FAMILIES[family], text(_TABLE, table), text(_SET_NAME, name))):
+            lists = (value for kind, value in attributes(body[_FAMILY_HEADER_BYTES:]) if kind & ~NESTED == _ELEMENTS)
+            counts[name] += sum(1 for elements in lists for _ in attributes(elements))
     return counts
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import trio
 
@@ -43,6 +43,10 @@ class Nft:
     async def count_rules(self) -> Mapping[tuple[str, str], int]:
         """The number of rules in Hivemind's tables, by family and chain; empty chains are left out."""
         return await trio.to_thread.run_sync(netlink.count_rules, TABLE)
+
+    async def count_elements(self, family: Family, sets: Collection[str]) -> Mapping[str, int]:
+        """The number of elements in each of the sets and maps with these names."""
+        return await trio.to_thread.run_sync(netlink.count_elements, family.table, TABLE, sets)
 
     async def counters(self, family: Family) -> dict[str, int]:
         """The number of packets by counter name."""

@@ -10,7 +10,8 @@ import pytest
 from consensus import commands as c
 from consensus.model.published_port import PublishedPort
 from runtime.network.policy_check import Clients, PolicyCheck, clients_of
-from runtime.network.routes import Backend
+from runtime.network.routes import Backend, ServiceAddress
+from tests.consensus.making import spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster, policy, serve
 
 WEB, DB, OTHER = "10.244.0.2", "10.244.1.2", "10.244.1.3"
@@ -110,3 +111,15 @@ def _may_connect(clients: Clients, client: str) -> bool:
 )
 def test_a_problem_names_the_field(fields: dict[str, Any], path: str) -> None:
     assert [where for where, _ in policy(**fields).problems()] == [path]
+
+
+@pytest.mark.parametrize("guard", ["internal", "egress"])
+def test_an_unknown_client_is_restricted_like_the_containers_that_start_on_its_node(guard: str) -> None:
+    feed, check, client = overlay_cluster(), PolicyCheck("n1"), "10.244.0.9"
+    outside, frontend = Backend("", "", 80, OUTSIDE, 80), ServiceAddress("10.96.0.9", 80, "tcp")
+    if guard == "egress":
+        feed.accepted(c.CreateNetworkPolicy(policy(policy_types=["egress"])))
+    assert check.allows(feed.state, client, outside, frontend)
+    feed.accepted(c.DeployApp(spec("db", 1, internal=guard == "internal")))
+    feed.accepted(c.PlaceTasks([c.Placement(feed.tasks("db")[0].id, "n1")]))
+    assert not check.allows(feed.state, client, outside, frontend)

@@ -315,3 +315,20 @@ async def test_an_init_container_waits_for_the_replica_that_still_writes_to_its_
         await bench.cluster.do(RemoveTasks([bench.task_id]))
         await trio.sleep(20)
         assert bench.cluster.task(after.id).serving
+
+
+async def test_the_cluster_knows_the_address_while_only_other_containers_run(
+    bench: Bench, autojump_clock: MockClock
+) -> None:
+    """Packet rules and names need it for init containers, and for the sidecars of a main container that has exited."""
+    async with bench.agent():
+        await bench.deploy()
+        await trio.sleep(0.3)
+        address = bench.by_image(HOLDER_IMAGE).address
+        assert address is not None
+        assert bench.seen["fetch:1"] == "running"
+        assert (bench.task.addresses[0], bench.task.serving) == (address, False)
+        await trio.sleep(10)
+        bench.engine.die(bench.by_image("web:1").engine_id)
+        await trio.sleep(0.06)
+        assert (bench.task.status.state.terminal, bench.task.addresses[0]) == (True, address)

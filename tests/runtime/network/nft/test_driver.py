@@ -1,7 +1,8 @@
-"""When the kernel's rules change after a start of the daemon. The kernel is a stand-in."""
+"""When the kernel's rules change: after a start of the daemon, and after another program has flushed them."""
 
 from __future__ import annotations
 
+import subprocess
 from types import SimpleNamespace
 from typing import Any
 
@@ -11,8 +12,10 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from runtime.network.nft import traffic_log
 from runtime.network.nft.driver import PacketRules, PacketRulesConfig
+from runtime.network.nft.nft import Nft
 from runtime.network.overlay import netlink_reader
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
+from tests.runtime.network.nft.test_large_rulesets import apply, needs_kernel
 
 
 async def _never(_: object) -> None:
@@ -34,9 +37,9 @@ class _Kernel:
         await trio.sleep_forever()
 
 
-def _rules(kernel: Any, caught_up: trio.Event) -> PacketRules:
+def _rules(kernel: Any, caught_up: trio.Event, **fields: Any) -> PacketRules:
     feed = overlay_cluster()
-    serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080)
+    serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080, **fields)
     watch = SimpleNamespace(index=1, changed=_never)
     machine: Any = SimpleNamespace(
         state=feed.state, watch=watch, on_touch=lambda touch: None, off_touch=lambda touch: None
@@ -83,3 +86,37 @@ async def test_the_first_rules_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> N
         nursery.start_soon(_rules(kernel, trio.Event()).run)
         await kernel.is_changed.wait()
         nursery.cancel_scope.cancel()
+
+
+@needs_kernel
+@pytest.mark.parametrize("elements", ["map ip hivemind isolated", "set ip hivemind internal"])
+def test_flushed_elements_are_restored(elements: str, own_network: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run_here(work: Any, *arguments: Any, **options: Any) -> Any:
+        """Threads that exist already are not in the test's network namespace."""
+        return work(*arguments)
+
+    def run_nft(verb: str) -> str:
+        return subprocess.check_output(["nft", verb, elements], text=True)
+
+    class Kernel(Nft):
+        changes = 0
+
+        async def apply(self, commands: Any) -> None:
+            apply(commands)
+            self.changes += 1
+
+    async def check() -> None:
+        kernel = Kernel()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_rules(kernel, trio.Event(), networks=["back"], internal=True).run)
+            await trio.sleep(10)
+            assert "10.244.0.2" in run_nft("list")
+            assert kernel.changes == 1, "a complete table was replaced"
+            run_nft("flush")
+            await trio.sleep(2.1)
+            assert "10.244.0.2" in run_nft("list")
+            nursery.cancel_scope.cancel()
+
+    monkeypatch.setattr(traffic_log, "follow", _never)
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
+    trio.run(check, clock=MockClock(autojump_threshold=0))

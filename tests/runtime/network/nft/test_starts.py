@@ -1,0 +1,140 @@
+"""Networks and policies hold from a container's first packet, and against nodes without rules. The kernel is real."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+import pytest
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.features import LEVEL
+from consensus.model.network import OverlayMode
+from consensus.model.node import ConditionKind, NodeCondition
+from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.model.tenant import Tenant
+from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.encoding import transaction
+from runtime.network.nft.ruleset import changes
+from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.runtime.network.nft.kernel import Wiring
+from tests.runtime.network.nft.overlay_state import policy
+from tests.runtime.network.nft.test_large_rulesets import needs_kernel
+
+pytestmark = needs_kernel
+
+OPEN, MEMBER, NEW = "10.244.0.2", "10.244.0.3", "10.244.0.4"
+FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE = "10.244.1.2", "10.244.1.3", "10.244.1.4", "192.0.2.50"
+
+
+def running(address):
+    return TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, ip_address=address)
+
+
+class Scene:
+    """The rules of n1. Both nodes have an open container, and one in the network `back`."""
+
+    def __init__(self, wiring):
+        self.wiring, self.feed, self.compiler = wiring, Feed(), Compiler("n1")
+        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
+        for number in (1, 2):
+            about = replace(facts(number, feature_level=LEVEL), overlay=OverlayMode.VXLAN)
+            self.feed.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", "b", about))
+        for node, open_one, member in (("n1", OPEN, MEMBER), ("n2", FAR_OPEN, FAR_MEMBER)):
+            self.feed.report(running(open_one), self.place(f"open-{node}", node, namespace="blog"))
+            self.feed.report(running(member), self.place(f"web-{node}", node, networks=["back"]))
+
+    def place(self, name, node="n1", **fields):
+        (task_id,) = self.feed.accepted(c.DeployApp(replace(spec(name, 1), **fields))).task_ids
+        self.feed.accepted(c.PlaceTasks([c.Placement(task_id, node)]))
+        return task_id
+
+    def load(self, *unreported):
+        more = {"unreported": {report.task_id: report for report in unreported}} if unreported else {}
+        self.compiler.update(self.feed.state, self.feed.state.task_owners, {}, **more)
+        self.wiring.load(self.compiler)
+
+    def clients(self, target, sources=(OPEN, MEMBER, FAR_OPEN, FAR_MEMBER)):
+        return {source for source in sources if self.wiring.follow(source, (target, 53))}
+
+    def targets(self, source):
+        return {target for target in (OPEN, MEMBER, FAR_OPEN, OUTSIDE) if self.wiring.follow(source, (target, 53))}
+
+
+@pytest.fixture
+def scene(own_network):
+    with ExitStack() as stack:
+        yield Scene(Wiring([OPEN, MEMBER, NEW, FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE], stack))
+
+
+def test_a_network_protects_a_container_before_the_cluster_knows_its_address(scene):
+    task_id = scene.place("db", networks=["back"])
+    scene.load()
+    assert scene.clients(NEW) == set()
+    assert scene.clients(OPEN, [MEMBER, FAR_OPEN]) == {MEMBER, FAR_OPEN}
+    assert scene.targets(NEW) == {OPEN, FAR_OPEN, OUTSIDE}, "it may be an ordinary container"
+    before = scene.compiler.ruleset
+    scene.load(c.TaskReport(task_id, running(NEW)))
+    assert scene.clients(NEW) == {MEMBER, FAR_MEMBER}
+    assert MEMBER in scene.targets(NEW)
+    assert transaction(changes(before, scene.compiler.ruleset)), "a start needs the slow nft command"
+
+
+def test_other_nodes_close_the_address_until_they_know_it(scene):
+    task_id = scene.place("db", "n2", networks=["back"])
+    scene.load()
+    assert scene.clients(FAR_NEW, [OPEN]) == set()
+    assert scene.clients(FAR_OPEN, [OPEN]) == {OPEN}
+    scene.feed.report(running(FAR_NEW), task_id)
+    scene.load()
+    assert scene.clients(FAR_NEW, [OPEN, MEMBER]) == {MEMBER}
+
+
+@pytest.mark.parametrize(
+    ("guard", "reached"), [("internal", {OPEN, FAR_OPEN}), ("tenant", {OUTSIDE}), ("egress", set())]
+)
+def test_a_container_is_confined_from_its_first_packet(scene, guard, reached):
+    if guard == "tenant":
+        about = {"owner_id": "u1", "namespaces": ["shop"], "isolation_level": "network_only"}
+        scene.feed.accepted(c.CreateTenant(Tenant(id="t", name="t", created_at_s=1.0, updated_at_s=1.0, **about)))
+    if guard == "egress":
+        scene.feed.accepted(c.CreateNetworkPolicy(policy(namespace="shop", policy_types=["egress"])))
+    task_id = scene.place("db", namespace="shop", internal=guard == "internal")
+    ordinary = scene.place("ordinary", namespace="blog")
+    scene.load()
+    assert scene.targets(NEW) == reached
+    assert scene.targets(OPEN) == {FAR_OPEN, OUTSIDE}
+    scene.load(c.TaskReport(ordinary, running(NEW)))
+    assert scene.targets(NEW) == {OPEN, FAR_OPEN, OUTSIDE}, "an ordinary container waits for a leader"
+    scene.load(c.TaskReport(task_id, running(NEW)))
+    assert scene.targets(NEW) == reached
+
+
+def test_a_policy_protects_a_container_before_the_cluster_knows_its_address(scene):
+    rules = [{"from": [{"selector": {"namespace": "default"}}]}]
+    scene.feed.accepted(c.CreateNetworkPolicy(policy(namespace="shop", ingress_rules=rules)))
+    task_id = scene.place("db", namespace="shop")
+    scene.load()
+    assert scene.clients(NEW) == set()
+    scene.load(c.TaskReport(task_id, running(NEW)))
+    assert scene.clients(NEW) == {MEMBER, FAR_MEMBER}
+
+
+@pytest.mark.parametrize("main", [TaskState.STARTING, TaskState.FAILED], ids=["init containers", "sidecars"])
+def test_networks_hold_while_the_main_container_does_not_run(scene, main):
+    task_id = scene.place("db", networks=["back"], internal=True)
+    report = c.TaskReport(task_id, TaskStatus(state=main), containers={"_network": running(NEW)})
+    scene.feed.accepted(c.ReportTasks(node_id="n1", reports=[report], removed=[]))
+    scene.load()
+    assert scene.clients(NEW, [OPEN, MEMBER]) == {MEMBER}
+    assert scene.targets(NEW) == {OPEN, MEMBER, FAR_OPEN}
+
+
+def test_the_receiving_node_checks_the_containers_of_a_node_that_cannot_isolate(scene):
+    scene.load()
+    assert scene.clients(MEMBER, [FAR_NEW]) == {FAR_NEW}, "n2 has checked it, and may know it earlier"
+    condition = NodeCondition(kind=ConditionKind.NO_ISOLATION, message="there is no nft")
+    scene.feed.accepted(c.ReportConditions(node_id="n2", boot_id="b", conditions=(condition,)))
+    scene.load()
+    assert scene.clients(MEMBER, [FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE]) == {FAR_MEMBER, OUTSIDE}
+    assert scene.clients(OPEN, [FAR_OPEN, FAR_MEMBER]) == {FAR_OPEN, FAR_MEMBER}
