@@ -5,7 +5,7 @@ import trio
 
 
 @pytest.mark.xfail(raises=ExceptionGroup, strict=True, reason="shows that the plugin fails such a test")
-async def test_a_cancellation_that_escapes_its_scope_fails_the_test():
+async def test_a_cancellation_that_escapes_its_scope_fails_the_test() -> None:
     with trio.CancelScope() as scope:
         scope.cancel()
         try:
