@@ -24,6 +24,7 @@ image_pins.py       asks registries for the digests of a deploy's images; host_a
 data_access.py      who may use secrets and config files in containers; secret_values.py: compares values of secrets
 anonymous_data.py  warnings about data in anonymous volumes
 engine_warnings.py  what engines make of a spec otherwise than expected
+guard_warnings.py   which guards of a spec nodes without the overlay do not enforce
 stacks/             compose projects as apps; kubernetes/: Kubernetes manifests as apps and jobs
 acme_challenges.py  what ACME servers ask before they issue a certificate
 registry.py         the image registry below ``/v2/``, for `docker push`

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.call import Call
+from api.guard_warnings import warn_of_placement
 from consensus import data_uses
 from consensus.domains import answered_ports
 from consensus.model.app_spec import AppSpec
@@ -17,7 +18,8 @@ from consensus.model.workload import WorkloadSpec
 
 def engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
     """The warnings about `spec` on the present nodes."""
-    return [*_stored_variables(call, spec), *without_effect(call, [spec]), *closed_to_domains(call, [spec])]
+    ignored = [*without_effect(call, [spec]), *warn_of_placement(call.state, [spec])]
+    return [*_stored_variables(call, spec), *ignored, *closed_to_domains(call, [spec])]
 
 
 def closed_to_domains(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:

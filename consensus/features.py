@@ -152,6 +152,8 @@ CONFINED_WORKLOADS = 4
 """From this level on, apps, jobs and pipelines note that their author's rights are limited."""
 GUARDED_SERVERS = 4
 """From this level on, volumes and backup schedules note that a user without power over nodes has named their server."""
+GUARDED_PLACEMENT = 4
+"""From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -299,6 +301,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (BindVolume, "engine_name"): 4,
     (BindVolume, "moved"): 4,
     (Cluster, "earlier_ids"): 4,
+    (Cluster, "unguarded"): 4,
     (Pipeline, "author_rights"): 4,
     (UpdatePipeline, "author_rights"): 4,
     (ApiKey, "parent_id"): 4,

@@ -11,7 +11,9 @@ from consensus.commands import RemoveNode
 from consensus.draft import Draft
 from consensus.entry import CommandId
 from consensus.events import History
+from consensus.features import GUARDED_PLACEMENT
 from consensus.fingerprint import Fingerprint, rows_of
+from consensus.isolation_needs import find_unguarded
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.cluster import Cluster
 from consensus.model.join_token import JoinToken
@@ -41,6 +43,8 @@ def restored(image: Image, cluster: Cluster, *, admin: User | None, time_s: floa
     before = image.state.cluster
     if before is None:
         raise ValueError("its cluster was not founded yet, so there is nothing to restore")
+    if before.feature_level < GUARDED_PLACEMENT <= cluster.feature_level:
+        before = replace(before, unguarded=find_unguarded(image.state))
     index = image.index + 1
     draft = Draft(image.state, index=index, time_s=time_s, command_id=CommandId(f"restored-{cluster.epoch}", 1))
     for node_id in sorted(image.state.nodes):

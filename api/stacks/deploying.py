@@ -15,6 +15,7 @@ from api.batch import Operation, rehearse, run_atomically
 from api.call import Call
 from api.engine_warnings import closed_to_domains, without_effect
 from api.errors import Conflict, InvalidRequest, refused
+from api.guard_warnings import warn_of_placement
 from api.secret_values import has_value
 from api.stacks.changes import Misplaced, Planned, changes, deletions, notes_on_volumes
 from api.stacks.notes import Note
@@ -114,6 +115,7 @@ async def deploy(
     # Networks that a file declares have a note; the other services are in the one of their stack.
     ignored = [
         *without_effect(call, (replace(spec, networks=[]) for spec in specs)),
+        *warn_of_placement(call.state, specs),
         *closed_to_domains(call, specs),
         *await loss_warnings(call, map(pins.spec, wanted.apps.values())),
     ]

@@ -7,6 +7,7 @@ from typing import Literal, TypeVar
 
 from msgspec import Struct, field
 
+from api.guard_warnings import warn_of_replicas
 from api.views.container import (
     MountView,
     PortView,
@@ -181,7 +182,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
         deployment_id: the deployment in progress.
         deployment_message: the progress of that deployment, and what delays it.
         outdated_replicas: how many replicas have yet to be replaced, as after a restart of the app.
-        warnings: which data the loss of a node would lose.
+        warnings: which data the loss of a node would lose, and where replicas run unguarded.
 
     The fields from `entrypoint` on are left out if the app does not set them.
     """
@@ -324,6 +325,7 @@ def app_detail(state: State, app: App, now_s: float) -> AppDetail:
         "depends_on": [_same(DependencyView, dependency) for dependency in spec.depends_on],
         "autoscale": _autoscale_view(app),
     }
+    loss = loss_warning(state, app.name, spec) if app.name in state.app_volumes else None
     return AppDetail(
         **{**settings, **same_fields(AppItem, item), **views},
         containers=[_container(state, task) for task in tasks],
@@ -333,7 +335,5 @@ def app_detail(state: State, app: App, now_s: float) -> AppDetail:
         revision=app.revision,
         generation=app.generation,
         image_scans=scans_of_app(state, app, now_s),
-        warnings=[warning]
-        if app.name in state.app_volumes and (warning := loss_warning(state, app.name, spec))
-        else [],
+        warnings=[*([loss] if loss else []), *warn_of_replicas(state, app)],
     )

@@ -7,6 +7,8 @@ import msgspec
 from consensus import sealed
 from consensus.commands import FoundCluster, RaiseFeatureLevel, RotateJoinSecret, RotateMemberKey, RotateTokenKey
 from consensus.draft import Draft
+from consensus.features import GUARDED_PLACEMENT
+from consensus.isolation_needs import find_unguarded
 from consensus.model.cluster import Cluster
 from consensus.model.secret import DataKey
 from consensus.outcomes import AnyOutcome, Done, conflict
@@ -80,5 +82,7 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
         if node.facts.feature_level < command.level:
             return conflict(f"node {node.id!r} knows feature level {node.facts.feature_level} only: upgrade it")
     if command.level > cluster.feature_level:
+        if cluster.feature_level < GUARDED_PLACEMENT <= command.level:
+            cluster = msgspec.structs.replace(cluster, unguarded=find_unguarded(draft.state))
         draft.put_cluster(msgspec.structs.replace(cluster, feature_level=command.level))
     return Done()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from consensus.model.network import Network
 
@@ -19,6 +19,10 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         token_key_since_s: when the present token key was introduced; 0 if the cluster was founded with it.
         feature_level: the level that all nodes support (consensus/features.py).
         earlier_ids: the clusters from whose backups this one was restored. Machines may still have their volumes.
+        unguarded: by name, the creation time of the apps and jobs that an older version may have run without their
+            guards, and that may go on so (consensus/isolation_needs.py).
+
+    No field may be added: see `TaskStatus`.
     """
 
     id: str
@@ -35,3 +39,4 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     feature_level: int = 1
     network: Network = Network()
     earlier_ids: tuple[str, ...] = ()
+    unguarded: dict[str, float] = field(default_factory=dict)

@@ -45,7 +45,8 @@ def _needs_image(container: WorkloadSpec | SideContainer) -> bool:
 def _without_effect(spec: WorkloadSpec) -> Iterator[str]:
     yield from _without_effect_of(spec)
     yield from (f"volumes[{i}].read_only" for i, mount in enumerate(spec.volumes) if mount.read_only)
-    yield from (name for name in ("networks", "internal") if getattr(spec, name))
+    if spec.networks:
+        yield "networks"
     for kind in ("init_containers", "sidecars"):
         for i, container in enumerate(getattr(spec, kind)):
             yield from (f"{kind}[{i}].{name}" for name in _without_effect_of(container))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Iterable
 
 from msgspec import Struct, field
 
@@ -178,3 +179,9 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def condition(self, kind: ConditionKind) -> NodeCondition | None:
         return next((condition for condition in self.conditions if condition.kind is kind), None)
+
+
+def name_nodes(node_ids: Iterable[str]) -> str:
+    """The ids for a message, of which the first three are spelt out: ``n1, n2, n3 and 4 more``."""
+    ids = sorted(set(node_ids))
+    return ", ".join(ids[:3]) + (f" and {len(ids) - 3} more" if ids[3:] else "")

@@ -10,6 +10,7 @@ liveness.py         which nodes are ready, restarting, lost or gone
 mass_loss.py        when many nodes are lost at once, their tasks stay for a while
 rescheduling.py     replaces the tasks of lost nodes
 evacuation.py       empties nodes that cannot start containers
+unisolated.py       moves the tasks that wait on a node which cannot isolate them
 voters.py           which 1, 3 or 5 nodes vote in Raft
 features.py         raises the feature level after an upgrade
 

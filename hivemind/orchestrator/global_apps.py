@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.commands import PlaceGlobalApp
+from consensus.isolation_needs import may_run_on
 from consensus.model.affinity import Term, affinity_labels, parse_affinity
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -47,7 +48,8 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
         for node in state.nodes.values()
         if _may_stay(node, spec, terms)
         and node.belongs_to(state.node_tenant(spec.namespace))
-        and (node.filters_packets or not state.is_isolated(spec.namespace))
+        # A new policy stops no replica. Its successor waits, and says why.
+        and (may_run_on(state, app.name, spec, node) or (node.id in current and not state.is_isolated(spec.namespace)))
         and (not app.confined or is_open_to_roles(node, spec.namespace))
         and (_may_begin(node, spec) or (node.id in current and (node.holds_tasks or _is_waited_for(node, waits=waits))))
     )

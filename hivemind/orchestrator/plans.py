@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.commands import AnyCommand
-from consensus.model.node import HostPort, Node, Taint
+from consensus.model.node import ConditionKind, HostPort, Node, Taint
 from consensus.model.wait import AwaitsApps
 from consensus.state import State
 from hivemind.orchestrator import (
@@ -36,6 +36,7 @@ from hivemind.orchestrator import (
     rolling,
     rollout,
     runs,
+    unisolated,
 )
 from hivemind.orchestrator.agenda import Agenda
 from hivemind.orchestrator.autoscaling import Autoscaling
@@ -135,6 +136,7 @@ class Plans:
             self._mass_loss,
             self._rescheduling,
             self._evacuation,
+            self._unisolated,
             self._global_apps,
             self._autoscaling,
             self._new_versions,
@@ -188,6 +190,12 @@ class Plans:
     def _evacuation(self, state: State, now_s: float, wall_s: float) -> Job:
         self._evacuation_due_at_s = evacuation.due_at_s(state, self._config)
         return Job("evacuation", 0, lambda: evacuation.plan(state, self._config, wall_s))
+
+    def _unisolated(self, state: State, now_s: float, wall_s: float) -> Job | None:
+        if not any(node.condition(ConditionKind.NO_ISOLATION) for node in state.nodes.values() if node.conditions):
+            return None
+        node_metrics = self._node_metrics()
+        return Job("unisolated", len(state.nodes) + len(state.tasks), lambda: unisolated.plan(state, node_metrics))
 
     # -- which replicas and runs are wanted
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from consensus.commands import ReportConditions, StartNode
+from consensus.commands import Placement, PlaceTasks, ReportConditions, StartNode
 from consensus.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
@@ -47,6 +47,21 @@ async def test_a_policy_is_not_shown_as_enforced_on_a_node_that_cannot_isolate(a
     condition = NodeCondition(kind=ConditionKind.NO_ISOLATION, message="the probe's packet arrived")
     await world.propose(ReportConditions("node-1", boot_id="b2", conditions=(condition,)))
     assert (await admin.get(f"{PATH}/web-to-db"))["not_enforced_on"] == ["node-1"]
+
+
+async def test_users_learn_that_a_guarded_app_waits_or_runs_unguarded(admin: Any, world: World) -> None:
+    await admin.send("POST", PATH, WEB_TO_DB)
+    _, answer = await admin.send("POST", "/deploy", {"name": "web", "image": "x", "resolve_image": False})
+    (warning,) = answer["warnings"]
+    assert warning.startswith("web will not start: its network policy needs the overlay")
+    assert warning.endswith("adds default to the label hivemind.unguarded of node-1")
+    await admin.send("PATCH", "/nodes/node-1/labels", {"labels": {"hivemind.unguarded": "*"}})
+    job = {"name": "sum", "namespace": "shop", "image": "x", "resolve_image": False, "internal": True}
+    _, answer = await admin.send("POST", "/jobs", job)
+    assert answer["warnings"] == ["sum may run on node-1, where no overlay enforces `internal`"]
+    await world.propose(PlaceTasks([Placement(task.id, "node-1") for task in world.machine.state.tasks_of_app("web")]))
+    warnings = (await admin.get("/apps/web"))["warnings"]
+    assert warnings == ["its network policy is not enforced on node-1: the overlay is off there"]
 
 
 async def test_the_policy_of_the_api_reference_is_stored_unchanged(admin: Any) -> None:

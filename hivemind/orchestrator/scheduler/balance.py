@@ -29,7 +29,7 @@ from consensus.state import State
 from consensus.writers import written_alone
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Candidate, ReservedCache, millis
-from hivemind.orchestrator.scheduler.demand import Demand, taken_ports
+from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
 from hivemind.orchestrator.scheduler.filters import lasting_filters
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.score import Scoring
@@ -262,7 +262,7 @@ class Balancer:
             architecture=app.architectures.get(app.revision, ""),
             taken_ports=self._taken_ports,
             tenant=self._state.node_tenant(app.spec.namespace),
-            isolated=self._state.is_isolated(app.spec.namespace),
+            guard=find_guard(self._state, app.name, app.spec),
             restricted=needs_isolation(self._state, app.name, app.spec),
             confined=app.confined,
         )

@@ -7,11 +7,31 @@ from itertools import chain
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.features import GUARDED_PLACEMENT
+from consensus.isolation_needs import name_required_guard
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import process_lacks
 from consensus.model.node import HostPort
 from consensus.model.workload import Toleration
 from consensus.state import State
+
+
+class Guard(Struct, frozen=True):
+    """What keeps a task off the nodes without the overlay.
+
+    Attributes:
+        name: the guard, in words for messages.
+        namespace: the namespace that a node's label must name to run the task unguarded; "" if no label allows it.
+    """
+
+    name: str
+    namespace: str
+
+
+def find_guard(state: State, owner: str, spec: AppSpec) -> Guard | None:
+    """`Demand.guard` for the tasks of `owner` that have `spec`."""
+    name = name_required_guard(state, owner, spec)
+    return Guard(name, spec.namespace if state.feature_level >= GUARDED_PLACEMENT else "") if name else None
 
 
 class Demand(Struct, frozen=True):
@@ -31,7 +51,7 @@ class Demand(Struct, frozen=True):
         bound_ports: the ports that the task itself takes on its node.
         process_lacks: the settings that the process engine does not have.
         tenant: the tenant that the node belongs to, as of `State.node_tenant`.
-        isolated: whether the node must enforce the isolation of networks.
+        guard: the guard that a node without the overlay would not enforce; None if the task may run there.
         restricted: whether networks, its tenant or a policy restrict the task, so that broken packet rules expose it.
         confined_to: the namespace that a node with the process engine must trust; "" if it need not.
     """
@@ -53,7 +73,7 @@ class Demand(Struct, frozen=True):
     bound_ports: frozenset[HostPort] = frozenset()
     process_lacks: tuple[str, ...] = ()
     tenant: str | None = None
-    isolated: bool = False
+    guard: Guard | None = None
     restricted: bool = False
     confined_to: str = ""
 
@@ -73,7 +93,7 @@ class Demand(Struct, frozen=True):
         architecture: str = "",
         taken_ports: frozenset[HostPort] = frozenset(),
         tenant: str | None = None,
-        isolated: bool = False,
+        guard: Guard | None = None,
         restricted: bool = False,
         confined: bool = False,
     ) -> Demand:
@@ -100,7 +120,7 @@ class Demand(Struct, frozen=True):
             bound_ports=spec.bound_ports,
             process_lacks=process_lacks(spec),
             tenant=tenant,
-            isolated=isolated,
+            guard=guard,
             restricted=restricted,
             confined_to=spec.namespace if confined else "",
         )

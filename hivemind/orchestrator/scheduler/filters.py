@@ -5,18 +5,18 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from typing import Protocol
 
+from consensus.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
 from consensus.model.affinity import Term, affinity_labels
 from consensus.model.engine_support import PROCESS
 from consensus.model.host_access import TRUST_LABEL, is_open_to_roles
-from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus
+from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus, name_nodes
 from consensus.model.quantity import size_text
 from consensus.model.workload import Toleration, intolerable
 from hivemind.orchestrator.scheduler.capacity import Candidate, millis
-from hivemind.orchestrator.scheduler.demand import Demand
+from hivemind.orchestrator.scheduler.demand import Demand, Guard
 
 _REPELLING = ("NoSchedule", "NoExecute")
 
@@ -97,13 +97,23 @@ class BelongsTo:
 
 
 class FiltersPackets:
-    """Rejects nodes without the network between containers, where those of a tenant could reach all others."""
+    """Rejects nodes without the network between containers, which would not enforce the task's guard."""
+
+    def __init__(self, guard: Guard) -> None:
+        self._guard = guard
 
     def check(self, candidate: Candidate) -> bool:
-        return candidate.node.filters_packets
+        node, namespace = candidate.node, self._guard.namespace
+        return node.filters_packets or (bool(namespace) and accepts_unguarded(node, namespace))
 
     def explain(self, count: int) -> str:
-        return f"{count} that cannot isolate tenants, because the overlay is off"
+        return f"{count} without the overlay that {self._guard.name} needs"
+
+    def advise(self, node_ids: Sequence[str]) -> str:
+        """The rejected nodes, and the ways to get the task placed."""
+        namespace = self._guard.namespace
+        label = f", or run it unguarded by adding {namespace} to the label {UNGUARDED_LABEL}" if namespace else ""
+        return f"{name_nodes(node_ids)}: turn the overlay on{label}"
 
 
 class MatchesAffinity:
@@ -301,8 +311,8 @@ def lasting_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]
     filters.append(Untainted(demand.tolerations))
     if demand.tenant is not None:
         filters.append(BelongsTo(demand.tenant))
-    if demand.isolated:
-        filters.append(FiltersPackets())
+    if demand.guard is not None:
+        filters.append(FiltersPackets(demand.guard))
     if demand.restricted:
         filters.append(HasNoObstacle(ConditionKind.NO_ISOLATION))
     if demand.cpu_limit or demand.memory_limit_bytes:
@@ -339,8 +349,16 @@ def explain(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> str:
 def rejections(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> list[str]:
     """The reasons by how many nodes they hold for, most first. A node counts for the first filter that rejects it."""
     members = [candidate for candidate in candidates if candidate.node.status is not NodeStatus.LEFT]
-    counts = Counter(i for candidate in members if (i := _rejected_by(candidate, filters)) is not None)
-    return [filters[i].explain(count) for i, count in sorted(counts.items(), key=lambda item: (-item[1], item[0]))]
+    rejected: dict[int, list[str]] = {}
+    for candidate in members:
+        if (i := _rejected_by(candidate, filters)) is not None:
+            rejected.setdefault(i, []).append(candidate.node.id)
+    return [_word_reason(filters[i], rejected[i]) for i in sorted(rejected, key=lambda i: (-len(rejected[i]), i))]
+
+
+def _word_reason(rule: Filter, node_ids: Sequence[str]) -> str:
+    reason = rule.explain(len(node_ids))
+    return f"{reason} ({rule.advise(node_ids)})" if isinstance(rule, FiltersPackets) else reason
 
 
 def _rejected_by(candidate: Candidate, filters: Sequence[Filter]) -> int | None:

@@ -18,7 +18,7 @@ from consensus.replica_volumes import foreign_volume
 from consensus.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import Reserved, ReservedCache
-from hivemind.orchestrator.scheduler.demand import Demand, taken_ports
+from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 
 
@@ -73,8 +73,17 @@ class Snapshot(Struct, frozen=True, kw_only=True):
 
 def pending_tasks(state: State) -> list[tuple[Task, PendingTask]]:
     """The wanted tasks without a node in the order of placement: by priority, then the oldest first."""
+    return describe_tasks(
+        state, (task for task in map(state.tasks.__getitem__, state.unplaced_task_ids) if task.wanted)
+    )
+
+
+def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, PendingTask]]:
+    """Each of the tasks with what the scheduler needs to know to place it, in the order of placement."""
+    tasks = list(found)
+    if not tasks:
+        return []
     local = frozenset(name for name, volume in state.volumes.items() if volume.is_bound)
-    tasks = [task for task in map(state.tasks.__getitem__, state.unplaced_task_ids) if task.wanted]
     priorities = {key: state.priority(state.specs[key]) for key in {(task.app, task.revision) for task in tasks}}
     tasks.sort(
         key=lambda task: (
@@ -102,7 +111,7 @@ def pending_tasks(state: State) -> list[tuple[Task, PendingTask]]:
                 architecture=architecture,
                 taken_ports=taken,
                 tenant=state.node_tenant(spec.namespace),
-                isolated=state.is_isolated(spec.namespace),
+                guard=find_guard(state, task.app, spec),
                 restricted=needs_isolation(state, task.app, spec),
                 confined=is_confined(state, task.app),
             )

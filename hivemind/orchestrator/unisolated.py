@@ -1,0 +1,34 @@
+"""Moves the tasks that wait on a node which cannot isolate them, if another node fits them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from consensus.commands import RemoveTasks
+from consensus.isolation_needs import needs_isolation
+from consensus.model.node import ConditionKind
+from consensus.model.task import Task
+from consensus.state import State
+from hivemind.orchestrator.batches import batched
+from hivemind.orchestrator.scheduler.capacity import ReservedCache
+from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.place import place
+from hivemind.orchestrator.scheduler.snapshot import describe_tasks, take_snapshot
+
+
+def plan(state: State, node_metrics: NodeMetrics) -> list[RemoveTasks]:
+    """Removes the tasks, whose successors are placed like all new tasks. A task stays with the data of its volumes."""
+    waiting = [wish for _, wish in describe_tasks(state, _find_waiting(state))]
+    if not waiting:
+        return []
+    decisions = place(take_snapshot(state, waiting, node_metrics, ReservedCache()), waiting)
+    return [RemoveTasks(batch) for batch in batched([each.task_id for each in decisions if each.node_id is not None])]
+
+
+def _find_waiting(state: State) -> Iterator[Task]:
+    for node in state.nodes.values():
+        if node.holds_tasks and node.condition(ConditionKind.NO_ISOLATION) is not None:
+            for task in state.tasks_on_node(node.id):
+                is_free = task.wanted and task.awaits_address and task.id not in state.task_volumes
+                if is_free and needs_isolation(state, task.app, state.spec_of(task)):
+                    yield task
