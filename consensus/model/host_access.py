@@ -65,7 +65,10 @@ def is_delegated(spec: WorkloadSpec) -> bool:
 
 def is_open_to_roles(node: Node, namespace: str) -> bool:
     """Whether the node runs what users write whose rights are limited to namespaces, in `namespace`."""
-    if node.facts.engine != PROCESS:
-        return True
+    return node.facts.engine != PROCESS or trusts(node, namespace)
+
+
+def trusts(node: Node, namespace: str) -> bool:
+    """Return whether an admin trusts the users of `namespace` with the node's machine."""
     trusted = node.all_labels.get(TRUST_LABEL, "").replace(",", "+").split("+")
     return namespace in trusted or "*" in trusted

@@ -343,6 +343,10 @@ class Engine(Protocol):
     def name(self) -> Literal["docker", "process"]:
         """The kind of the engine."""
 
+    @property
+    def sub_paths_can_escape(self) -> bool:
+        """Whether a container that writes to a volume can redirect another one's `sub_path` to any path of the node."""
+
     async def info(self) -> EngineInfo:
         """The engine's version, and the size of its machine."""
 

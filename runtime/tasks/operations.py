@@ -252,6 +252,7 @@ class Operations:
             engine_names=await self._volumes.provide(container.volumes),
             address=operation.address or None,
         )
+        self._files.require_safe_mounts(container, task.app, spec.namespace)
         image = self._images.resolved(spec.pinned_image, spec.namespace)
         data = await self._deliver(task_id, container)
         wanted = data.added_to(container_spec(replica, container, image=image, joins=operation.network_of))

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import trio
 
+from consensus.confinement import is_confined
+from consensus.model.host_access import TRUST_LABEL, trusts
 from consensus.model.mounts import Mounting, VolumeMount
 from consensus.model.volume import Volume
 from runtime.engine.access import Access
@@ -27,6 +29,18 @@ class ContainerFiles:
         self._engine = engine
         self._volumes = volumes
         self._scratch = scratch
+
+    def require_safe_mounts(self, container: Mounting, owner: str, namespace: str) -> None:
+        """Raise InvalidSpec if a member could leave a volume by a `sub_path` of the app or job `owner`."""
+        state = self._volumes.state()
+        if not any(mount.sub_path for mount in container.volumes) or not is_confined(state, owner):
+            return
+        node = state.nodes.get(self._volumes.node_id)
+        if self._engine.sub_paths_can_escape and (node is None or not trusts(node, namespace)):
+            raise InvalidSpec(
+                "sub_path: this engine cannot keep the mount inside its volume. Mount the whole volume, upgrade the"
+                f" node to Docker 26, or have an admin add {namespace} to the node's label {TRUST_LABEL}"
+            )
 
     async def provide(
         self, container: Mounting, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""

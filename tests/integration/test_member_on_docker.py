@@ -9,7 +9,10 @@ from typing import Any
 
 import httpx2
 import pytest
+import trio
 
+from runtime.engine.docker.engine import DockerEngine
+from runtime.engine.docker_api import Docker
 from tests.support.cli import command_line
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
@@ -48,3 +51,24 @@ def test_a_member_gets_no_files_and_no_local_servers(member: httpx2.Client, tmp_
         endpoints = [{"ip_address": "127.0.0.1", "port": server.getsockname()[1]}]
         service = member.post("/services", json={"name": "s", "ports": [{"port": 80}], "endpoints": endpoints})
     assert (volume.status_code, list(folder.iterdir()), service.status_code) == (403, [], 403)
+
+
+def test_a_member_gets_a_sub_path_only_if_it_stays_in_the_volume(member: httpx2.Client, docker_host: str) -> None:
+    async def ask_engine() -> bool:
+        async with Docker(docker_host) as docker:
+            engine = DockerEngine(docker)
+            await engine.info()
+            return engine.sub_paths_can_escape
+
+    is_old = trio.run(ask_engine)
+    assert member.post("/volumes/create", json={"name": "v"}).status_code == 201
+    mount = {"name": "v", "mount_path": "/v", "sub_path": "part"}
+    job = {"name": "j", "image": BUSYBOX_IMAGE, "command": ["true"], "backoff_limit": 0, "volumes": [mount]}
+    assert member.post("/jobs", json=job).status_code == 201
+
+    def read_ended_run() -> dict[str, Any] | None:
+        runs = member.get("/jobs/j/runs").json()["data"]["runs"]
+        return next((run for run in runs if run["status"] in ("succeeded", "failed")), None)
+
+    run = wait_until(read_ended_run, 120, "the job has ended")
+    assert "upgrade the node to Docker 26" in str(run) if is_old else run["status"] == "succeeded", run

@@ -399,6 +399,8 @@ class FakeEngine:
     async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
         await self._call("set_access", volume.name)
 
+    sub_paths_can_escape = False
+
     async def make_directory(self, volume: VolumeState, path: str, *, image: str) -> None:
         await self._call("make_directory", volume.name)
 

@@ -460,6 +460,9 @@ async def test_two_tenants_with_the_same_names_on_docker(docker_host, tmp_path):
         built = await engine.builds.build(steps, BuildOptions(), private, _LIMITS, ignore)
         try:
             async with node.run(engine):
+                # Before Docker 26, members get a `sub_path` only on nodes that trust them.
+                trust = {"labels": {"hivemind.trusts": "*"}}
+                assert (await node.users["default"].send("PATCH", "/nodes/node-1/labels", trust))[0] == 200
                 await node.keeper.note_pull(replace(built, pulled=True), "shop", private, login=True)
                 for namespace, image in (("shop", private), ("blog", BUSYBOX_IMAGE)):
                     await node.deploy(namespace, image=image, **runs)

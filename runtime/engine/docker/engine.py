@@ -50,7 +50,7 @@ from runtime.engine.docker.images import EngineImages
 from runtime.engine.docker.json_file import json_files
 from runtime.engine.docker.networks import DockerEngineNetworks
 from runtime.engine.docker.placement import ContainerPlacer
-from runtime.engine.docker.sub_paths import bound_sub_paths, make_directory
+from runtime.engine.docker.sub_paths import bound_sub_paths, make_directory, mounts_sub_paths
 from runtime.engine.docker.values import (
     container_config,
     container_state,
@@ -418,6 +418,10 @@ class DockerEngine:
     async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
         with translated(CREATE_ERRORS):
             await set_access(self._docker, volume, access, image)
+
+    @property
+    def sub_paths_can_escape(self) -> bool:
+        return not mounts_sub_paths(self._docker)
 
     async def make_directory(self, volume: VolumeState, path: str, *, image: str) -> None:
         with translated(CREATE_ERRORS):

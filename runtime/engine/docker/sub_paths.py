@@ -2,7 +2,8 @@
 
 Since version 1.45 of the API (Docker 26), the engine does this itself, and never leaves the volume. Before that, the
 directory is mounted as a path of the engine's machine, where the engine would follow symbolic links to any place. So
-the daemon checks the path before each start, for which it must be root on that machine.
+the daemon checks the path before each start, for which it must be root on that machine. A running container can
+still put a link there between the check and the start, so the workloads of namespaces' members get no such mounts.
 """
 
 from __future__ import annotations
@@ -24,9 +25,14 @@ from runtime.engine.sub_directories import make_sub_directory
 _SINCE = (1, 45)
 
 
+def mounts_sub_paths(docker: Docker) -> bool:
+    """Return whether the engine mounts directories of volumes itself."""
+    return docker.api >= _SINCE
+
+
 async def bound_sub_paths(docker: Docker, mounts: tuple[Mount, ...]) -> tuple[Mount, ...]:
     """`mounts` with paths for directories of volumes, if this engine needs them. Raises DockerError."""
-    if docker.api >= _SINCE or not any(mount.sub_path for mount in mounts):
+    if mounts_sub_paths(docker) or not any(mount.sub_path for mount in mounts):
         return mounts
     return tuple([await _bound(docker, mount) if mount.sub_path else mount for mount in mounts])
 
@@ -42,7 +48,7 @@ async def make_directory(docker: Docker, volume: VolumeState, path: str, image: 
     """Implements `Engine.make_directory`. Raises DockerError, too."""
     if is_reachable(volume):
         await anyio.to_thread.run_sync(make_sub_directory, Path(volume.path), path)
-    elif docker.api >= _SINCE:
+    elif mounts_sub_paths(docker):
         await make_from_archive(docker, volume, path, image)
     else:
         raise _unsupported(docker, path)

@@ -409,6 +409,11 @@ class ProcessEngine:
         except PermissionError as error:
             raise InvalidSpec(f"{error.filename}: only root can give files to group {access.gid}") from error
 
+    @property
+    def sub_paths_can_escape(self) -> bool:
+        # Its commands reach all paths of the node anyway, so members run none here unless the node trusts them.
+        return False
+
     async def make_directory(self, volume: VolumeState, path: str, *, image: str) -> None:
         await anyio.to_thread.run_sync(make_sub_directory, Path(volume.path), path)
 
