@@ -49,7 +49,9 @@ class LiveServers:
         for target, present in self.present.items():
             servers, left = wanted.get(target, {}), self.left[target]
             for replica, server in servers.items():
-                name = f"{target}/{replica}"
+                name, known = f"{target}/{replica}", present.get(replica) or left.get(replica)
+                if known is not None and not _can_change(known, server):
+                    continue
                 if replica in present:
                     yield from _changed(name, present[replica], server)
                 elif replica in left:

@@ -41,3 +41,10 @@ def test_some_changes_need_a_reload() -> None:
     # Also of a replica that has left.
     list(live.changes({"t": {}}))
     assert live.needs_reload({"t": {"a": server("10.0.0.1:80")}})
+
+
+def test_a_change_that_needs_a_reload_gets_no_command_and_is_not_forgotten() -> None:
+    live = LiveServers({"t": {"a": server("10.0.0.1:80")}})
+    relayed = {"t": {"a": server("unix@/run/1")}}
+    assert list(live.changes(relayed)) == []
+    assert live.needs_reload(relayed)
