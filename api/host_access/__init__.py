@@ -7,5 +7,6 @@ admission.py  `admit`: the checks for each kind of command; refusals
 fields.py     the decision for each field, and the search for restricted values in a spec
 values.py     the allowed values of restricted fields
 programs.py   who may change or enter containers that have power over their node
+indirect.py   commands that reach containers by mounted files and by the checks of services
 quota.py      the room for the volumes that replicas will get
 """

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, PermissionDenied
 from api.host_access.fields import Finding, find_restricted
+from api.host_access.indirect import authorise_indirect_change, refuse_inherited_commands
 from api.host_access.programs import PERMISSION, Author, authorise_control, authorise_engine, authorise_program, listed
 from api.host_access.quota import refuse_replica_volumes
 from api.host_access.values import Scene
@@ -100,6 +101,7 @@ def authorise_spec(
     # The app's own hooks also run in deployments that nobody asks for, as after a new version of a secret.
     has_hooks = any(each is not None and each.hooks for each in (strategy, getattr(spec, "update_strategy", None)))
     authorise_engine(state, author, spec, "command", has_hooks=has_hooks)
+    refuse_inherited_commands(state, author, spec, before)
 
 
 # -- apps and jobs
@@ -161,6 +163,7 @@ def _roll_back(state: State, author: Author, command: commands.RollbackDeploymen
     if app is not None and earlier is not None:
         authorise_values(state, author, earlier.namespace, earlier, app.spec)
         authorise_program(state, author, earlier, app.spec)
+        refuse_inherited_commands(state, author, earlier, app.spec)
 
 
 def _update_secret(state: State, author: Author, command: commands.UpdateSecret) -> None:
@@ -182,6 +185,7 @@ def _authorise_data(state: State, author: Author, table: str, key: str, field: s
         mounts = () if row is None else data_uses.mounts(row.spec, table)
         if row is not None and any(mount.name == key and mount.version is None for mount in mounts):
             authorise_control(state, author, row.spec, field)
+            authorise_indirect_change(state, author, row.spec, field)
 
 
 def _create_pipeline(state: State, author: Author, command: commands.CreatePipeline) -> None:
@@ -237,6 +241,8 @@ def _write_service(state: State, author: Author, command: commands.CreateService
     changed = [name for name in ("health_check", "ports") if getattr(change, name) not in (None, getattr(known, name))]
     for name in sorted(state.apps_by_service.get(known.name, ())) if changed else ():
         authorise_control(state, author, state.apps[name].spec, listed(changed))
+        if "health_check" in changed and change.health_check and change.health_check.command:
+            authorise_indirect_change(state, author, state.apps[name].spec, "health_check")
 
 
 CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = {
