@@ -56,6 +56,16 @@ ensure_trivy() {
   quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge trivy=0.70
 }
 
+# Sets $traefik to the path of conda-forge's Traefik, where micromamba can install it. Fails otherwise.
+ensure_traefik() {
+  local place=$root/.venv-traefik
+  traefik=$place/bin/traefik
+  [ -x "$traefik" ] && return
+  command -v micromamba >/dev/null || return
+  say "installing Traefik into $place"
+  quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge traefik=3.7
+}
+
 # Installs Debian's Prometheus and Alertmanager, but not under systemd, which would start their services. Fails if they
 # are not available.
 ensure_prometheus() {

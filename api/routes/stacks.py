@@ -22,7 +22,7 @@ from api.noun import Noun, ReadContext
 from api.parameter import Kind, Parameter
 from api.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, answer_logs
-from api.stacks import traefik
+from api.stacks import traefik_static
 from api.stacks.compose import ComposeProject
 from api.stacks.deploying import DeployedObject, deploy, refuse_other_users
 from api.stacks.files import ComposeAnswer, ComposeFiles
@@ -133,7 +133,7 @@ def _traefik(state: State, stack: str) -> str:
     for port in (80, 443):
         owner = state.publisher_of(PublishedPort(port, "tcp"))
         spec = None if owner is None else state.apps[owner].spec
-        if spec is not None and spec.namespace != stack and traefik.IMAGE.fullmatch(spec.image):
+        if spec is not None and spec.namespace != stack and traefik_static.IMAGE.fullmatch(spec.image):
             return spec.name
     return ""
 

@@ -3,6 +3,7 @@
 compose.py   the compose model
 service.py   a service as an app; notes.py: keys that are not honoured
 routes.py    domains of services; traefik.py: those in labels of Traefik, with redirect_regex.py
+traefik_labels.py   those labels by router and middleware; traefik_rules.py: the rules of routers
 traefik_static.py   Traefik's own settings; traefik_overlaps.py: guards that another route would undercut
 aliases.py   other names of services; networks.py: who is in which network
 shared_network.py   services that share a network, as one app

@@ -7,7 +7,6 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from api.stacks import traefik
 from api.stacks.aliases import aliases
 from api.stacks.compose import ComposeContent, ComposeProject, ComposeService, ComposeVolume
 from api.stacks.networks import Networks, notes_on_addresses, notes_on_drivers
@@ -15,6 +14,7 @@ from api.stacks.notes import Note, notes_on
 from api.stacks.routes import routed
 from api.stacks.service import ServiceMapping
 from api.stacks.shared_network import joined
+from api.stacks.traefik_static import is_traefik
 from api.stacks.wanted import LABEL, Wanted, converted
 from consensus.model.app_spec import AppSpec
 from consensus.model.expansion import Allowance
@@ -45,7 +45,7 @@ def wanted(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
         if service.deploy.replicas is None and service.scale is None and not valid.is_global:
             unsized.add(valid.name)
     by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
-    proxies = {name: service for name, service in services.items() if traefik.IMAGE.fullmatch(service.image or "")}
+    proxies = {name: service for name, service in services.items() if is_traefik(service)}
     contents = {**project.secrets, **project.configs}
     routes = routed(project.services, by_service, notes, proxies=proxies, contents=contents, proxy=proxy)
     apps = joined(services, {app.name: app for app in routes.apps.values()}, notes)

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from api.stacks import traefik
 from api.stacks.compose import ComposeContent, ComposeService
 from api.stacks.notes import Note
-from api.stacks.traefik_overlaps import Claim, refuse_overlaps
+from api.stacks.traefik_labels import read_declared
+from api.stacks.traefik_overlaps import Claim, Translated, close_overlaps
 from api.stacks.traefik_static import Static, read_static
 from api.stacks.wanted import converted
 from consensus.model.app_spec import AppSpec, Port
@@ -52,9 +53,9 @@ def routed(
     """
     result, secrets = dict(apps), dict[str, ComposeContent]()
     static, refusals = _read_proxies(proxies, contents)
-    middlewares = traefik.middlewares_of(app.labels for app in apps.values() if traefik.is_enabled(app.labels, static))
+    declared = read_declared((app.labels for app in apps.values()), static)
     claims: list[Claim] = []
-    by_labels = False
+    translated: list[Translated] = []
     for name, app in apps.items():
         place = f"services.{name}"
         given = converted(services[name].get(EXTENSION) or {}, _Extension, f"{place}.{EXTENSION}", notes)
@@ -64,21 +65,26 @@ def routed(
             routes = [_route(each, f"{place}.{EXTENSION}.routes[{i}]", notes) for i, each in enumerate(given.routes)]
             result[name] = _with_routes(app, [route for route in routes if route is not None])
             continue
-        if traefik.IMAGE.fullmatch(app.image):
-            continue  # Its own labels are about its dashboard.
         ports = [port.container_port for port in app.ports if port.protocol == "tcp"]
-        labelled = traefik.labelled(place, app.labels, ports, middlewares, static)
+        labelled = traefik.labelled(name, app.labels, ports, declared, static, is_proxy=name in proxies)
         if proxy and labelled.routes:
             notes.append(Note(f"{place}.labels", f"make no routes: app {proxy!r} runs Traefik"))
             continue
-        notes += labelled.notes
         claims += labelled.claims
-        result[name] = _with_routes(app, list(labelled.routes.values()))
+        if name in proxies:
+            continue  # Its own labels are about its dashboard, or about all domains.
+        notes += [note for note in labelled.notes if note.message != traefik.ONLY_REDIRECTS or not labelled.routes]
+        routers = {claim.where: claim for claim in labelled.claims}
+        translated += [Translated(route, routers[labelled.routers[key]]) for key, route in labelled.routes.items()]
         secrets |= {secret: ComposeContent(content=lines) for secret, lines in labelled.secrets.items()}
-        by_labels |= bool(labelled.routes)
-    if by_labels:
-        notes += [*refusals, *refuse_overlaps(claims)]
-    return Routed(_without_traefik(result, notes) if by_labels else result, secrets)
+    if not translated:
+        return Routed(result, secrets)
+    notes += refusals
+    by_service: dict[str, list[HttpRoute]] = {}
+    for each in close_overlaps(translated, claims, notes):
+        by_service.setdefault(each.router.service, []).append(each.route)
+    result |= {name: _with_routes(apps[name], routes) for name, routes in by_service.items()}
+    return Routed(_without_traefik(result, proxies.keys() & apps.keys(), notes), secrets)
 
 
 def _read_proxies(
@@ -114,9 +120,8 @@ def _with_routes(app: AppSpec, routes: list[HttpRoute]) -> AppSpec:
     return replace(app, routes=routes, ports=[*app.ports, *map(Port, new)])
 
 
-def _without_traefik(apps: Mapping[str, AppSpec], notes: list[Note]) -> dict[str, AppSpec]:
+def _without_traefik(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
     """The nodes answer the domains themselves, on the ports that Traefik would take."""
-    left_out = {name for name, app in apps.items() if traefik.IMAGE.fullmatch(app.image)}
     for name in sorted(left_out):
         notes.append(Note(f"services.{name}", "left out: every node answers the domains in the labels itself"))
     names = {apps[name].name for name in left_out}

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
@@ -20,26 +19,23 @@ from msgspec.structs import replace
 
 from api.stacks.notes import Note
 from api.stacks.redirect_regex import redirect_of
-from api.stacks.traefik_overlaps import Claim
-from api.stacks.traefik_static import TRUE, Static
-from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect
+from api.stacks.traefik_labels import Declared, Middlewares, Options, check_labels, is_enabled, read_named
+from api.stacks.traefik_overlaps import ALWAYS, Claim
+from api.stacks.traefik_rules import NotCarried, estimate_rule, read_rule
+from api.stacks.traefik_static import FALSE, EntryPoint, Static
+from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, ascii_domain
 from consensus.model.namespace import name_from
 from consensus.model.quantity import is_count
 
-IMAGE = re.compile(r"(?:.*/)?traefik(?:[:@].*)?")
-_PREFIX = "traefik.http."
 _DEFAULT_PORT = 80
 _PORT_LABEL = "traefik.http.services.NAME.loadbalancer.server.port"
-_TOKEN = re.compile(r"""\s*(?:(&&|\|\||[()!])|(\w+)\(((?:\s*(?:`[^`]*`|"[^"]*")\s*,?)+)\))\s*""")
-_TEXT = re.compile(r"""`([^`]*)`|"([^"]*)\"""")
-_SECURE = re.compile(r"secure|https|tls|443", re.IGNORECASE)
-_PUBLIC = re.compile(r"(web|http)[-_]?(s|secure|secured|insecure)?|(in)?secure")
-"""The usual names of public entry points, for files without their Traefik."""
 _ROUTER_OPTION = re.compile(
     r"rule|rulesyntax|entrypoints|middlewares|service|priority|observability\..*|tls(\.certresolver|\.domains.*)?"
 )
 _KEEPS_PATH = re.compile(r"(https://)?\$\$?\{?1\}?/?")
 """Replacements of redirects that only add a slash or HTTPS, and so hide nothing."""
+ONLY_REDIRECTS = "no route: its requests are only redirected to HTTPS"
+_SECURE = re.compile(r"secure|https|tls|443", re.IGNORECASE)
 _OF_REDIRECTS = ("tls", "basic_auth", "allow_from")
 """The settings that a route with a redirect may have."""
 _HARMLESS = frozenset((
@@ -47,158 +43,225 @@ _HARMLESS = frozenset((
     "ratelimit", "retry",
 ))  # fmt: skip
 """Middlewares that let no client in or out."""
-Options = Mapping[str, str]
-Middlewares = Mapping[str, Options]
-"""The options of each middleware by its name, such as ``basicauth.users``."""
-
-
-class NotCarried(Exception):
-    """A router has no counterpart. The text is the reason."""
 
 
 class Labelled(Struct, kw_only=True):
     """What the labels of one service ask for.
 
     Attributes:
+        routers: the place of the router whose settings a route has, by the route's key.
         secrets: the lines of ``htpasswd`` by the name of the secret.
     """
 
     routes: dict[tuple[str, str, bool], HttpRoute] = field(default_factory=dict)
+    routers: dict[tuple[str, str, bool], str] = field(default_factory=dict)
     secrets: dict[str, str] = field(default_factory=dict)
     notes: list[Note] = field(default_factory=list)
     claims: list[Claim] = field(default_factory=list)
 
 
-def is_enabled(labels: Mapping[str, str], static: Static) -> bool:
-    """Whether Traefik reads these labels of a service."""
-    given = [value.lower() in TRUE for label, value in labels.items() if label.lower() == "traefik.enable"]
-    return all(given) if given else static.exposes_by_default
+class Backends(Struct, frozen=True):
+    """A service of the compose file: its name, the services of Traefik in its labels, and its TCP ports."""
 
+    name: str
+    services: Mapping[str, Options]
+    ports: tuple[int, ...]
 
-def middlewares_of(labels: Iterable[Mapping[str, str]]) -> Middlewares:
-    """The middlewares that the labels of any service declare. Others may name them."""
-    found: dict[str, dict[str, str]] = defaultdict(dict)
-    for each in labels:
-        for name, options in _named(each, "middlewares").items():
-            found[name] |= options
-    return found
-
-
-def _named(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]]:
-    """The options of the `kind` ``routers``, ``services`` or ``middlewares``, by name."""
-    found: dict[str, dict[str, str]] = defaultdict(dict)
-    for label, value in labels.items():
-        if label.lower().startswith(f"{_PREFIX}{kind}."):
-            name, _, option = label[len(f"{_PREFIX}{kind}.") :].partition(".")
-            found[name][option.lower()] = value
-    return found
+    def choose(self, router: Options) -> Options:
+        """The options of the service that the router names, or else of the only one. Raises NotCarried."""
+        name = router.get("service", "").removesuffix("@docker")
+        if "@" in name:
+            raise NotCarried(f"service {name!r} is one of Traefik itself, or of another provider")
+        if not name and len(self.services) > 1:
+            raise NotCarried(f"expected its `service`, one of {', '.join(self.services)}")
+        if not name:
+            return next(iter(self.services.values()), {})
+        if name in self.services:
+            return self.services[name]
+        # Without labels for it, the service is called SERVICE-PROJECT.
+        if not self.services and name.replace("_", "-").startswith(re.sub("[_.]", "-", f"{self.name}-")):
+            return {}
+        raise NotCarried(f"service {name!r} is not in the labels of {self.name}")
 
 
 def labelled(
-    place: str, labels: Mapping[str, str], ports: Iterable[int], middlewares: Middlewares, static: Static
+    service: str, labels: Mapping[str, str], ports: Iterable[int], declared: Declared, static: Static, *, is_proxy: bool
 ) -> Labelled:
-    """The routes of the service at `place`, whose containers have the TCP `ports`."""
-    result = Labelled()
-    routers = _named(labels, "routers")
+    """The routes of `service`, whose containers have the TCP `ports`. Traefik itself (`is_proxy`) has only claims."""
+    result, place = Labelled(), f"services.{service}.labels"
+    routers, middlewares = read_named(labels, "http.routers"), declared.middlewares
     if not is_enabled(labels, static):
         if routers:
-            result.notes.append(Note(f"{place}.labels", "no routes: `traefik.enable` is not true"))
+            result.notes.append(Note(place, "no routes: `traefik.enable` is not true"))
         return result
-    services = _named(labels, "services")
-    others = (re.match(r"traefik\.(tcp|udp)\.routers\.[^.]+", label, re.IGNORECASE) for label in labels)
-    for router in sorted({found[0] for found in others if found}):
-        result.notes.append(Note(f"{place}.labels.{router}", "no route: only `ports` publishes TCP and UDP"))
-    # A router that only leads to HTTPS counts where no other one has the same requests.
-    for name in sorted(routers, key=lambda name: (_redirects(routers[name], middlewares), name)):
-        options = routers[name]
-        where = f"{place}.labels.{_PREFIX}routers.{name}"
-        is_reached = is_routed = False
+    for kind in ("tcp", "udp"):
+        for name, options in read_named(labels, f"{kind}.routers").items():
+            where = f"{place}.traefik.{kind}.routers.{name}"
+            result.notes.append(Note(where, "no route: only `ports` publishes TCP and UDP"))
+            if kind == "tcp" and not _has_tls(options):
+                result.claims += _list_tcp_claims(options, static, where)
+    services = read_named(labels, "http.services")
+    # Of routers with the same requests, the first one gets the route.
+    for name in sorted(routers, key=lambda name: (-_priority(routers[name]), name)):
+        options, where = routers[name], f"{place}.traefik.http.routers.{name}"
+        before, is_routed = (dict(result.routes), dict(result.routers)), False
         try:
-            options = _behind_entry_points(options, static)
-            is_reached = True
-            routes_before = dict(result.routes)
-            settings = _settings(options, middlewares, where, result)
-            matches = _matches(options.get("rule", ""))
-            redirects = _domain_redirects(
-                options, middlewares, dict.fromkeys(match[0] for match in matches), where, result
-            )
-            port = None
-            is_served = any(match[0] not in redirects for match in matches)
-            if is_served:
-                settings |= _balancing(services, options)
-                port = _port(services, options, ports)
-                settings["port"] = port or _DEFAULT_PORT
-            for domain, path, is_exact in matches:
-                if domain in redirects:
-                    fields = {name: settings[name] for name in _OF_REDIRECTS if name in settings}
-                    fields["redirect"] = redirects[domain].of_path(path) if is_exact else redirects[domain]
-                else:
-                    fields = _stripped(settings, path)
-                route = HttpRoute(domain=domain, path=path, exact=is_exact, **fields)
-                if route.key not in result.routes or not _redirects(options, middlewares):
-                    _add(result, route, where)
-            if is_served and port is None:
-                assumed = f"port {_DEFAULT_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
-                result.notes.append(Note(where, assumed))
-            is_routed = True
+            entry_points = _choose_entry_points(options, static)
         except NotCarried as error:
-            if is_reached:
-                result.routes = routes_before
-            result.notes.append(Note(where, f"no route: {error}; `x-hivemind: {{routes: …}}` sets one"))
-        if is_reached:
-            result.claims += _list_claims(options, middlewares, where, is_routed=is_routed)
+            result.notes.append(_note_no_route(where, error))
+            continue
+        names = (*(each.middlewares for each in entry_points.values()), options.get("middlewares", ""))
+        options = {**options, "middlewares": ",".join(names)}
+        # Of a Traefik outside of the file, the default entry points may have no TLS. A service's only router needs it.
+        is_known = static.entry_points is not None or "entrypoints" in options or _has_tls(options)
+        try:
+            check_labels(labels)
+            if name in declared.conflicting_routers:
+                raise NotCarried("another service has a router of this name")
+            if not is_proxy:
+                tls = _choose_tls(options, entry_points.values(), middlewares, is_known=is_known or len(routers) == 1)
+                if tls is not None:
+                    _add_routes(result, options, tls, where, middlewares, Backends(service, services, tuple(ports)))
+                    is_routed = True
+                else:
+                    result.notes.append(Note(where, ONLY_REDIRECTS))
+        except NotCarried as error:
+            result.routes, result.routers = before
+            result.notes.append(_note_no_route(where, error))
+        claim = _make_claim(options, entry_points, middlewares, service, where, is_routed=is_routed)
+        if not is_routed and (named := options.get("service", "").removesuffix("@docker")) and named not in services:
+            claim = replace(claim, service=named)
+        claim = replace(claim, is_certain=is_routed and (is_known or not claim.redirected))
+        result.claims += _list_claims(claim, options.get("rule", ""), static)
     return result
 
 
-def _behind_entry_points(options: Options, static: Static) -> dict[str, str]:
-    """The router's options, with the middlewares of all its public entry points before its own. Raises NotCarried."""
+def _note_no_route(where: str, error: NotCarried) -> Note:
+    return Note(where, f"no route: {error}; `x-hivemind: {{routes: …}}` sets one")
+
+
+def _add_routes(
+    result: Labelled, options: Options, tls: str, where: str, middlewares: Middlewares, backends: Backends
+) -> None:
+    """Add the routes of one router. Raises NotCarried."""
+    settings = {**_settings(options, middlewares, where, result), "tls": tls}
+    matches = read_rule(options.get("rule", ""))
+    domains = dict.fromkeys(match[0] for match in matches)
+    if refused := [domain for domain in domains for hosts in settings["hosts"] if domain not in hosts]:
+        raise NotCarried(f"{refused[0]} is not among the `allowedHosts` of its middlewares")
+    redirects = _domain_redirects(options, middlewares, domains, where, result)
+    port = None
+    is_served = any(domain not in redirects for domain in domains)
+    if is_served:
+        given = backends.choose(options)
+        port = _port(given, backends.ports)
+        settings |= {**_balancing(given), "port": port or _DEFAULT_PORT}
+    for domain, path, is_exact in matches:
+        if domain in redirects:
+            fields = {name: settings[name] for name in _OF_REDIRECTS if name in settings}
+            fields["redirect"] = redirects[domain].of_path(path) if is_exact else redirects[domain]
+        else:
+            fields = _stripped(settings, path)
+        _add(result, HttpRoute(domain=domain, path=path, exact=is_exact, **fields), where)
+    if is_served and port is None:
+        assumed = f"port {_DEFAULT_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
+        result.notes.append(Note(where, assumed))
+
+
+def _choose_entry_points(options: Options, static: Static) -> dict[str, EntryPoint]:
+    """The router's public entry points, by name. Raises NotCarried if it has none."""
     names = [name.strip().lower() for name in options.get("entrypoints", "").split(",") if name.strip()]
-    if static.entry_points is None:
-        if names and not any(map(_PUBLIC.fullmatch, names)):
-            raise NotCarried(f"entry point {names[0]!r} is not in this file, and may be private")
-        return dict(options)
-    chosen = (
-        each for name, each in sorted(static.entry_points.items()) if name in names or (not names and each.is_default)
-    )
-    public = [each.middlewares for each in chosen if each.is_public]
-    if not public:
+    chosen = static.choose_entry_points(names)
+    if not chosen and static.entry_points is None:
+        raise NotCarried(f"entry point {names[0]!r} is not in this file, and may be private")
+    if not chosen:
         raise NotCarried("none of its entry points is published on all addresses")
-    return {**options, "middlewares": ",".join((*public, options.get("middlewares", "")))}
+    return chosen
 
 
-def _list_claims(options: Options, middlewares: Middlewares, where: str, *, is_routed: bool) -> list[Claim]:
-    """The requests that the router may get; more than these if its rule is not understood."""
-    guards = {name.removesuffix("@docker") for name in _chain(options.get("middlewares", ""), middlewares)}
+def _choose_tls(
+    options: Options, entry_points: Iterable[EntryPoint], middlewares: Middlewares, *, is_known: bool
+) -> str | None:
+    """The `tls` of the router's routes; None if all its requests are redirected to HTTPS.
+
+    `is_known`: whether `has_tls` of the entry points counts.
+    """
+    names = options.get("entrypoints", "")
+    if _has_tls(options) or (is_known and any(each.has_tls for each in entry_points)):
+        return AUTO
+    priority = _priority(options)
+    if _redirects(options, middlewares) or all(each.redirects(priority) for each in entry_points):
+        return None
+    return AUTO if not names or _SECURE.search(names) else OFF
+
+
+def _has_tls(options: Options) -> bool:
+    return any(
+        name.startswith("tls.") or (name == "tls" and value.lower() not in FALSE) for name, value in options.items()
+    )
+
+
+def _priority(options: Options) -> int:
+    given = options.get("priority", "").strip()
+    return (int(given) if re.fullmatch(r"[-+]?[0-9]{1,19}", given) else 0) or len(options.get("rule", "").encode())
+
+
+def _make_claim(
+    options: Options,
+    entry_points: Mapping[str, EntryPoint],
+    middlewares: Middlewares,
+    service: str,
+    where: str,
+    *,
+    is_routed: bool,
+) -> Claim:
+    """The router's claim to all domains and paths."""
+    guards = {name.removesuffix("@docker") for name in _chain(options["middlewares"], middlewares)}
     guards = {name for name in guards if _may_refuse(middlewares.get(name, {}))}
     guards |= {name for name in options if not _ROUTER_OPTION.fullmatch(name)}
     if "@" in options.get("service", "").removesuffix("@docker") and not is_routed:
         guards.add(options["service"])
-    if _redirects(options, middlewares) and options.get("entrypoints") and not _SECURE.search(options["entrypoints"]):
-        # Its requests reach no service.
-        return []
-    rule, priority = options.get("rule", ""), options.get("priority", "")
-    try:
-        matches = _either(list(_tokens(rule, is_strict=False)))
-    except NotCarried:
-        matches = [(None, "", False)]
+    priority, has_tls, redirects = _priority(options), _has_tls(options), _redirects(options, middlewares)
+    lanes = {(name, has_tls or each.has_tls): each for name, each in entry_points.items()}
+    return Claim(
+        where=where,
+        service=service,
+        priority=priority,
+        guards=frozenset(guards),
+        lanes=frozenset(lanes),
+        redirected=frozenset(
+            lane for lane, each in lanes.items() if not lane[1] and (redirects or each.redirects(priority))
+        ),
+    )
+
+
+def _list_claims(claim: Claim, rule: str, static: Static) -> list[Claim]:
+    """The parts of `claim` that the router may get; more than these if its rule is not understood."""
+    if not rule:
+        # Traefik's own default is the name of the container, which is no public domain.
+        return [replace(claim, priority=ALWAYS)] if static.has_default_rule else []
     return [
-        Claim(
-            where=where,
-            domain=domain and domain.lower(),
-            path=path or "/",
-            is_exact=is_exact,
-            priority=(int(priority) if is_count(priority) else 0) or len(rule),
-            guards=frozenset(guards),
-            is_routed=is_routed,
-        )
-        for domain, path, is_exact in matches
+        replace(claim, domain=domain and ascii_domain(domain), path=path or "/", is_exact=is_exact)
+        for domain, path, is_exact in estimate_rule(rule)
     ]
 
 
+def _list_tcp_claims(options: Options, static: Static, where: str) -> list[Claim]:
+    """A TCP router without TLS gets the plain connections of its entry points before any HTTP router."""
+    try:
+        lanes = frozenset((name, False) for name in _choose_entry_points(options, static))
+    except NotCarried:
+        return []
+    return [Claim(where=where, priority=ALWAYS, guards=frozenset({"its TCP router"}), lanes=lanes)]
+
+
 def _may_refuse(middleware: Options) -> bool:
+    if _KEEPS_PATH.fullmatch(middleware.get("redirectregex.replacement", "")):
+        return False
     passing = {*_HARMLESS, "redirectscheme", "stripprefix", "buffering"}
     return not middleware or any(
-        option.partition(".")[0] not in passing or option.startswith("headers.customrequestheaders")
+        option.partition(".")[0] not in passing
+        or option.startswith(("headers.customrequestheaders", "headers.allowedhosts"))
         for option in middleware
     )
 
@@ -210,110 +273,26 @@ def _add(result: Labelled, route: HttpRoute, where: str) -> None:
         raise NotCarried(f"{problem[0]}: {problem[1]}")
     known = result.routes.get(route.key)
     if known is None:
-        result.routes[route.key] = route
+        result.routes[route.key], result.routers[route.key] = route, where
     elif known.tls == route.tls:
         result.notes.append(Note(where, f"ignored: another router has {route.domain}{route.path}, too"))
     else:
         result.routes[route.key] = replace(known if route.tls == OFF else route, keep_http=True)
-
-
-# -- rules
-
-
-Match = tuple[str | None, str, bool]
-"""A domain, or None for any; a path, or "" for any; and whether only this path matches, not those below it."""
-
-
-def _matches(rule: str) -> list[tuple[str, str, bool]]:
-    """The domains and paths of the requests for which `rule` holds. Raises NotCarried."""
-    tokens = list(_tokens(rule))
-    matches = _either(tokens)
-    if tokens or not matches:
-        raise NotCarried(f"expected a rule such as Host(`shop.example.com`), got {rule!r}")
-    found = []
-    for domain, path, is_exact in dict.fromkeys(matches):
-        if domain is None:
-            raise NotCarried(f"expected Host(…) in each part of the rule, got {rule!r}")
-        found.append((domain, path or "/", is_exact))
-    return found
-
-
-def _tokens(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match]]:
-    """Operators and brackets, and the matches of functions. Unless `is_strict`, unknown functions match everything."""
-    position = 0
-    while position < len(rule):
-        token = _TOKEN.match(rule, position)
-        if token is None:
-            raise NotCarried(f"{rule[position:]!r} in the rule is not understood")
-        position = token.end()
-        operator, function, arguments = token.groups()
-        if operator == "!":
-            raise NotCarried("`!` in a rule is not supported")
-        if operator:
-            yield operator
-            continue
-        texts = [first or second for first, second in _TEXT.findall(arguments)]
-        match function.lower():
-            case "host":
-                yield [(text, "", False) for text in texts]
-            case "path" | "pathprefix":
-                yield [(None, text, function.lower() == "path") for text in texts]
-            case _ if not is_strict:
-                yield [(None, "", False)]
-            case _:
-                raise NotCarried(f"{function}(…) in a rule is not supported")
-
-
-def _either(tokens: list[str | list[Match]]) -> list[Match]:
-    matches = _both(tokens)
-    while tokens and tokens[0] == "||":
-        tokens.pop(0)
-        matches = matches + _both(tokens)
-    return matches
-
-
-def _both(tokens: list[str | list[Match]]) -> list[Match]:
-    matches = _one(tokens)
-    while tokens and tokens[0] == "&&":
-        tokens.pop(0)
-        others = _one(tokens)
-        matches = [both for one in matches for other in others if (both := _joined(one, other)) is not None]
-    return matches
-
-
-def _one(tokens: list[str | list[Match]]) -> list[Match]:
-    token = tokens.pop(0) if tokens else ""
-    if isinstance(token, list):
-        return token
-    matches = _either(tokens) if token == "(" else []
-    if token != "(" or not tokens or tokens.pop(0) != ")":
-        raise NotCarried("the rule is not complete")
-    return matches
-
-
-def _joined(one: Match, other: Match) -> Match | None:
-    """The match of what both match; None if that is nothing."""
-    domain = one[0] or other[0]
-    outer, inner = sorted((one[1:], other[1:]))
-    if other[0] not in (None, domain) or outer[1] or not inner[0].startswith(outer[0]):
-        return None
-    return domain, *inner
+        if route.tls != OFF:
+            result.routers[route.key] = where
 
 
 # -- settings
 
 
 def _settings(options: Options, middlewares: Middlewares, where: str, result: Labelled) -> dict[str, Any]:
-    """The fields of the router's routes. `strip` has the prefixes that are stripped."""
+    """The fields of the router's routes. `strip` has the prefixes that are stripped, `hosts` lists of allowed ones."""
     if "tls.options" in options:
         raise NotCarried("its `tls.options` may ask for client certificates")
     for name in options:
         if not _ROUTER_OPTION.fullmatch(name):
             raise NotCarried(f"its `{name}` is not supported, and may protect the service")
-    entries = options.get("entrypoints", "")
-    has_tls = any(name.startswith("tls") and value.lower() != "false" for name, value in options.items())
-    is_secure = has_tls or not entries or _SECURE.search(entries) or _redirects(options, middlewares)
-    settings: dict[str, Any] = {"tls": AUTO if is_secure else OFF, "strip": []}
+    settings: dict[str, Any] = {"strip": [], "hosts": []}
     for name in _chain(options.get("middlewares", ""), middlewares):
         _add_middleware(settings, name, middlewares.get(name.removesuffix("@docker"), {}), where, result)
     return settings
@@ -343,7 +322,11 @@ def _redirects(options: Options, middlewares: Middlewares) -> bool:
     """Whether the router redirects all requests to HTTPS."""
     names = _chain(options.get("middlewares", ""), middlewares)
     chosen = (middlewares.get(name.removesuffix("@docker"), {}) for name in names)
-    return any(each.get("redirectscheme.scheme") == "https" for each in chosen)
+    return any(
+        each.get("redirectscheme.scheme") == "https"
+        or (each.get("redirectregex.regex", "").lstrip("^").startswith("http://") and not _may_refuse(each))
+        for each in chosen
+    )
 
 
 def _chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterator[str]:
@@ -357,7 +340,7 @@ def _chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterator[str
 
 def _add_middleware(settings: dict[str, Any], name: str, options: Options, where: str, result: Labelled) -> None:
     if not options:
-        raise NotCarried(f"middleware {name!r} is not in this file, and may protect the service")
+        raise NotCarried(f"middleware {name!r} is not in this file exactly once, and may protect the service")
     for option, value in options.items():
         kind = option.partition(".")[0]
         match option:
@@ -368,8 +351,12 @@ def _add_middleware(settings: dict[str, Any], name: str, options: Options, where
                 result.secrets[secret] = "".join(f"{line.strip()}\n" for line in lines)
                 if settings.setdefault("basic_auth", secret) != secret:
                     raise NotCarried(f"middleware {name!r} asks for a second login")
-            case "basicauth.realm" | "basicauth.removeheader":
+            case "basicauth.realm" | "basicauth.removeheader" if "basicauth.users" in options:
                 pass
+            case "headers.allowedhosts":
+                settings["hosts"].append([each.strip().lower() for each in value.split(",")])
+            case "redirectscheme.scheme" if value != "https":
+                raise NotCarried(f"middleware {name!r} redirects to {value!r}")
             case "ipallowlist.sourcerange" | "ipwhitelist.sourcerange":
                 ranges = tuple(each.strip() for each in value.split(","))
                 settings["allow_from"] = _intersect(settings.get("allow_from", ranges), ranges)
@@ -401,28 +388,17 @@ def _intersect(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ..
 
 
 def _stripped(settings: Mapping[str, Any], path: str) -> dict[str, Any]:
-    fields = {name: value for name, value in settings.items() if name != "strip"}
+    fields = {name: value for name, value in settings.items() if name not in ("strip", "hosts")}
     return {**fields, "strip_path": path != "/" and path.rstrip("/") in settings["strip"]}
 
 
-def _service(services: Mapping[str, Options], options: Options) -> Options:
-    """The options of the service that the router names, or else of the only one."""
-    name = options.get("service", "").removesuffix("@docker")
-    if "@" in name:
-        raise NotCarried(f"service {name!r} is one of Traefik itself, or of another provider")
-    if name:
-        return services.get(name, {})
-    return next(iter(services.values())) if len(services) == 1 else {}
-
-
-def _port(services: Mapping[str, Options], options: Options, ports: Iterable[int]) -> int | None:
+def _port(service: Options, ports: Iterable[int]) -> int | None:
     """As in Traefik, the lowest port of the container where no label names one."""
-    given = _service(services, options).get("loadbalancer.server.port", "")
+    given = service.get("loadbalancer.server.port", "")
     return int(given) if is_count(given) else min(ports, default=None)
 
 
-def _balancing(services: Mapping[str, Options], options: Options) -> dict[str, Any]:
-    given = _service(services, options)
+def _balancing(given: Options) -> dict[str, Any]:
     scheme = given.get("loadbalancer.server.scheme", "http").lower()
     sticky = any(name.startswith("loadbalancer.sticky") and value.lower() != "false" for name, value in given.items())
     return {"scheme": scheme if scheme in ("https", "h2c") else "http", "sticky": sticky}

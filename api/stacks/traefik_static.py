@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -18,8 +18,15 @@ from msgspec import Struct
 
 from api.stacks.compose import ComposeContent, ComposeService
 from consensus import bounded_yaml
+from consensus.model.quantity import is_count
 
 TRUE = ("true", "t", "1", "")
+FALSE = ("false", "f", "0")
+IMAGE = re.compile(r"(?:.*/)?traefik(?:[:@].*)?")
+_PROVIDER = re.compile(r"(--|traefik_)providers[._](docker|swarm)", re.IGNORECASE)
+_SECURE = re.compile(r"(?<!in)secure|https")
+_PUBLIC = re.compile(r"(web|http)[-_]?(s|secure|secured|insecure)?|(in)?secure")
+"""The usual names of public entry points, for files without their Traefik."""
 _FILE = re.compile(r"(/etc/traefik|/root(/\.config)?)?/traefik\.(toml|ya?ml)")
 _FOLDERS = ("/etc", "/etc/traefik", "/root", "/root/.config")
 _UNDERSTOOD = re.compile(
@@ -27,18 +34,32 @@ _UNDERSTOOD = re.compile(
     r"|experimental\.(local)?plugins\..*|providers\.providersthrottleduration"
     r"|providers\.(docker|swarm)(\.(exposedbydefault|endpoint|network|watch|swarmmode|allowemptyservices|defaultrule))?"
     r"|entrypoints\.[^.]+\.(address|asdefault|(http2|http3|transport|udp|forwardedheaders|proxyprotocol)(\..*)?"
-    r"|http\.(middlewares|redirections\..*|tls(\.certresolver|\.domains.*)?))"
+    r"|observability\..*|reuseport|allowacmebypass|http\.(maxheaderbytes|middlewares|redirections\..*|tls(\.certresolver|\.domains.*)?))"
 )
 _ANY_ADDRESS = ("", "0.0.0.0", "::", "[::]")
 _MAX_OPTIONS = 10_000
+_REDIRECT_PRIORITY = 2**63 - 2
 
 
-class EntryPoint(Struct, frozen=True):
-    """`is_public`: published on all addresses of the machine. `is_default`: used by routers that name none."""
+class EntryPoint(Struct, frozen=True, kw_only=True):
+    """A port on which Traefik listens.
 
-    is_public: bool
-    is_default: bool
-    middlewares: str
+    Attributes:
+        is_public: published on all addresses of the machine.
+        is_default: used by routers that name none.
+        has_tls: all its routers have TLS.
+        redirect_priority: that of its redirect of all plain requests; None if it has none.
+    """
+
+    is_public: bool = True
+    is_default: bool = True
+    middlewares: str = ""
+    has_tls: bool = False
+    redirect_priority: int | None = None
+
+    def redirects(self, priority: int) -> bool:
+        """Whether the plain requests of a router with `priority` are redirected."""
+        return self.redirect_priority is not None and self.redirect_priority >= priority
 
 
 class Static(Struct, frozen=True):
@@ -46,6 +67,27 @@ class Static(Struct, frozen=True):
 
     exposes_by_default: bool = True
     entry_points: Mapping[str, EntryPoint] | None = None
+    has_default_rule: bool = False
+
+    def choose_entry_points(self, names: Sequence[str]) -> dict[str, EntryPoint]:
+        """The public entry points among `names`, or among the default ones if there are no names."""
+        known = self.entry_points
+        if known is None:
+            known = {"web": EntryPoint(), "websecure": EntryPoint(has_tls=True)}
+            if names and not any(map(_PUBLIC.fullmatch, names)):
+                return {}
+            names = ["websecure" if _SECURE.search(name) else "web" for name in names if _PUBLIC.fullmatch(name)]
+        return {
+            name: each
+            for name, each in sorted(known.items())
+            if each.is_public and (name in names if names else each.is_default)
+        }
+
+
+def is_traefik(service: ComposeService) -> bool:
+    """Whether `service` runs Traefik. An image of the project's own is known by its flags or variables."""
+    words = (*(service.entrypoint or ()), *(service.command or ()), *service.environment)
+    return bool(IMAGE.fullmatch(service.image or "") or any(map(_PROVIDER.match, words)))
 
 
 def read_static(service: ComposeService, contents: Mapping[str, ComposeContent]) -> Static:
@@ -65,22 +107,37 @@ def read_static(service: ComposeService, contents: Mapping[str, ComposeContent])
     names = {name.split(".")[1] for name in options if name.startswith("entrypoints.")}
     defaults = {name for name in names if options.get(f"entrypoints.{name}.asdefault", "no").lower() in TRUE}
     entry_points = {
-        name: EntryPoint(
-            _is_public(options.get(f"entrypoints.{name}.address", ""), service),
-            name in (defaults or names - {"traefik"}),
-            options.get(f"entrypoints.{name}.http.middlewares", ""),
-        )
+        name: _read_entry_point(options, name, service, is_default=name in (defaults or names - {"traefik"}))
         for name in names
     }
     exposes = all(value.lower() in TRUE for name, value in options.items() if name.endswith(".exposedbydefault"))
     if not entry_points:
-        entry_points = dict.fromkeys(("http", "web"), EntryPoint(_is_public(":80", service), True, ""))
-    return Static(exposes, entry_points)
+        entry_points = dict.fromkeys(("http", "web"), EntryPoint(is_public=_is_public(":80", service)))
+    return Static(exposes, entry_points, any(name.endswith(".defaultrule") for name in options))
+
+
+def _read_entry_point(
+    options: Mapping[str, str], name: str, service: ComposeService, *, is_default: bool
+) -> EntryPoint:
+    prefix = f"entrypoints.{name}."
+    own = {option.removeprefix(prefix): value for option, value in options.items() if option.startswith(prefix)}
+    priority = None
+    if any(option.startswith("http.redirections.") for option in own):
+        given = own.get("http.redirections.entrypoint.priority", "")
+        priority = int(given) if is_count(given) else _REDIRECT_PRIORITY
+    return EntryPoint(
+        is_public=_is_public(own.get("address", ""), service),
+        is_default=is_default,
+        middlewares=own.get("http.middlewares", ""),
+        has_tls=any(each.startswith("http.tls.") for each in own) or own.get("http.tls", "0").lower() not in FALSE,
+        redirect_priority=priority,
+    )
 
 
 def _is_public(address: str, service: ComposeService) -> bool:
     host, _, port = address.removesuffix("/tcp").rpartition(":")
-    published = (str(each.target) for each in service.ports if (each.host_ip or "") in _ANY_ADDRESS)
+    public = (each for each in service.ports if (each.host_ip or "") in _ANY_ADDRESS)
+    published = (str(each.target) for each in public if each.protocol == "tcp")
     return host in _ANY_ADDRESS and (service.network_mode == "host" or port in published)
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from api.stacks.compose import ComposeProject
 from api.stacks.project import wanted
+from tests.api.traefik_files import CASES, describe, translate
 
 ROUTERS, MIDDLEWARES = "traefik.http.routers.", "traefik.http.middlewares."
 OFFICE = {"traefik.enable": "true", f"{MIDDLEWARES}office.ipallowlist.sourcerange": "192.0.2.0/24"}
@@ -41,7 +42,9 @@ def deploy(labels, file=FILE, **proxy):
     ],
 )
 def test_the_static_configuration_counts(source):
-    result = deploy({"traefik.tcp.routers.ssh.rule": "HostSNI(`*`)"}, **source)
+    result = deploy(
+        {"traefik.tcp.routers.ssh.rule": "HostSNI(`*`)", "traefik.tcp.routers.ssh.entrypoints": "ssh"}, **source
+    )
     assert not result.refusals
     assert [route.allow_from for route in result.apps["wiki"].routes] == [("192.0.2.0/24",)]
     assert not result.apps["tools"].routes
@@ -90,3 +93,10 @@ def test_a_configuration_that_expands_without_bounds_is_refused():
     file = "a0: &a0 x\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n},' * 10}]\n" for n in range(12))
     result = deploy({}, file, configs=[{"source": "t", "target": "/etc/traefik/traefik.yml"}])
     assert "traefik.yml cannot be read" in str(result.refusals[0])
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_known_files(name):
+    """The soak in test_stack_traefik_compared.py gives the same files to the real Traefik."""
+    services, routes = CASES[name]
+    assert describe(translate(services)) == routes

@@ -1,0 +1,112 @@
+"""Reads the rules of Traefik's routers as domains and paths. Pure.
+
+Source: Traefik 3, "Rules & Priority".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+_TOKEN = re.compile(r"""\s*(?:(&&|\|\||[()!])|(\w+)\(((?:\s*(?:`[^`]*`|"[^"]*")\s*,?)+)\))\s*""")
+_TEXT = re.compile(r"""`([^`]*)`|"([^"]*)\"""")
+
+
+class NotCarried(Exception):
+    """A router has no counterpart. The text is the reason."""
+
+
+Match = tuple[str | None, str, bool]
+"""A domain, or None for any; a path, or "" for any; and whether only this path matches, not those below it."""
+_EVERYTHING: Match = (None, "", False)
+
+
+def read_rule(rule: str) -> list[tuple[str, str, bool]]:
+    """The domains and paths of the requests for which `rule` holds. Raises NotCarried."""
+    tokens = list(_tokens(rule))
+    matches = _either(tokens)
+    if tokens or not matches:
+        raise NotCarried(f"expected a rule such as Host(`shop.example.com`), got {rule!r}")
+    found = []
+    for domain, path, is_exact in dict.fromkeys(matches):
+        if domain is None:
+            raise NotCarried(f"expected Host(…) in each part of the rule, got {rule!r}")
+        found.append((domain, path or "/", is_exact))
+    return found
+
+
+def estimate_rule(rule: str) -> list[Match]:
+    """The requests for which `rule` holds, and more than these if it is not understood."""
+    try:
+        matches = _either(list(_tokens(rule, is_strict=False)))
+    except NotCarried:
+        return [_EVERYTHING]
+    return matches or [_EVERYTHING]
+
+
+def _tokens(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match]]:
+    """Operators and brackets, and the matches of functions. Unless `is_strict`, unknown functions match everything."""
+    position = 0
+    while position < len(rule):
+        token = _TOKEN.match(rule, position)
+        if token is None:
+            raise NotCarried(f"{rule[position:]!r} in the rule is not understood")
+        position = token.end()
+        operator, function, arguments = token.groups()
+        if operator == "!" and is_strict:
+            raise NotCarried("`!` in a rule is not supported")
+        if operator:
+            yield operator
+            continue
+        texts = [first or second for first, second in _TEXT.findall(arguments)]
+        match function.lower():
+            case "host":
+                yield [(text.lower(), "", False) for text in texts]
+            case "path" | "pathprefix" if not is_strict and any("{" in text for text in texts):
+                # Traefik 2 has patterns in braces.
+                yield [(None, text.partition("{")[0], False) for text in texts]
+            case "path" | "pathprefix":
+                yield [(None, text, function.lower() == "path") for text in texts]
+            case _ if not is_strict:
+                yield [_EVERYTHING]
+            case _:
+                raise NotCarried(f"{function}(…) in a rule is not supported")
+
+
+def _either(tokens: list[str | list[Match]]) -> list[Match]:
+    matches = _both(tokens)
+    while tokens and tokens[0] == "||":
+        tokens.pop(0)
+        matches = matches + _both(tokens)
+    return matches
+
+
+def _both(tokens: list[str | list[Match]]) -> list[Match]:
+    matches = _one(tokens)
+    while tokens and tokens[0] == "&&":
+        tokens.pop(0)
+        others = _one(tokens)
+        matches = [both for one in matches for other in others if (both := _joined(one, other)) is not None]
+    return matches
+
+
+def _one(tokens: list[str | list[Match]]) -> list[Match]:
+    token = tokens.pop(0) if tokens else ""
+    if isinstance(token, list):
+        return token
+    if token == "!":
+        _one(tokens)
+        return [_EVERYTHING]
+    matches = _either(tokens) if token == "(" else []
+    if token != "(" or not tokens or tokens.pop(0) != ")":
+        raise NotCarried("the rule is not complete")
+    return matches
+
+
+def _joined(one: Match, other: Match) -> Match | None:
+    """The match of what both match; None if that is nothing."""
+    domain = one[0] or other[0]
+    outer, inner = sorted((one[1:], other[1:]))
+    if other[0] not in (None, domain) or (outer[1] and outer != inner) or not inner[0].startswith(outer[0]):
+        return None
+    return domain, *inner
