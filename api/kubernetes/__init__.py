@@ -4,6 +4,7 @@ manifests.py     whole manifests
 pod.py           the containers and volumes of a pod
 policies.py      NetworkPolicies
 ingress.py       Ingresses
+annotations.py   which annotations of their controllers may be left out
 earlier.py       apps of earlier manifests, which keep what Services and others gave them
 contents.py      the keys of ConfigMaps and Secrets
 objects.py       the fields of Kubernetes objects that are honoured

@@ -1,7 +1,7 @@
 """Turns Ingresses into routes of the apps behind their services. Pure.
 
-Annotations of ingress-nginx become settings of the routes where these mean the same. An annotation is refused if
-without it the app would be open to more clients, or get other paths; others are ignored. Notes name both.
+Annotations of ingress-nginx, and the allow lists and logins of other controllers, become settings of the routes where
+these mean the same. annotations.py decides about all others.
 
 Source: ingress-nginx, "Annotations" of the user guide.
 """
@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+from api.kubernetes.annotations import NGINX, name_at_controller, note_untranslated, refuse
 from api.kubernetes.objects import IngressPath, IngressSettings
 from api.stacks.notes import Note
 from consensus.model.http_route import AUTO, OFF, WILDCARD, Redirect, ascii_domain
@@ -23,32 +24,24 @@ Route = tuple[str, dict[str, Any]]
 """An app, and the fields of a route."""
 Target = Callable[[str, int | str | None], tuple[str, int]]
 """Finds the app and the container port behind a port of a service. Raises ValueError."""
-_NGINX = "nginx.ingress.kubernetes.io/"
 _TRAEFIK = "traefik.ingress.kubernetes.io/router."
 _SCHEMES = {"HTTP": "http", "AUTO_HTTP": "http", "HTTPS": "https", "GRPC": "h2c", "GRPCS": "https"}
-_OF_OTHERS = re.compile(
-    r"(.*\.)?(cert-manager\.io|external-dns\.alpha\.kubernetes\.io|argocd\.argoproj\.io|meta\.helm\.sh|helm\.sh)/.*"
-    r"|kubernetes\.io/(ingress\.class|tls-acme)|kubectl\.kubernetes\.io/.*"
-)
-"""Annotations for programs that have no part in requests, or whose work the nodes do."""
-_WITHOUT_EFFECT = frozenset((
-    "auth-realm", "client-body-buffer-size", "proxy-body-size", "proxy-buffer-size", "proxy-buffering",
-    "proxy-buffers-number", "proxy-connect-timeout", "proxy-http-version", "proxy-max-temp-file-size",
-    "proxy-next-upstream", "proxy-request-buffering", "proxy-send-timeout", "ssl-redirect", "use-regex",
-))  # fmt: skip
-"""Those of ingress-nginx that tune it, or that others below take into account."""
+_ALLOW_LISTS = (
+    "allowlist-source-range", "whitelist-source-range", "allow-list", "whitelist", "inbound-cidrs", "ip_allowlist",
+    "ip_whitelist",
+)  # fmt: skip
+_LOGINS = {
+    "ingress.kubernetes.io/auth-secret": "auth",
+    "haproxy-ingress.github.io/auth-secret": "auth",
+    "nginx.org/basic-auth-secret": "htpasswd",
+}
+"""Annotations of other controllers that name a Secret, each with the key that has the lines of ``htpasswd``."""
+_ONLY_HTTPS = {"force-ssl-redirect": "true", "redirect-to-https": "true", "allow-http": "false", "protocols": "https"}
 _REDIRECTS: Mapping[str, tuple[str, ...]] = {
     "temporal-redirect": ("302", "301", "303", "307"),
     "permanent-redirect": ("301", "302", "303", "307", "308"),
 }
 """With the status codes that each may have, beginning with its default."""
-_GUARDS = frozenset(("canary", "denylist-source-range", "enable-modsecurity"))
-_MAY_GUARD = re.compile(
-    r"auth|allow-?list|allowed|white-?list|deny|black-?list|block|cidr|source-range|plugins|middleware|tls\.options"
-    r"|modsecurity|waf|snippet|jwt|oidc|policies|client-ca|security-groups|/scheme\Z"
-)
-"""Words in the names of annotations by which controllers refuse clients."""
-_GUARD_IN_SNIPPET = re.compile(r"\b(deny|auth_\w+|return)\b")
 _PATTERN = re.compile(r"(?P<path>/[A-Za-z0-9._~!&',;=:@%/+-]*?)(\(/\|\$\)\(\.\*\)|/?\??\(\.\*\)|/?\.\*|/?\$)?")
 """A path as ingress-nginx reads it: ``/api(/|$)(.*)`` is everything below ``/api``."""
 
@@ -58,7 +51,7 @@ def ingress_routes(
 ) -> Iterator[Route]:
     """The routes that the Ingress at `place` describes."""
     given = {name: str(value) for name, value in annotations.items()}
-    settings = dict(_settings(place, given, notes))
+    settings = _read_settings(place, given, notes)
     redirect = _redirect(place, given, notes)
     if redirect is not None:
         # ingress-nginx answers with it before all other settings have an effect.
@@ -66,7 +59,7 @@ def ingress_routes(
     secure = {host for each in spec.tls or () for host in each.hosts or ()}
     secure_everywhere = (
         any(not each.hosts for each in spec.tls or ())
-        or _flag(given, "force-ssl-redirect")
+        or any(_forces_https(annotation, value) for annotation, value in given.items())
         or given.get(f"{_TRAEFIK}tls") == "true"
         or "secure" in given.get(f"{_TRAEFIK}entrypoints", "")
     )
@@ -99,7 +92,7 @@ def _route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route
     if service is None:
         raise ValueError("expected `backend.service`")
     app, port = target(service.name, service.port.number or service.port.name)
-    wanted, rewritten = path.path or "/", given.get(f"{_NGINX}rewrite-target")
+    wanted, rewritten = path.path or "/", given.get(f"{NGINX}rewrite-target")
     pattern = _PATTERN.fullmatch(wanted)
     if pattern is None or (pattern[2] and path.path_type in ("Exact", "Prefix")):
         raise ValueError(f"expected a path such as /api, got {wanted!r}: patterns are not supported")
@@ -108,7 +101,7 @@ def _route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route
     fields: dict[str, Any] = {"path": prefix, "port": port, **({"exact": True} if is_exact else {})}
     if rewritten is not None:
         if not re.fullmatch(r"/?(\$[12])?", rewritten):
-            raise ValueError(f"the annotation {_NGINX}rewrite-target: expected / or /$2, got {rewritten!r}")
+            raise ValueError(f"the annotation {NGINX}rewrite-target: expected / or /$2, got {rewritten!r}")
         fields["strip_path"] = prefix != "/"
     return app, fields
 
@@ -117,16 +110,16 @@ def _more_domains(
     domain: str, common: Mapping[str, Any], fields: Mapping[str, Any], given: Mapping[str, str]
 ) -> Iterator[dict[str, Any]]:
     """The routes of the other names that annotations give to `domain`, and the redirects. Raises ValueError."""
-    aliases = given.get(f"{_NGINX}server-alias", "").replace(",", " ").split()
+    aliases = given.get(f"{NGINX}server-alias", "").replace(",", " ").split()
     for alias in aliases:
         yield {**common, **fields, "domain": alias}
     if fields["path"] != "/":
         return
     tls, scheme = common["tls"], "http" if common["tls"] == OFF else "https"
-    if root := given.get(f"{_NGINX}app-root"):
+    if root := given.get(f"{NGINX}app-root"):
         for name in (domain, *aliases):
             if not root.startswith("/") or name.startswith(WILDCARD):
-                raise ValueError(f"the annotation {_NGINX}app-root: expected a path and a host without *, got {root!r}")
+                raise ValueError(f"the annotation {NGINX}app-root: expected a path and a host without *, got {root!r}")
             redirect = Redirect(to=f"{scheme}://{name}{root}", status=302, keep_path=False)
             yield {"domain": name, "exact": True, "tls": tls, "redirect": redirect}
     if _flag(given, "from-to-www-redirect"):
@@ -137,13 +130,13 @@ def _more_domains(
 def _redirect(place: str, given: Mapping[str, str], notes: list[Note]) -> Redirect | None:
     """The redirect that answers all requests. A temporary one goes first."""
     for name, statuses in _REDIRECTS.items():
-        if address := given.get(_NGINX + name):
-            where = f"{place}.annotations.{_NGINX}{name}"
+        if address := given.get(NGINX + name):
+            where = f"{place}.annotations.{NGINX}{name}"
             to = address.removesuffix("$request_uri")
             if "$" in to:
                 expected = f"expected an address without variables, except $request_uri at its end, got {address!r}"
                 notes.append(Note(where, expected, refused=True))
-            status = given.get(f"{_NGINX}{name}-code", statuses[0])
+            status = given.get(f"{NGINX}{name}-code", statuses[0])
             if status not in statuses:
                 *others, last = sorted(statuses)
                 expected = f"expected {', '.join(others)} or {last}, got {status!r}"
@@ -154,68 +147,84 @@ def _redirect(place: str, given: Mapping[str, str], notes: list[Note]) -> Redire
 
 
 def _flag(given: Mapping[str, str], name: str) -> bool:
-    return given.get(_NGINX + name, "").lower() == "true"
+    return given.get(NGINX + name, "").lower() == "true"
 
 
-def _settings(place: str, given: Mapping[str, str], notes: list[Note]) -> Iterator[tuple[str, Any]]:
+def _forces_https(annotation: str, value: str) -> bool:
+    return _ONLY_HTTPS.get(name_at_controller(annotation) or "") == value.lower()
+
+
+def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> dict[str, Any]:
     """The fields of all routes that follow from annotations."""
+    settings: dict[str, Any] = {}
     for annotation, value in given.items():
         where = f"{place}.annotations.{annotation}"
-        is_foreign = not annotation.startswith(_NGINX) and not _OF_OTHERS.fullmatch(annotation)
-        if is_foreign and _MAY_GUARD.search(annotation):
-            notes.append(Note(where, "not supported, and may protect the app", refused=True))
-        elif not annotation.startswith((_NGINX, _TRAEFIK)) and not _OF_OTHERS.fullmatch(annotation):
-            notes.append(Note(where, "ignored"))
-        if not annotation.startswith(_NGINX):
+        fields = _translate_guard(annotation, value, given)
+        if fields is not None:
+            if any(settings.setdefault(name, each) != each for name, each in fields.items()):
+                notes.append(refuse(where, "another annotation has a different value"))
             continue
-        name = annotation.removeprefix(_NGINX)
-        match name:
-            case "ssl-redirect":
-                yield "keep_http", value.lower() == "false"
-            case "proxy-body-size" if value not in ("0", ""):
-                yield "max_body", value
-            case "proxy-read-timeout":
-                yield "timeout", value
-            case "affinity" if value == "cookie":
-                yield "sticky", True
-            case "whitelist-source-range" | "allowlist-source-range":
-                yield "allow_from", [each.strip() for each in value.split(",") if each.strip()]
-            case "backend-protocol" if value.upper() in _SCHEMES:
-                yield "scheme", _SCHEMES[value.upper()]
-            case "ssl-passthrough" if value.lower() == "true":
-                yield "scheme", "https"
-                notes.append(Note(where, "the node ends TLS, and opens another TLS connection to the app"))
-            case "ssl-passthrough":
-                pass
-            case "auth-type" if value == "basic":
-                secret = given.get(f"{_NGINX}auth-secret", "").rpartition("/")[2]
-                yield "basic_auth", name_from(f"{secret}.auth")
-            case "auth-secret":
-                pass
-            case "auth-secret-type" if value == "auth-file":
-                pass
-            case "rewrite-target" | "force-ssl-redirect" | "from-to-www-redirect" | "server-alias" | "app-root":
-                pass  # ingress_routes
-            case _ if name.removesuffix("-code") in _REDIRECTS:
-                pass  # _redirect
-            case _ if name.startswith("session-cookie-") or name in _WITHOUT_EFFECT:
-                pass
-            case _ if name.endswith("-snippet") and not _GUARD_IN_SNIPPET.search(value):
-                notes.append(Note(where, "ignored"))
-            case _ if name in _GUARDS or name.startswith("auth-") or name.endswith("-snippet"):
-                notes.append(Note(where, "not supported, and may protect the app", refused=True))
-            case _ if _MAY_GUARD.search(name):
-                notes.append(Note(where, "not supported, and may protect the app", refused=True))
-            case "backend-protocol":
-                notes.append(Note(where, f"not supported: {value!r}", refused=True))
-            case _:
-                notes.append(Note(where, "ignored"))
+        if annotation.startswith(NGINX):
+            fields = _translate_nginx(where, annotation.removeprefix(NGINX), value, notes)
+        if fields is not None:
+            settings |= fields
+        elif not _forces_https(annotation, value) and (note := note_untranslated(where, annotation, value)):
+            notes.append(note)
+    return settings
+
+
+def _translate_guard(annotation: str, value: str, given: Mapping[str, str]) -> dict[str, Any] | None:
+    """The fields for an allow list or a login of any controller; None for other annotations."""
+    prefix, name = annotation.partition("/")[0], name_at_controller(annotation)
+    if name in _ALLOW_LISTS and value.strip():
+        return {"allow_from": value.replace(",", " ").split() or [value]}
+    if name == "auth-type" and value == "basic" and given.get(f"{prefix}/auth-secret"):
+        annotation, value = f"{prefix}/auth-secret", given[f"{prefix}/auth-secret"]
+        if annotation.startswith(NGINX):
+            return {"basic_auth": name_from(f"{value.rpartition('/')[2]}.auth")}
+    if annotation in _LOGINS and value:
+        return {"basic_auth": name_from(f"{value.rpartition('/')[2]}.{_LOGINS[annotation]}")}
+    return None
+
+
+def _translate_nginx(where: str, name: str, value: str, notes: list[Note]) -> dict[str, Any] | None:
+    """The fields for an annotation of ingress-nginx; None if routes have no counterpart."""
+    match name:
+        case "ssl-redirect":
+            return {"keep_http": value.lower() == "false"}
+        case "proxy-body-size":
+            return {} if value in ("0", "") else {"max_body": value}
+        case "proxy-read-timeout":
+            return {"timeout": value}
+        case "affinity" if value == "cookie":
+            return {"sticky": True}
+        case "backend-protocol" if value.upper() in _SCHEMES:
+            return {"scheme": _SCHEMES[value.upper()]}
+        case "backend-protocol":
+            notes.append(Note(where, f"not supported: {value!r}", refused=True))
+        case "ssl-passthrough" if value.lower() == "true":
+            notes.append(Note(where, "the node ends TLS, and opens another TLS connection to the app"))
+            return {"scheme": "https"}
+        case "ssl-passthrough" | "auth-secret":
+            pass
+        case "auth-secret-type" if value == "auth-file":
+            pass
+        case "rewrite-target" | "force-ssl-redirect" | "from-to-www-redirect" | "server-alias" | "app-root":
+            pass  # ingress_routes
+        case _ if name.removesuffix("-code") not in _REDIRECTS:
+            return None
+    return {}
 
 
 def merged(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """One route for each domain and path: many Ingresses repeat a path with a slash at its end."""
+    """One route for each domain and path: many Ingresses repeat a path with a slash at its end. A guarded one wins."""
     result: dict[tuple[str, str, bool], dict[str, Any]] = {}
     for fields in routes:
         key = ascii_domain(fields["domain"]), fields.get("path", "/"), fields.get("exact", False)
-        result.setdefault(key, fields)
+        if _count_guards(fields) > _count_guards(result.setdefault(key, fields)):
+            result[key] = fields
     return list(result.values())
+
+
+def _count_guards(fields: Mapping[str, Any]) -> int:
+    return ("basic_auth" in fields) + ("allow_from" in fields)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections import ChainMap
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from typing import Any, TypeVar, cast
 
 import msgspec
 from msgspec import Struct
 
+from api.kubernetes.annotations import refuse_on_service
 from api.kubernetes.contents import Content, Contents, Kind, contents_of
 from api.kubernetes.earlier import fields_of, keep_others, keep_ports, without_services
 from api.kubernetes.ingress import VERSION, ingress_routes, merged
@@ -385,6 +385,12 @@ class _Manifests:
 
     def _add_routes(self, apps: Mapping[str, dict[str, Any]]) -> None:
         routes: dict[str, list[dict[str, Any]]] = {}
+        behind: set[str] = set()
+
+        def target(service: str, port: int | str | None) -> tuple[str, int]:
+            behind.add(service)
+            return self._behind(apps, service, port)
+
         for document in self._of("Ingress"):
             place, metadata = _place(document), metadata_of(document)
             if document.get("apiVersion") != VERSION:
@@ -395,12 +401,15 @@ class _Manifests:
             if spec is None:
                 continue
             annotations = (metadata.annotations if metadata is not None else None) or {}
-            target = partial(self._behind, apps)
             for app, fields in ingress_routes(place, spec, annotations, target, self._notes):
                 routes.setdefault(app, []).append(fields)
             self._add_certificates(spec)
         for app, given in routes.items():
             apps[app]["routes"] = merged(given)
+        for document in self._of("Service"):
+            metadata = metadata_of(document)
+            if metadata is not None and document["metadata"]["name"] in behind:
+                self._notes += refuse_on_service(_place(document), metadata.annotations or {})
 
     def _behind(self, apps: Mapping[str, Mapping[str, Any]], service: str, port: int | str | None) -> tuple[str, int]:
         """The app and the container port behind a port of a service. Raises ValueError."""
