@@ -19,7 +19,16 @@ from msgspec.structs import replace
 
 from api.batch import Operation, run_atomically
 from api.call import Call
-from api.errors import ApiError, Conflict, InvalidRequest, PreconditionFailed, Timeout, Unavailable, translate
+from api.errors import (
+    ApiError,
+    Conflict,
+    InvalidRequest,
+    PermissionDenied,
+    PreconditionFailed,
+    Timeout,
+    Unavailable,
+    translate,
+)
 from api.helm.hooks import Hook, is_hook, steps
 from api.helm.keeping import belongs_to, marking, objects_to_keep, own_part, succeeding
 from api.helm.releases import (
@@ -39,7 +48,7 @@ from api.kubernetes.contents import existing_contents
 from api.kubernetes.manifests import Document, metadata_of, wanted_of
 from api.stacks.changes import deletions
 from api.stacks.compose import ComposeContent
-from api.stacks.deploying import DeployedObject, delete, deploy
+from api.stacks.deploying import Deployed, DeployedObject, delete, deploy
 from api.stacks.notes import Note
 from api.stacks.wanted import HOOK, Owner, Wanted
 from consensus import data_uses
@@ -149,19 +158,41 @@ class Change:
         notes += [Note(place, "occurs twice", refused=True) for place, number in places.items() if number > 1]
         refusals = dict.fromkeys(str(note) for note in notes if note.refused)
         if refusals:
-            hint = ["hooks can be left out: --no-hooks, or `no_hooks` in the query"] if self._event == "delete" else []
-            raise InvalidRequest("; ".join([*refusals, *hint]))
+            raise InvalidRequest("; ".join([*refusals, *self._hints]))
         self.warnings = list(dict.fromkeys(map(str, notes)))
 
     async def plan(self) -> None:
         """Sets `objects` to what would become of them. Raises ApiError."""
-        wanted = self._objects()
-        plan = partial(deploy, self._call, self.namespace, owner=self._owner, dry_run=True)
         for group in (*self._hooks_before, *self._hooks_after):
-            hooks = self._wanted([hook.document for hook in group]).labelled({HOOK: self._event})
-            await plan(replace(hooks, repeated=frozenset(hooks.jobs)), follows_hooks=True)
-        done = await plan(wanted, prune=True, follows_hooks=bool(self._hooks_before))
-        self.objects = done.objects
+            await self._rehearse_hooks(group)
+        self.objects = (await self._rehearse_objects()).objects
+
+    async def check_rights(self) -> None:
+        """Raises PermissionDenied if a later step would, so that a change that is not allowed does not stop halfway."""
+        rehearsals = [partial(self._rehearse_hooks, group) for group in (*self._hooks_before[1:], *self._hooks_after)]
+        if self._installs and self._hooks_before:
+            rehearsals.append(partial(self._rehearse_objects))
+        for rehearse in rehearsals:
+            try:
+                await rehearse()
+            except PermissionDenied as error:
+                raise PermissionDenied("; ".join([error.message, *self._hints])) from None
+            except ApiError as error:
+                # An earlier step may create what is missing. Otherwise, the step itself reports the error.
+                log.debug("a step cannot be rehearsed", release=self.name, error=error.message)
+
+    @property
+    def _hints(self) -> list[str]:
+        return ["hooks can be left out: --no-hooks, or `no_hooks` in the query"] if self._event == "delete" else []
+
+    async def _rehearse_hooks(self, group: Sequence[Hook]) -> Deployed:
+        hooks = self._wanted([hook.document for hook in group]).labelled({HOOK: self._event})
+        hooks = replace(hooks, repeated=frozenset(hooks.jobs))
+        return await deploy(self._call, self.namespace, hooks, owner=self._owner, dry_run=True, follows_hooks=True)
+
+    async def _rehearse_objects(self) -> Deployed:
+        plan = partial(deploy, self._call, self.namespace, owner=self._owner, dry_run=True)
+        return await plan(self._objects(), prune=True, follows_hooks=bool(self._hooks_before))
 
     async def run(self) -> None:
         """Does all steps. Sets `error` instead of raising."""

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any, Protocol
+from urllib.parse import unquote
 
 from msgspec import Struct
+from msgspec.structs import force_setattr
+
+from consensus.model.urls import without_login
 
 
 class ChartError(Exception):
@@ -17,7 +21,7 @@ class ChartRepository(Struct, frozen=True, kw_only=True):
 
     Attributes:
         name: "" if it was not added to the cluster.
-        url: begins with ``https://``, ``http://`` or ``oci://``.
+        url: begins with ``https://``, ``http://`` or ``oci://``. A login in it becomes `username` and `password`.
         namespace: whose logins to image registries count for ``oci://``, if there is no username.
     """
 
@@ -26,6 +30,15 @@ class ChartRepository(Struct, frozen=True, kw_only=True):
     username: str | None = None
     password: str | None = None
     namespace: str = ""
+
+    def __post_init__(self) -> None:
+        """Answers and errors show the URL."""
+        if (plain := without_login(self.url)) != self.url:
+            login = self.url.partition("://")[2].partition("/")[0].rpartition("@")[0]
+            username, _, password = login.partition(":")
+            force_setattr(self, "url", plain)
+            force_setattr(self, "username", unquote(username))
+            force_setattr(self, "password", unquote(password))
 
     @property
     def is_oci(self) -> bool:

@@ -12,7 +12,7 @@ from api.call import Call, refuse_problems
 from api.errors import InvalidRequest, Unavailable
 from api.helm.charts import ChartError, ChartRepository, ChartRequest, Charts, RenderedChart
 from api.helm.repositories import repositories, repository_of
-from consensus.model.urls import url_problems
+from consensus.model.urls import url_problems, without_login
 
 T = TypeVar("T")
 
@@ -40,11 +40,11 @@ class ChartSource(Struct, frozen=True, kw_only=True):
     skip_schema_validation: bool = False
 
     def __rich_repr__(self) -> list[tuple[str, Any]]:
-        return [("chart", self.chart), ("version", self.version)]
+        return [("chart", without_login(self.chart)), ("version", self.version)]
 
     def __repr__(self) -> str:
         # Without the password and the values, which may be secret, in case that an error or a log line contains it.
-        return f"{type(self).__name__}({self.chart!r})"
+        return f"{type(self).__name__}({without_login(self.chart)!r})"
 
 
 async def attempt(work: Awaitable[T], field: str = "chart") -> T:
@@ -93,7 +93,7 @@ def checked_url(text: str, field: str) -> str:
     """Raises InvalidRequest."""
     url = text.strip().rstrip("/")
     if not url.startswith(("https://", "http://", "oci://")) or not url.partition("://")[2].strip("/"):
-        raise InvalidRequest(f"{field}: expected https://, http:// or oci:// with a host, got {text!r}")
+        raise InvalidRequest(f"{field}: expected https://, http:// or oci:// with a host, got {without_login(text)!r}")
     refuse_problems(url_problems(field, url.replace(" ", "%20"), ("https", "http", "oci"), login=True))
     return url
 

@@ -44,6 +44,7 @@ from api.stacks.deploying import DeployedObject
 from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.secret import Secret
+from consensus.model.urls import without_login
 from consensus.model.versions import version_id
 from consensus.names import key_for
 from consensus.namespaces import homes
@@ -207,7 +208,7 @@ def _item(state: State, secret: Secret) -> HelmReleaseItem:
     return HelmReleaseItem(
         name=release_name(secret),
         namespace=secret.namespace,
-        chart=secret.labels.get("chart", ""),
+        chart=without_login(secret.labels.get("chart", "")),
         version=secret.labels.get("version", ""),
         status=status_of(state, secret),
         revision=secret.version,
@@ -259,7 +260,7 @@ async def get_release(call: Call) -> Answer:
     answer = HelmReleaseDetail(
         name=name,
         namespace=namespace,
-        chart=revision.chart,
+        chart=without_login(revision.chart),
         version=revision.version,
         status=status_of(state, secret, number),
         revision=number,
@@ -401,7 +402,7 @@ def _revision(
 ) -> Revision:
     return Revision(
         number=number,
-        chart=body.chart,
+        chart=without_login(body.chart),
         version=made.version,
         app_version=made.app_version,
         values=values,
@@ -445,6 +446,7 @@ async def _carried_out(call: Call, change: Change, *, detach: bool) -> bool:
     """Whether the change is over. One with slow hooks goes on without the client. Raises ApiError."""
     await trio.to_thread.run_sync(change.check)
     if change.is_long:
+        await change.check_rights()
         call.services.background.start(f"release {change.namespace}/{change.name}", change.run)
         with trio.move_on_after(_ANSWER_S):
             await (change.begun if detach else change.done).wait()
@@ -462,7 +464,7 @@ def _answer(call: Call, change: Change, message: str, *, status: int = 200) -> A
     answer = HelmReleaseAnswer(
         name=change.name,
         namespace=change.namespace,
-        chart=revision.chart,
+        chart=without_login(revision.chart),
         version=revision.version,
         revision=change.number,
         status="" if secret is None else status_of(call.state, secret),

@@ -18,6 +18,7 @@ from api.names import need_to_read
 from api.noun import Noun
 from api.route import Route
 from consensus.model.namespace import DEFAULT, Name
+from consensus.model.urls import without_login
 from consensus.state import State
 
 
@@ -45,7 +46,7 @@ class HelmRepositoryAnswer(HelmRepositoryItem, frozen=True, kw_only=True):
 
 def _item(state: State, name: str) -> HelmRepositoryItem:
     secret = repository_secret(state, name)
-    url = "" if secret is None else secret.labels["url"]
+    url = "" if secret is None else without_login(secret.labels["url"])
     return HelmRepositoryItem(name=name, url=url, is_oci=ChartRepository(url=url).is_oci)
 
 
@@ -75,7 +76,7 @@ async def add_repository(call: Call) -> Answer:
     is_known = repository_secret(call.state, body.name) is not None
     await run_atomically(call, [storing_repository(call.state, repository)], titles=[f"repository {body.name}"])
     answer = HelmRepositoryAnswer(
-        name=body.name, url=url, is_oci=repository.is_oci, message="Repository added successfully"
+        name=body.name, url=repository.url, is_oci=repository.is_oci, message="Repository added successfully"
     )
     return Answer(answer, status=200 if is_known else 201)
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from api.helm.secrets import KIND
 from api.views.container import time_or_none
 from consensus import data_uses
 from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.namespace import short
 from consensus.model.secret import Secret, SecretVersion
+from consensus.model.urls import without_login
 from consensus.model.versions import Versioned, version_id
 from consensus.state import State
 from consensus.timestamp import iso_utc
@@ -103,7 +105,8 @@ def _common(row: Versioned) -> dict[str, object]:
         "name": short(row.name),
         "namespace": row.namespace,
         "description": row.description,
-        "labels": row.labels,
+        # Earlier versions stored the URLs of charts with their logins.
+        "labels": {k: without_login(v) for k, v in row.labels.items()} if KIND in row.labels else row.labels,
         "version": row.version,
         "created_at": iso_utc(row.created_at_s),
         "created_by": row.created_by,

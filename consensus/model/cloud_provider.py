@@ -49,7 +49,7 @@ class CloudProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field path and message."""
         if self.endpoint and re.fullmatch(URL_PATTERN, self.endpoint) is None:
-            yield "endpoint", f"expected a URL without a login, got {self.endpoint!r}"
+            yield "endpoint", "expected a URL without a login, such as https://api.example.com"
         elif self.endpoint:
             yield from url_problems("endpoint", self.endpoint)
         if not self.secret and self.provider_type not in _WITH_ROLE:

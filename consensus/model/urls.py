@@ -37,6 +37,11 @@ def url_problems(
         yield from server_problems(field, url["server"].rpartition("@")[2])
 
 
+def without_login(text: str) -> str:
+    """`text` without the user and password if it is a URL."""
+    return re.sub(r"^([^/]*://)[^/?#]*@", r"\1", text)
+
+
 def server_problems(field: str, text: str) -> Iterator[tuple[str, str]]:
     """Why `text` is not ``HOST`` or ``HOST:PORT``, with IPv6 addresses in brackets."""
     server = _SERVER.fullmatch(text)

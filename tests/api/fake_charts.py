@@ -64,5 +64,6 @@ class FakeCharts:
                 "annotations": {f"helm.sh/hook{field}": value for field, value in fields.items()},
             }
             objects.append({"kind": "Job", "metadata": metadata, "spec": {**web, "backoffLimit": 0}})
+        objects += request.values.get("objects", [])
         version = request.archive.decode()
         return RenderedChart(chart="nginx", version=version, objects=objects, notes=f"Visit {request.name}.")

@@ -7,6 +7,7 @@ from typing import Any, get_args
 
 import msgspec
 import pytest
+import trio
 from quart.testing.connections import WebsocketResponseError
 
 from api.auth.identity import Identity
@@ -53,6 +54,24 @@ RESTRICTED = {
     "labels": {"hivemind.address": "10.0.0.1"},
     "ports": [{"container_port": 80, "host_port": 4483}],
 }
+PRIVILEGED = {**SIDE, "securityContext": {"privileged": True}}
+RESTRICTED_PODS: list[tuple[str, dict[str, Any]]] = [
+    ("privileged", {"containers": [PRIVILEGED]}),
+    ("privileged", {"containers": [SIDE, {**PRIVILEGED, "name": "second"}]}),
+    ("privileged", {"initContainers": [{**PRIVILEGED, "name": "first"}]}),
+    ("cap_add", {"containers": [{**SIDE, "securityContext": {"capabilities": {"add": ["SYS_ADMIN"]}}}]}),
+    ("network_mode", {"hostNetwork": True}),
+    ("pid", {"hostPID": True}),
+    ("ipc", {"hostIPC": True}),
+    (
+        "binds",
+        {
+            "containers": [{**SIDE, "volumeMounts": [{"name": "etc", "mountPath": "/host"}]}],
+            "volumes": [{"name": "etc", "hostPath": {"path": "/etc"}}],
+        },
+    ),
+]
+"""Fields of apps and jobs, each with a pod of Kubernetes that sets it."""
 NFS = {"name": "shop/v", "type": "nfs", "server": "nas.test", "path": "/export/shop"}
 CIFS = {**NFS, "type": "network", "filesystem": "cifs"}
 
@@ -170,6 +189,74 @@ async def test_stacks_and_manifests_refuse_in_dry_runs_too(shop: Shop, dry: bool
     await done(shop.admin, "POST", "/services", {"name": "blog/s", "ports": [{"port": 80, "host_port": 8080}]})
     compose = {"services": {"web": {"image": "nginx", "ports": [{"target": 80, "published": "8080"}]}}}
     await shop.refuses("8080", "PUT", "/stacks/shop", {"compose": compose, "dry_run": dry}, 409)
+
+
+def chart_object(kind: str, pod: dict[str, Any], hook: str = "") -> dict[str, Any]:
+    metadata = {"name": "more", "annotations": {"helm.sh/hook": hook} if hook else {}}
+    spec: dict[str, Any] = {"containers": [SIDE], **pod}
+    if kind != "Pod":
+        spec = {"template": {"spec": spec}}
+    if kind == "CronJob":
+        spec = {"schedule": "@daily", "jobTemplate": {"spec": spec}}
+    return {"kind": kind, "metadata": metadata, "spec": spec}
+
+
+def chart(*objects: Any, **more: Any) -> dict[str, Any]:
+    return {"chart": "charts/nginx", "values": {"objects": objects}, "detach": True, **more}
+
+
+@pytest.fixture
+async def helm(shop: Shop, nursery: trio.Nursery) -> Shop:
+    """With a repository, and the member's release `web`."""
+    nursery.start_soon(shop.world.app.background.run)
+    await trio.testing.wait_all_tasks_blocked()
+    await done(shop.admin, "POST", "/helm/repositories", {"name": "charts", "url": "https://charts.test"})
+    await done(shop.sue, "POST", "/helm/releases", chart(name="web", namespace="shop"))
+    return shop
+
+
+@pytest.mark.parametrize(("field", "pod"), RESTRICTED_PODS)
+async def test_charts_get_no_restricted_field(helm: Shop, field: str, pod: dict[str, Any]) -> None:
+    secrets = helm.world.machine.state.secrets
+    places = (("Deployment", ""), ("CronJob", ""), ("Job", "pre-{}"), ("Pod", "post-{}"))
+    for kind, hook in places:
+        for dry in (False, True) if field == "privileged" else (False,):
+            install, upgrade = (chart_object(kind, pod, hook.format(event)) for event in ("install", "upgrade"))
+            await helm.refuses(
+                field, "POST", "/helm/releases", chart(install, name="new", namespace="shop", dry_run=dry)
+            )
+            await helm.refuses(field, "PUT", "/helm/releases/web?namespace=shop", chart(upgrade, dry_run=dry))
+    after_a_hook = chart(
+        chart_object("Job", {}, "pre-upgrade"), chart_object("Deployment", pod) | {"metadata": {"name": "app"}}
+    )
+    await helm.refuses(field, "PUT", "/helm/releases/web?namespace=shop", after_a_hook)
+    assert helm.world.machine.state.secrets == secrets
+    await done(helm.admin, "PUT", "/helm/releases/web?namespace=shop", chart(chart_object("Deployment", pod)))
+
+
+@pytest.mark.parametrize(("field", "pod"), RESTRICTED_PODS)
+async def test_later_hooks_of_a_chart_get_no_restricted_field(helm: Shop, field: str, pod: dict[str, Any]) -> None:
+    """As in Helm, these hooks are only stored at first. They are refused when they would run."""
+    hook = chart_object("Pod", pod, "test,pre-rollback,post-delete")
+    for _ in range(2):
+        await done(helm.sue, "PUT", "/helm/releases/web?namespace=shop", chart(hook))
+    await helm.refuses(field, "POST", "/helm/releases/web/test?namespace=shop", {"detach": True})
+    await helm.refuses(field, "POST", "/helm/releases/web/rollback?namespace=shop", {"revision": 2, "detach": True})
+    await helm.refuses(field, "DELETE", "/helm/releases/web?namespace=shop")
+    await done(helm.sue, "DELETE", "/helm/releases/web?namespace=shop&no_hooks=true")
+
+
+async def test_a_member_does_not_roll_back_to_the_privileged_revision_of_an_admin(helm: Shop) -> None:
+    for objects in ([chart_object("Deployment", RESTRICTED_PODS[0][1])], []):
+        await done(helm.admin, "PUT", "/helm/releases/web?namespace=shop", chart(*objects))
+    await helm.refuses("privileged", "POST", "/helm/releases/web/rollback?namespace=shop", {"revision": 2})
+
+
+@pytest.mark.parametrize("source", ["hostPath", "local"])
+async def test_a_chart_gets_no_folder_of_a_node_by_a_claim(helm: Shop, source: str) -> None:
+    volume = {"kind": "PersistentVolume", "metadata": {"name": "v"}, "spec": {source: {"path": "/etc"}}}
+    claim = {"kind": "PersistentVolumeClaim", "metadata": {"name": "v"}, "spec": {"volumeName": "v"}}
+    await helm.refuses("volume v: type", "PUT", "/helm/releases/web?namespace=shop", chart(volume, claim))
 
 
 @pytest.mark.parametrize(

@@ -1,12 +1,17 @@
-"""Marked values in the fields that bear secrets, and a search for them in every GET route and GraphQL field."""
+"""Marked values in the fields that bear secrets, and a search for them in every GET route and GraphQL field.
+
+Each text field of a request has a case here, or is listed in public_fields.txt.
+"""
 
 from __future__ import annotations
 
 import base64
 import re
 from collections.abc import Iterator
-from typing import Any
+from pathlib import Path
+from typing import Any, Literal, get_args, get_origin
 
+import msgspec
 import pytest
 from graphql import get_named_type, is_object_type, is_required_argument
 
@@ -14,56 +19,195 @@ from api.graphql.schema import schema
 from api.routes import all_routes
 from api.routes.nouns import NOUNS
 from consensus import sealed
-from consensus.features import LEVEL
+from consensus.features import LEVEL, _structs_in
 from consensus.model.mount_passwords import hide_passwords
-from tests.api.conftest import Client, World
+from tests.api.conftest import NOW_S, Client, World
+from tests.api.test_host_fields import inside
 from tests.api.test_scopes import STREAMS
+from tests.hivemind.certificates import making
 
 VARIABLE, SECRET = "MARKED-variable", "MARKED-secret"
 """Users who may change an object see its variables. Nobody sees a secret."""
+NAMED = "marked"
+"""The name of a secret with the value `SECRET`, for fields that name one."""
 ENV = {"TOKEN": VARIABLE}
 SIDE = {"name": "side", "image": "x", "env": ENV}
 HOOKED = {"type": "rolling-update", "hooks": {"pre": {"command": "x", "env": ENV}}}
 CIFS = {"type": "network", "filesystem": "cifs", "server": "10.0.0.9", "path": "/films"}
 S3 = {"type": "s3", "bucket": "store", "access_key_id": "id", "secret_access_key": SECRET}
-PLANTED: list[tuple[str, dict[str, Any]]] = [
-    ("/security/secrets/create", {"name": "it", "value": SECRET}),
-    ("/deploy", {"name": "it", "image": "x", "env": ENV, "sidecars": [SIDE], "update_strategy": HOOKED}),
-    ("/deployments", {"app_name": "it", "environment": {"OTHER": VARIABLE}}),
-    ("/jobs", {"name": "job", "image": "x", "env": ENV, "init_containers": [SIDE]}),
+SCHEDULE = {"name": "it", "volume": "data", "schedule": "@daily", "target": S3, "passphrase": SECRET}
+PIPELINE = {
+    "name": "it",
+    "repository_url": "https://example.com/ann/web",
+    "build_config": {"docker_image": "x", "build_args": ENV},
+    "steps": [{"name": "test", "command": "true", "env": ENV}],
+    "deployment_config": {},
+    "repository_secret": NAMED,
+    "webhook_secret": NAMED,
+    "webhook_url": "https://chat.test",
+    "status_config": {"type": "github", "secret": NAMED},
+}
+PROVIDER = {"name": "it", "provider_type": "hetzner", "region": "fsn1", "secret": NAMED}
+RECEIVERS = {
+    "webhook": {"url": "https://chat.test", "secret": NAMED},
+    "slack": {"secret": NAMED},
+    "email": {"to": ["ops@mail.test"], "from": "me@mail.test", "server": "mail.test", "secret": NAMED},
+    "alertmanager": {"url": "https://alerts.test", "secret": NAMED},
+}
+STACK = {
+    "compose": {"services": {"web": {"image": "x", "environment": ENV}}, "secrets": {"key": {"content": SECRET}}},
+    "source": {
+        "file": f"services: {{web: {{image: x, environment: {{TOKEN: {VARIABLE}}}}}}}",
+        "variables": f"TOKEN={VARIABLE}",
+        "environment": ENV,
+        "files": {"web.env": {"content": f"TOKEN={VARIABLE}"}},
+    },
+}
+MANIFEST = {"kind": "Secret", "apiVersion": "v1", "metadata": {"name": "applied"}, "stringData": {"key": SECRET}}
+CHART = {"chart": "nginx", "repo": "https://charts.test", "username": "ann", "password": SECRET}
+PEM = making.made("own", None, "it.test", now_s=NOW_S, days=60)
+CERTIFICATE = {"certificate": PEM.pem, "key": PEM.key_pem()}
+GOSSIP_KEY = base64.b64encode(SECRET.encode().ljust(32)).decode()
+SECRETS = (SECRET, "random-1", PEM.key_pem().splitlines()[2], GOSSIP_KEY)
+PLANTED: list[tuple[str, Any]] = [
+    ("POST /security/secrets/create", {"name": NAMED, "value": f"ann:{SECRET}"}),
+    ("POST /security/secrets/create", {"name": "it", "value": SECRET}),
+    ("PUT /security/secrets/it", {"value": f"{SECRET}-2"}),
+    ("POST /deploy", {"name": "it", "image": "x", "env": ENV, "sidecars": [SIDE], "update_strategy": HOOKED}),
     (
-        "/cicd/pipelines",
+        "POST /deploy",
         {
-            "name": "it",
-            "repository_url": "https://example.com/ann/web",
-            "build_config": {"docker_image": "x", "build_args": ENV},
-            "steps": [{"name": "test", "command": "true", "env": ENV}],
-            "deployment_config": {},
-            "repository_secret": "it",
-            "status_config": {"type": "github", "secret": "it"},
+            "name": "site",
+            "image": "x",
+            "ports": [{"container_port": 80}],
+            "routes": [{"domain": "it.test", "basic_auth": NAMED}],
         },
     ),
-    ("/cicd/pipelines/it/trigger", {}),
-    ("/volumes/create", {"name": "it", **CIFS, "mount_options": f"username=ann,password={SECRET}"}),
-    ("/volumes/create", {"name": "data"}),
-    ("/backup-schedules", {"name": "it", "volume": "data", "schedule": "@daily", "target": S3, "passphrase": SECRET}),
-    ("/helm/repositories", {"name": "it", "url": "https://charts.test", "username": "ann", "password": SECRET}),
-    ("/helm/releases", {"name": "chart", "chart": "it/nginx", "values": {"password": "random-1"}}),
-    ("/users", {"username": "it", "password": SECRET}),
-    ("/auth/api-keys", {"name": "it"}),
+    ("POST /deployments", {"app_name": "it", "environment": {"OTHER": VARIABLE}}),
+    ("POST /jobs", {"name": "job", "image": "x", "env": ENV, "init_containers": [SIDE]}),
+    ("PUT /stacks/stack", STACK),
+    ("POST /manifests", {"objects": [MANIFEST]}),
+    ("POST /manifests/delete", {"objects": [{**MANIFEST, "metadata": {"name": "gone"}}]}),
+    ("POST /cicd/pipelines", PIPELINE),
+    ("POST /cicd/pipelines/it/trigger", {}),
+    ("POST /volumes/create", {"name": "it", **CIFS, "mount_options": f"username=ann,password={SECRET}"}),
+    ("POST /volumes/create", {"name": "data"}),
+    ("POST /backup-schedules", SCHEDULE),
+    ("POST /helm/repositories", {"name": "it", "url": "https://charts.test", "username": "ann", "password": SECRET}),
+    ("POST /helm/releases", {"name": "chart", "chart": "it/nginx", "values": {"password": "random-1"}}),
+    ("POST /helm/releases", {"name": "direct", **CHART, "namespace": "direct"}),
+    ("POST /helm/templates", {"name": "chart", "chart": "it/nginx", "values": {"unused": SECRET}}),
+    *(("POST /alert-receivers", {"name": kind, kind: target}) for kind, target in RECEIVERS.items()),
+    ("POST /cloud/providers", PROVIDER),
+    ("PUT /cloud/providers/it", PROVIDER),
+    ("POST /observability/tracing/configure", {"endpoint": "https://traces.test", "secret": NAMED}),
+    ("POST /observability/logging/configure", {"endpoint": "https://logs.test", "secret": NAMED}),
+    ("POST /certificates", {"name": "it", **CERTIFICATE}),
+    ("PUT /certificates/it", CERTIFICATE),
+    ("POST /cluster/keys", {"key": GOSSIP_KEY}),
+    ("POST /users", {"username": "it", "password": SECRET}),
+    ("POST /auth/login", {"username": "it", "password": SECRET}),
+    ("PUT /users/it/password", {"password": f"{SECRET}-2", "current_password": SECRET}),
+    ("POST /tenants", {"id": "team", "name": "team", "namespaces": ["team"]}),
+    ("POST /tenants/team/members", {"username": "member", "password": SECRET}),
+    ("POST /auth/api-keys", {"name": "it"}),
+    (
+        "POST /batch",
+        {
+            "operations": [
+                {"method": "POST", "path": "/security/secrets/create", "body": {"name": "b", "value": SECRET}}
+            ]
+        },
+    ),
 ]
+URL = f"https://ann:{SECRET}@server.test/a/b"
+CARELESS: list[tuple[str, Any]] = [
+    *(("POST /alert-receivers", {"name": "new", kind: {"url": URL}}) for kind in ("webhook", "alertmanager")),
+    ("POST /cloud/providers", {**PROVIDER, "name": "new", "endpoint": URL}),
+    ("PUT /cloud/providers/it", {**PROVIDER, "endpoint": URL}),
+    *((f"POST /observability/{kind}/configure", {"endpoint": URL}) for kind in ("tracing", "logging")),
+    ("PUT /config/domains.dns_hook", {"value": URL}),
+    ("POST /backup-schedules", {**SCHEDULE, "name": "new", "target": {**S3, "endpoint": URL}}),
+    *(
+        ("POST /cicd/pipelines", {**PIPELINE, "name": name.replace("_", "-"), name: URL})
+        for name in ("repository_url", "webhook_url")
+    ),
+    (
+        "POST /cicd/pipelines",
+        {**PIPELINE, "name": "new", "status_config": {"type": "github", "secret": NAMED, "api_url": URL}},
+    ),
+    ("POST /helm/repositories", {"name": "new", "url": URL}),
+    ("POST /helm/releases", {"name": "by-repo", "chart": "nginx", "repo": URL, "namespace": "by-repo"}),
+    ("POST /helm/releases", {"name": "by-url", "chart": f"{URL}.tgz", "namespace": "by-url"}),
+    ("POST /helm/releases", {"name": "by-oci", "chart": URL.replace("https", "oci"), "namespace": "by-oci"}),
+    ("POST /certificates", {"name": "swapped", "certificate": PEM.key_pem(), "key": PEM.pem}),
+    ("POST /certificates", {"name": "joined", **CERTIFICATE, "certificate": PEM.pem + PEM.key_pem()}),
+    ("POST /images/check-login", {"host": "registry.test", "username": "ann", "password": SECRET}),
+    ("POST /cluster/keys", {"key": SECRET}),
+    ("POST /auth/login", {"username": "it", "password": f"{SECRET}-wrong"}),
+    ("POST /graphql", {"query": "{ __typename }", "variables": {"unused": SECRET}, "extensions": {"a": SECRET}}),
+]
+"""Secrets in requests that may be refused, mostly because they are in the wrong place."""
 
 
 @pytest.fixture
 async def world() -> World:
     made = World()
     await made.found(feature_level=LEVEL)
-    admin = Client(made, await made.login())
-    for path, body in PLANTED:
-        status, answer = await admin.send("POST", path, body)
-        assert status < 300, (path, answer)
-    await made.app.journal.flush()
     return made
+
+
+@pytest.fixture
+async def planted(world: World) -> dict[str, str]:
+    """Request → its answer, for all cases."""
+    client, headers, answers = world.app.test_client(), await world.login(), {}
+    for number, (request, body) in enumerate([*PLANTED, *CARELESS]):
+        method, path = request.split()
+        response = await client.open(f"/api{path}", method=method, json=body, headers=headers)
+        status, answer = response.status_code, str(await response.get_data(as_text=True))
+        assert status < 300 or (number >= len(PLANTED) and status in (400, 401)), (request, answer)
+        answers[f"{request} ({number})"] = answer
+    await world.app.journal.flush()
+    return answers
+
+
+def name_field(kind: type, name: str) -> str:
+    """``Class.field``, with the class that declares the field."""
+    owner = next(each for each in reversed(kind.__mro__) if name in vars(each).get("__annotations__", ()))
+    return f"{owner.__name__}.{name}"
+
+
+def has_text(annotation: Any) -> bool:
+    is_choice = get_origin(annotation) is Literal
+    return annotation in (str, bytes, Any) or (not is_choice and any(map(has_text, get_args(annotation))))
+
+
+def list_marked_fields(value: Any) -> Iterator[str]:
+    if isinstance(value, msgspec.Struct):
+        for field in msgspec.structs.fields(value):
+            inner = getattr(value, field.name)
+            names_secret = inner == NAMED and field.name != "name"
+            if has_text(field.type) and (names_secret or find({"": str(inner)}, VARIABLE, *SECRETS)):
+                yield name_field(type(value), field.name)
+            yield from list_marked_fields(inner)
+    elif isinstance(value, list | tuple | dict):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from list_marked_fields(item)
+
+
+def test_every_text_field_of_a_request_has_a_case_or_is_public() -> None:
+    routes = [route for route in all_routes() if route.body is not None]
+    marked = set()
+    for request, body in (*PLANTED, *CARELESS):
+        for route in routes:
+            if re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", route.name), request):
+                marked |= set(list_marked_fields(msgspec.convert(body, route.body)))
+    kinds = inside(*(kind for route in routes for kind in _structs_in(route.body)))
+    fields = {name_field(kind, f.name) for kind in kinds for f in msgspec.structs.fields(kind) if has_text(f.type)}
+    public = set(re.sub("#.*", "", Path(__file__).with_name("public_fields.txt").read_text()).split())
+    undecided = {field for field in fields - marked - public if field.partition(".")[2] not in public}
+    assert not undecided, "add a case to PLANTED, or list the field in public_fields.txt if it bears no secret"
+    assert not public & (marked | {field.partition(".")[2] for field in marked}), "these bear secrets"
 
 
 def list_selections(field: Any, depth: int) -> Iterator[str]:
@@ -84,7 +228,7 @@ def list_selections(field: Any, depth: int) -> Iterator[str]:
 async def read_everything(world: World, name: str) -> dict[str, str]:
     """Request → its answer to the user, for every GET route with each key that the state has, and all of GraphQL."""
     client, headers, state = world.app.test_client(), await world.login(name), world.machine.state
-    ids = {"it", "job", "chart", *state.tasks, *state.deployments}
+    ids = {"it", "job", "chart", "stack", "team", "it.test", NAMED, *RECEIVERS, *state.tasks, *state.deployments}
     runs = {*state.runs, *state.pipeline_runs}
     paths = {
         re.sub(r"\{\w+\}", each, route.path.replace("{run_id}", run))
@@ -93,6 +237,10 @@ async def read_everything(world: World, name: str) -> dict[str, str]:
         for each in ids
         for run in runs
     } - {"/openapi.json"}
+    for release in ("direct", "by-repo", "by-url", "by-oci"):
+        paths |= {
+            f"{path.replace('/chart', f'/{release}')}?namespace={release}" for path in paths if "releases/chart" in path
+        }
     answers = {path: await client.get(f"/api{path}", headers=headers) for path in sorted(paths)}
     for name, field in schema().query_type.fields.items():  # type: ignore[union-attr]
         if any(is_required_argument(argument) for argument in field.args.values()):
@@ -109,16 +257,20 @@ def find(answers: dict[str, str], *marks: str) -> set[str]:
     return {request for request, text in answers.items() if any(spelling in text for spelling in spellings)}
 
 
-async def test_viewers_read_no_variables_and_nobody_reads_secrets(world: World) -> None:
+async def test_viewers_read_no_variables_and_nobody_reads_secrets(world: World, planted: dict[str, str]) -> None:
     of_admin, of_viewer = await read_everything(world, "admin"), await read_everything(world, "vera")
     assert find(of_admin, VARIABLE) >= {"/apps/it", "/jobs/job", "/cicd/pipelines/it"}
     assert {query.split()[1] for query in find(of_admin, VARIABLE) if query[0] == "{"} >= {"apps", "pipelines"}
     assert find(of_admin, "username=ann") >= {"/volumes", "/volumes/it"}
-    assert find(of_admin, SECRET, "random-1") == set()
-    assert find(of_viewer, SECRET, "random-1", VARIABLE) == set()
+    assert find(of_admin, f'"{NAMED}"') >= {"/alert-receivers/slack", "/cloud/providers/it"}
+    assert find(of_admin, "it.test") >= {"/certificates/it"}
+    assert find(of_admin | planted, *SECRETS) == set()
+    assert find(of_viewer, *SECRETS, VARIABLE) == set()
 
 
-async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(world: World, admin: Client) -> None:
+async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(
+    world: World, planted: dict[str, str]
+) -> None:
     volume = next(volume for volume in world.machine.state.volumes.values() if volume.type == "network")
     assert volume.mount_options == "username=ann,password=<hidden>"
     # The key of these tests seals nothing.
@@ -131,7 +283,7 @@ async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(worl
         assert (status, SECRET in error["message"]) == (expected, False)
 
 
-async def test_hidden_values_of_a_release_can_be_sent_back(world: World, admin: Client) -> None:
+async def test_hidden_values_of_a_release_can_be_sent_back(admin: Client, planted: dict[str, str]) -> None:
     values = (await admin.get("/helm/releases/chart"))["values"]
     assert values == {"password": "<hidden>"}
     body = {"chart": "it/nginx", "values": values}
@@ -140,6 +292,16 @@ async def test_hidden_values_of_a_release_can_be_sent_back(world: World, admin: 
     assert (status, "random-1" in str(rendered)) == (200, False)
     status, error = await admin.send("POST", "/helm/releases", {"name": "other", **body})
     assert (status, error["message"].partition(":")[0]) == (400, "values.password")
+
+
+async def test_a_login_in_the_url_of_a_repository_is_used_and_not_shown(world: World, admin: Client) -> None:
+    await admin.send("POST", "/helm/repositories", {"name": "it", "url": "https://ann:a%2Fb@charts.test/x"})
+    await admin.send("POST", "/helm/charts/fetch", {"chart": "it/nginx"})
+    ((repository, _, _),) = world.deps.charts.asked
+    assert (repository.url, repository.username, repository.password) == ("https://charts.test/x", "ann", "a/b")
+    as_stored_earlier = {"labels": {"hivemind.helm": "repository", "url": URL}}
+    assert (await admin.send("PUT", "/security/secrets/helm-repository.it", as_stored_earlier))[0] == 200
+    assert not find({path: str(await admin.get(path)) for path in ("/helm/repositories", "/security/secrets")}, SECRET)
 
 
 @pytest.mark.parametrize(
