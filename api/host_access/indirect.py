@@ -48,7 +48,8 @@ def refuse_inherited_commands(state: State, author: Author, spec: WorkloadSpec, 
     if added:
         raise Conflict(
             f"service {short(min(added))!r} has a health check with a command, which other users may have written and"
-            f" which would run {where}: remove the check, and set it again afterwards if you trust it"
+            f" which would run {where}: delete the service or give it a check without a command, and set the command"
+            " again afterwards if you trust it"
         )
 
 
