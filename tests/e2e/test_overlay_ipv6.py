@@ -47,10 +47,13 @@ def test_an_ipv6_range_connects_all_containers(cluster: LabCluster) -> None:
     wait_until(lambda: _named(cluster, foe[0], "shop.local") >= addresses, 20, "the IPv6 addresses of the name")
     wait_until(lambda: _reach(cluster, [*web, *foe], web) == 18, 30, "each server reached by each container")
 
+    assert _reach_on_link(cluster, foe, web) == 3
+
     rule = {"ports": [{"port_min": 80}], "from": [{"selector": {"labels": {"role": "server"}}}]}
     policy = {"name": "friends", "selector": {"labels": {"role": "server"}}, "ingress_rules": [rule]}
     cluster.post(2, POLICIES, policy)
     wait_until(lambda: (_reach(cluster, web, web), _reach(cluster, foe, web)) == (9, 0), 30, "only friends")
+    assert _reach_on_link(cluster, foe, web) == 0
 
     assert cluster.cli(2, "overlay", "encrypt", "wireguard").returncode == 0
     wait_until(lambda: _parts(cluster) == {("connected", "")}, 60, "an encrypted overlay", errors=NOT_YET)
@@ -58,6 +61,23 @@ def test_an_ipv6_range_connects_all_containers(cluster: LabCluster) -> None:
         lambda: (_reach(cluster, web, web), _reach(cluster, foe, web)) == (9, 0), 30, "only friends through the tunnel"
     )
     cluster.delete(1, f"{POLICIES}/friends")
+
+    db = cluster.deploy(1, "db", 3, namespace="shop", networks=["back"], command=_HTTPD)
+    wait_until(lambda: (_reach(cluster, db, db), _reach(cluster, foe, db)) == (9, 0), 30, "only the network")
+    assert _reach_on_link(cluster, foe, db) == 0
+    assert not any(node.get("conditions") for node in cluster.get(1, "/nodes")["nodes"])
+
+
+def _reach_on_link(cluster: LabCluster, clients: list[dict[str, Any]], servers: list[dict[str, Any]]) -> int:
+    """The number of pairs on one node for which a request to the server's link-local address succeeds."""
+    pairs = [(client, server) for client in clients for server in servers if client["node_id"] == server["node_id"]]
+    assert pairs
+    reached = 0
+    for client, server in pairs:
+        address = _run(cluster, server, "ip -6 address show dev eth0 | grep -o 'fe80[0-9a-f:]*'").strip()
+        assert address
+        reached += _reach(cluster, [client], [{"ip6_address": f"{address}%eth0"}])
+    return reached
 
 
 def _parts(cluster: LabCluster) -> set[tuple[str, str]]:

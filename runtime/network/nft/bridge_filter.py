@@ -13,6 +13,7 @@ import trio
 from runtime.network import rtnetlink
 from runtime.network.netlink_messages import ACKNOWLEDGE, ERROR, attribute, error_code, message, messages, nested
 from runtime.network.nft import bridge_probe
+from runtime.network.nft.ruleset import IPV4, IPV6, Family
 
 _LINKS = Path("/sys/class/net")
 _SET_LINK = 19
@@ -56,20 +57,25 @@ class BridgeProof:
         self._next_probe_s = 0.0
         self._problem: str | None = None
 
-    async def check(self) -> str | None:
+    async def check(self, *, has_ipv6: bool) -> str | None:
         """Returns why rules do not apply between the bridge's ports; None if a probe has shown that they do."""
-        if self._read_settings() != self._probed or trio.current_time() >= self._next_probe_s:
+        families = (IPV4, IPV6) if has_ipv6 else (IPV4,)
+        if self._read_settings(families) != self._probed or trio.current_time() >= self._next_probe_s:
             await trio.to_thread.run_sync(bridge_probe.load_module)
-            settings = self._read_settings()
-            self._problem = await trio.to_thread.run_sync(bridge_probe.probe, self._bridge)
+            settings, problem = self._read_settings(families), None
+            for family in families:
+                problem = problem or await trio.to_thread.run_sync(bridge_probe.probe, self._bridge, family)
+            self._problem = problem
             self._probed = settings
             self._next_probe_s = trio.current_time() + (_PROOF_S if self._problem is None else _RETRY_S)
         return self._problem
 
-    def _read_settings(self) -> tuple[str, ...]:
+    def _read_settings(self, families: Iterable[Family]) -> tuple[str, ...]:
         """What the result depends on: the bridge itself, its switch, and the module's."""
         folder, values = _LINKS / self._bridge, []
-        switches = (folder / "bridge/nf_call_iptables", bridge_probe.SETTINGS / "bridge-nf-call-iptables")
+        switches: list[Path] = []
+        for name in (f"{family.table}tables" for family in families):
+            switches += folder / f"bridge/nf_call_{name}", bridge_probe.SETTINGS / f"bridge-nf-call-{name}"
         for path in (folder / "ifindex", *switches):
             try:
                 values.append(path.read_text())

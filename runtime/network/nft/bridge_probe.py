@@ -26,15 +26,15 @@ from typing import TypeVar
 from runtime.network import rtnetlink
 from runtime.network.netlink_messages import ACKNOWLEDGE, ERROR, attribute, error_code, message, messages, nested
 from runtime.network.nft import match
-from runtime.network.nft.ruleset import Chain, Command, Hook, Ruleset, remove_table, replace_table
+from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Command, Family, Hook, Ruleset, remove_table, replace_table
 
 T = TypeVar("T")
 MODULE = "br_netfilter"
 SETTINGS = Path("/proc/sys/net/bridge")
 """Exists while the module is loaded."""
 _TABLE = "hivemind_probe"
-_CLIENT, _SERVER = "169.254.83.1", "169.254.83.2"
-"""Link-local addresses, which the engine gives to no container."""
+_ADDRESSES = {IPV4: ("169.254.83.1", "169.254.83.2"), IPV6: ("100::1", "100::2")}
+"""The client and the server. No container gets a link-local IPv4 address, or one of the discard range (RFC 6666)."""
 _CONTROL_PORT = 1
 _DROPPING = {2: Hook("filter", "forward", -6), 3: Hook("nat", "postrouting", 79)}
 """The hook that drops the packets to each port: policies use the first one, networks the second."""
@@ -43,6 +43,7 @@ _CLONE_NEWNET = 0x40000000
 # linux/rtnetlink.h, linux/if_link.h, linux/veth.h
 _NEW_LINK, _DELETE_LINK, _SET_LINK, _NEW_ADDRESS, _CREATE = 16, 17, 19, 20, 0x600
 _MTU, _MASTER, _LINK_INFO, _NAMESPACE, _KIND, _DATA, _PEER, _LOCAL = 4, 10, 18, 28, 1, 2, 1, 2
+_WITHOUT_DUPLICATE_CHECK = 2
 _GET_MTU = 0x8921
 
 
@@ -55,48 +56,80 @@ def load_module() -> None:
                 subprocess.run(command, capture_output=True, check=False, timeout=_LONGEST_S)
 
 
-def probe(bridge: str) -> str | None:
+def probe(bridge: str, family: Family = IPV4) -> str | None:
     """Sends packets between two new network namespaces on `bridge`. Returns why rules cannot be trusted there.
 
-    Returns None only if a control packet has passed, and those that a rule drops have not.
+    Returns None only if control packets have passed, and those that a rule drops have not, both of UDP and of TCP.
     """
     try:
-        passed = _send_through(bridge)
+        passed = _send_through(bridge, family)
     except OSError as error:
         return f"the probe of bridge {bridge} cannot run: {error}"
     if _CONTROL_PORT not in passed:
-        return f"the probe of bridge {bridge} is inconclusive: a firewall drops its packets from {_CLIENT}"
+        return (
+            f"the probe of bridge {bridge} is inconclusive: a firewall drops its packets from {_ADDRESSES[family][0]}"
+        )
     if passed == {_CONTROL_PORT}:
         return None
     cause = "is not in effect" if SETTINGS.exists() else "cannot be loaded"
-    return f"packets pass bridge {bridge} unfiltered: the kernel module {MODULE} {cause} (`modprobe {MODULE}`)"
+    packets = "packets" if family is IPV4 else "IPv6 packets"
+    return f"{packets} pass bridge {bridge} unfiltered: the kernel module {MODULE} {cause} (`modprobe {MODULE}`)"
 
 
-def _send_through(bridge: str) -> set[int]:
+def _send_through(bridge: str, family: Family) -> set[int]:
     """The ports that packets have reached. Raises OSError."""
     with ExitStack() as cleanup:
-        (client,) = _attach(bridge, _CLIENT, [0], cleanup)
-        servers = _attach(bridge, _SERVER, [_CONTROL_PORT, *_DROPPING], cleanup)
-        to_server = match.equal(match.TARGET, _SERVER)
+        client, server = _ADDRESSES[family]
+        ports = [*_DROPPING, _CONTROL_PORT]
+        kinds = [(socket.SOCK_DGRAM, 0), *((socket.SOCK_STREAM, 0) for _ in ports)]
+        sender, *callers = _attach(bridge, client, kinds, cleanup)
+        # Raw sockets see the first packet of a connection, whatever its port and whether or not it is answered.
+        kinds = [(socket.SOCK_RAW, socket.IPPROTO_UDP), (socket.SOCK_RAW, socket.IPPROTO_TCP)]
+        udp, tcp = _attach(bridge, server, kinds, cleanup)
+        to_server = match.equal(match.target(family), server)
         # Chains of type nat see packets only while connections are tracked, which a rule about their state turns on.
         tracking = (to_server, match.ESTABLISHED, match.DROP)
         chains = {
             hook.name: Chain((tracking, (to_server, match.equal(match.PORT, port), match.DROP)), hook)
             for port, hook in _DROPPING.items()
         }
-        _apply(replace_table(Ruleset(chains=chains)))
-        cleanup.callback(_apply, remove_table())
-        controls, passed, end_s = 0, set[int](), time.monotonic() + _LONGEST_S
-        # The first control shows that the path is up. The other packets are sent ahead of the second one.
-        while controls < 2 and time.monotonic() < end_s:
-            for port in (*(_DROPPING if controls else ()), _CONTROL_PORT):
-                client.sendto(b"probe", (_SERVER, port))
-            controls += bool(select.select(servers[:1], [], [], _RESEND_S)[0])
-            for server in servers:
-                with suppress(BlockingIOError):
-                    while server.recv(16):
-                        passed.add(server.getsockname()[1])
-        return passed if controls == 2 else set()
+        _apply(replace_table(Ruleset(chains=chains, family=family)))
+        cleanup.callback(_apply, remove_table(family))
+        end_s = time.monotonic() + _LONGEST_S
+
+        def send_datagrams(*ports: int) -> None:
+            for port in ports:
+                # IPv6 has no route while the link is still coming up.
+                with suppress(OSError):
+                    sender.sendto(b"probe", (server, port))
+
+        def send_syns() -> None:
+            for caller, port in zip(callers, ports, strict=True):
+                caller.connect_ex((server, port))
+
+        # The first control shows that the path is up. The other packets are sent ahead of the next ones.
+        steps = (udp, partial(send_datagrams, _CONTROL_PORT)), (udp, partial(send_datagrams, *ports)), (tcp, send_syns)
+        passed = set[int]()
+        for receiver, send in steps:
+            arrived = _send_until_control(send, receiver, end_s)
+            if _CONTROL_PORT not in arrived:
+                return set()
+            passed |= arrived
+        return passed
+
+
+def _send_until_control(send: Callable[[], None], receiver: socket.socket, end_s: float) -> set[int]:
+    """Calls `send` until the raw socket has a packet to the control port, or until `end_s`. Returns the ports seen."""
+    arrived = set[int]()
+    while _CONTROL_PORT not in arrived and time.monotonic() < end_s:
+        send()
+        select.select([receiver], [], [], _RESEND_S)
+        with suppress(BlockingIOError):
+            while packet := receiver.recv(256):
+                # Only IPv4 packets come with their header, which has no options here.
+                at = 22 if receiver.family == socket.AF_INET else 2
+                arrived.add(int.from_bytes(packet[at : at + 2]))
+    return arrived
 
 
 def _apply(commands: list[Command]) -> None:
@@ -110,8 +143,12 @@ def _apply(commands: list[Command]) -> None:
         raise OSError(f"nft: {done.stderr.strip()[:200]}")
 
 
-def _attach(bridge: str, address: str, ports: list[int], cleanup: ExitStack) -> list[socket.socket]:
-    """UDP sockets at `address` in a new namespace on `bridge`. The namespace ends with its last socket."""
+def _attach(bridge: str, address: str, kinds: list[tuple[int, int]], cleanup: ExitStack) -> list[socket.socket]:
+    """Sockets at `address` in a new namespace on `bridge`, one for each type and protocol in `kinds`.
+
+    The namespace ends with its last socket.
+    """
+    family, prefix = (socket.AF_INET6, 126) if ":" in address else (socket.AF_INET, 30)
     name, master = f"hmprobe{secrets.token_hex(4)}", socket.if_nametoindex(bridge)
     outside = cleanup.enter_context(_open_netlink())
     # The bridge adopts the lowest MTU of its ports.
@@ -124,13 +161,13 @@ def _attach(bridge: str, address: str, ports: list[int], cleanup: ExitStack) -> 
                 veth = nested(_LINK_INFO, attribute(_KIND, b"veth"), nested(_DATA, peer))
                 _request(inside, _NEW_LINK, _link("probe", is_up=True) + mtu + veth, _CREATE)
                 cleanup.callback(_request, outside, _DELETE_LINK, _link(name))
-                header = rtnetlink.ADDRESS.pack(socket.AF_INET, 30, 0, 0, socket.if_nametoindex("probe"))
-                _request(inside, _NEW_ADDRESS, header + attribute(_LOCAL, socket.inet_aton(address)), _CREATE)
-            kind = socket.SOCK_DGRAM | socket.SOCK_NONBLOCK
-            sockets = [cleanup.enter_context(socket.socket(socket.AF_INET, kind)) for _ in ports]
-            for each, port in zip(sockets, ports, strict=True):
-                each.bind((address, port))
-            return sockets
+                flags = _WITHOUT_DUPLICATE_CHECK if family == socket.AF_INET6 else 0
+                header = rtnetlink.ADDRESS.pack(family, prefix, flags, 0, socket.if_nametoindex("probe"))
+                _request(inside, _NEW_ADDRESS, header + attribute(_LOCAL, socket.inet_pton(family, address)), _CREATE)
+            return [
+                cleanup.enter_context(socket.socket(family, kind | socket.SOCK_NONBLOCK, protocol))
+                for kind, protocol in kinds
+            ]
 
         # The namespace must outlive the deletion of its link, which `cleanup` does after it has closed the sockets.
         sockets = _in_new_namespace(partial(_holding, cleanup, set_up))

@@ -50,7 +50,9 @@ def local_overlay(state: State, node_id: str) -> LocalOverlay | None:
 
 def _own_subnet6(state: State, node_id: str) -> str | None:
     """None if the node has no IPv6 in the overlay."""
-    own = state.nodes[node_id]
+    own = state.nodes.get(node_id)
+    if own is None:
+        return None
     capability = None if own.overlay is None else own.overlay.capability(IPV6_CAPABILITY)
     return None if capability is None or not capability.available else own.subnet6
 

@@ -24,7 +24,7 @@ from runtime.backoff import Backoff
 from runtime.network.mesh import Mesh
 from runtime.network.nft import conntrack, traffic_log
 from runtime.network.nft.bridge_filter import BridgeFilter, BridgeProof
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import Compiler, local_subnet6
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.filter import LOG_GROUP, VERDICTS, PolicyId
 from runtime.network.nft.nft import Nft
@@ -244,7 +244,7 @@ class PacketRules:
             self._next_bridge_check_s = trio.current_time() + self._config.host_check_s
         problem = await self._bridge.ensure(check_all=check_all)
         if problem is None and self._in_kernel is not None:
-            problem = await self._proof.check()
+            problem = await self._proof.check(has_ipv6=local_subnet6(self._machine.state, self._node_id) is not None)
             if self._compiler.is_bridge_filtered is not (problem is None):
                 self._compiler.is_bridge_filtered = problem is None
                 self._changed.set()

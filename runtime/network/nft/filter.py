@@ -150,6 +150,7 @@ def _forward(local: LocalSubnet, limited: set[Direction]) -> Chain:
     rules: list[tuple[Expression, ...]] = [
         *([] if local.family is IPV4 else [(match.NEIGHBOUR_DISCOVERY, match.ACCEPT)]),
         (match.ESTABLISHED, match.ACCEPT),
+        *(match.drop_link_local(local.family) if limited else ()),
         (match.equal(source, f"@{_NODES}"), match.ACCEPT),
         *match.accept_name_queries(local.family, _NODES),
         (match.equal(source, "@closed_egress"), match.jump("egress")),

@@ -274,6 +274,7 @@ def _checks(network: Network) -> Chain:
     is_remote = match.unequal(source, match.network(network.subnet))
     is_unreported = match.equal(target, f"@{_UNREPORTED}")
     rules: list[tuple[Expression, ...]] = [
+        *match.drop_link_local(network.family),
         *((*foreign, *conditions, match.ACCEPT) for conditions in published),
         (*foreign, match.goto_by(target, _MEMBERS)),
         (*foreign, *is_unknown(target, _STARTS_PROTECTED), match.DROP),

@@ -6,7 +6,7 @@ import ipaddress
 from typing import Any
 
 from runtime.network.nft.ruleset import IPV4, Expression, Family
-from runtime.network.overlay.plan import DNS_PORT
+from runtime.network.overlay.plan import BRIDGE, DNS_PORT
 
 
 def source(family: Family) -> Expression:
@@ -80,6 +80,13 @@ def accept_name_queries(family: Family, nodes: str) -> list[tuple[Expression, ..
     protocols = ("udp", "tcp") if family is IPV4 else ()
     to_a_node = equal(target(family), f"@{nodes}")
     return [(to_a_node, equal(PROTOCOL, protocol), equal(PORT, DNS_PORT), ACCEPT) for protocol in protocols]
+
+
+def drop_link_local(family: Family) -> list[tuple[Expression, ...]]:
+    """Rules that stop connections between the link-local IPv6 addresses of containers, which are in no set."""
+    to_containers = equal({"meta": {"key": "oifname"}}, BRIDGE)
+    addresses = () if family is IPV4 else (source(family), target(family))
+    return [(equal(address, network("fe80::/10")), to_containers, DROP) for address in addresses]
 
 
 def jump(chain: str) -> Expression:

@@ -1,7 +1,8 @@
 """Whatever one tenant's owner writes through the API, another tenant's names, ports, files and images stay as they are.
 
 The writes pass the real routes and the real state machine, and every container that they ask for runs. The packets
-pass the real kernel. `tests/runtime/proxy/test_guards.py` has the same property for HAProxy's routes, and
+pass the real kernel, as UDP and TCP over IPv4 and IPv6.
+ `tests/runtime/proxy/test_guards.py` has the same property for HAProxy's routes, and
 `tests/runtime/test_two_tenants.py` for what the engine gets.
 """
 
@@ -22,7 +23,7 @@ from api import latest
 from consensus import commands as c
 from consensus.features import LEVEL
 from consensus.model.cluster_image import ImageVersion
-from consensus.model.network import OverlayMode
+from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.data_mounts.plan import data_plan
 from runtime.network.dns import names
@@ -31,7 +32,7 @@ from runtime.network.frontends import first_port, port_number
 from runtime.network.nft.compiler import Compiler
 from runtime.network.route_table import RouteTable
 from tests.api.conftest import Client, World
-from tests.runtime.network.nft.kernel import NODE, Wiring
+from tests.runtime.network.nft.kernel import NODE, Wiring, to_ipv6
 from tests.runtime.network.nft.test_large_rulesets import needs_kernel
 
 WEB, DB, OTHER, OUTSIDE = "10.244.0.2", "10.244.0.3", "10.244.0.4", "192.0.2.50"
@@ -41,11 +42,16 @@ assert zlib.crc32(POLICY.encode()) == zlib.crc32(SAME_CRC.encode())
 POLICIES, SECRETS = "/security/network-policies", "/security/secrets"
 UDP = {"container_port": 53, "protocol": "udp"}
 FILES = {"secrets": [{"name": "key"}], "configs": [{"name": "conf"}], "volumes": [{"name": "data", "mount_path": "/d"}]}
+ADMITTED = [{"protocol": "udp", "port_min": 53}, {"protocol": "tcp", "port_min": 54}]
 SHOP = [
     (f"{SECRETS}/create", {"name": "key", "value": "the shop's"}),
     ("/config-files", {"name": "conf", "content": "the shop's"}),
     ("/volumes/create", {"name": "data"}),
-    ("/deploy", {"name": "web", "image": "app:1", "ports": [{**UDP, "host_port": 5353}], "networks": ["back"]}),
+    (
+        "/deploy",
+        {"name": "web", "image": "app:1", "networks": ["back"]}
+        | {"ports": [{**UDP, "host_port": 5353}, {"container_port": 53, "host_port": 5353}]},
+    ),
     (
         "/deploy",
         {"name": "my-db", "image": "postgres:16", "networks": ["back"], "aliases": ["sql"], "stable_names": True}
@@ -54,7 +60,7 @@ SHOP = [
     (
         POLICIES,
         {"name": POLICY, "selector": {"labels": {"app": "my-db"}}}
-        | {"ingress_rules": [{"ports": [{"protocol": "udp", "port_min": 53}], "from": [{"selector": {}}]}]},
+        | {"ingress_rules": [{"ports": ADMITTED, "from": [{"selector": {}}]}]},
     ),
 ]
 OWN_NAMES = (
@@ -177,6 +183,10 @@ class Scene:
         facts = replace(self.state.nodes["node-1"].facts, overlay=OverlayMode.VXLAN)
         await world.propose(c.StartNode(node_id="node-1", boot_id="b2", facts=facts))
         assert self.state.nodes["node-1"].subnet == "10.244.0.0/24"
+        await world.propose(c.ExtendOverlay("fd12::/48", ipv6=True))
+        report = OverlayReport(OverlayStatus.CONNECTED, "", (Capability(IPV6, True, "the kernel's"),))
+        await world.propose(c.ReportOverlay("node-1", "b2", report))
+        assert self.state.nodes["node-1"].subnet6 == "fd12::/64"
         admin, owners = Client(world, await world.login()), {}
         await admin.send("POST", "/roles", {"name": "nothing", "permissions": []})
         for name, level in (("shop", shop_level), ("blog", blog_level)):
@@ -224,9 +234,8 @@ class Scene:
         for task in [task for task in self.state.tasks.values() if task.node_id is None]:
             await self.world.propose(c.PlaceTasks([c.Placement(task.id, "node-1")]))
             address, self.host_count = f"10.244.0.{self.host_count}", self.host_count + 1
-            await self.world.report(
-                task.id, TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, ip_address=address)
-            )
+            addresses = {"ip_address": address, "ip6_address": to_ipv6(address)}
+            await self.world.report(task.id, TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, **addresses))
 
     def observe(self):
         """All that decides what the shop's containers find, mount and run."""
@@ -273,14 +282,23 @@ class Scene:
         arrivals = {(host, target): wiring.follow(host, target) for host in (WEB, DB, OUTSIDE) for target in targets}
         arrivals |= {(host, OUTSIDE): wiring.follow(host, (OUTSIDE, 53)) for host in (WEB, DB)}
         # The blog may close its own containers, but what is closed to them must stay so.
-        return arrivals, {wiring.follow(OTHER, target) for target in targets} - {None}
+        exposed = {wiring.follow(OTHER, target) for target in targets}
+        direct = [*targets[:4], (OUTSIDE, 53)]
+        for protocol, spell in (("tcp", str), ("udp", to_ipv6), ("tcp", to_ipv6)):
+            for host, port in [*direct, (NODE, 5353)] if spell is str else direct:
+                target = spell(host), port
+                for source in map(spell, {WEB, DB, OUTSIDE} - {host}):
+                    arrivals[source, target, protocol] = wiring.follow(source, target, protocol)
+                if host != OUTSIDE:
+                    exposed.add(wiring.follow(spell(OTHER), target, protocol))
+        return arrivals, exposed - {None}
 
 
 @pytest.fixture
 def wiring(own_network, monkeypatch):
     monkeypatch.setattr(latest, "PAUSE_S", 0.0)
     with ExitStack() as stack:
-        yield Wiring([WEB, DB, OTHER, OUTSIDE], stack)
+        yield Wiring([WEB, DB, OTHER, OUTSIDE], stack, ipv6=True)
 
 
 def deploy(namespace, name):
@@ -301,6 +319,10 @@ def test_no_write_of_a_tenant_changes_another_one(wiring, levels):
         assert before["name", WEB, "my-db-0.my-db"][0][0] == DB
         assert (arrivals[WEB, (DB, 53)], arrivals[WEB, (DB, 54)]) == ((DB, 53), None)
         assert (arrivals[OUTSIDE, (NODE, 5353)], exposed) == ((WEB, 53), {(WEB, 53)})
+        assert arrivals[OUTSIDE, (NODE, 5353), "tcp"] == (WEB, 53)
+        for protocol, spell, port in (("tcp", str, 54), ("udp", to_ipv6, 53), ("tcp", to_ipv6, 54)):
+            to_db = {arrivals[spell(WEB), (spell(DB), each), protocol] for each in (53, 54)}
+            assert to_db == {None, (spell(DB), port)}
         for each in writes:
             state = scene.state
             accepted[each[1].split("/")[1] if "/" in each[1] else "images"] += await scene.write(*each)

@@ -1,12 +1,14 @@
-"""Containers as network namespaces behind a node that has the real packet rules, and the datagrams between them."""
+"""Containers as network namespaces behind a node that has the real packet rules, and the packets between them."""
 
 from __future__ import annotations
 
+import ipaddress
 import os
 import socket
+import struct
 import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
@@ -18,7 +20,27 @@ from tests.runtime.network.nft.test_large_rulesets import apply
 
 NODE, GATEWAY = "192.0.2.7", "10.244.0.1"
 PORTS = (53, 54)
-"""The UDP ports at which each host listens."""
+"""The UDP and TCP ports at which arrivals are noticed."""
+GATEWAY6 = "fd12::1"
+_SYN, _CHECKSUM_AT = 2, {"udp": 6, "tcp": 16}
+
+
+def to_ipv6(address: str) -> str:
+    """The second address of a host. Those of containers are in the range fd12::/48."""
+    first, _, subnet, host = address.split(".")
+    return str(ipaddress.ip_address(f"fd12:0:0:{subnet}::{host}" if first == "10" else f"2001:db8::{host}"))
+
+
+def _first_packet(protocol: str, source: tuple[str, int], target: tuple[str, int]) -> bytes:
+    """A datagram or a SYN, with the checksum that connection tracking requires (RFC 1071)."""
+    ports = struct.pack("!HH", source[1], target[1])
+    body = (
+        struct.pack("!HH2s", 10, 0, b"?") if protocol == "udp" else struct.pack("!IIBBHHH", 1, 0, 80, _SYN, 999, 0, 0)
+    )
+    addresses = b"".join(ipaddress.ip_address(host).packed for host, _ in (source, target))
+    summed = addresses + struct.pack("!HH", socket.getprotobyname(protocol), 4 + len(body)) + ports + body
+    checksum, at = 0xFFFF - int.from_bytes(summed) % 0xFFFF, _CHECKSUM_AT[protocol]
+    return (ports + body)[:at] + checksum.to_bytes(2) + (ports + body)[at + 2 :]
 
 
 def _run_ip(*commands: str, pass_fds: Sequence[int] = ()) -> None:
@@ -29,10 +51,14 @@ class Wiring:
     """Makes the calling thread's namespace a node that routes between `addresses`. Needs the fixture `own_network`.
 
     The kernel forwards a datagram on the sender's CPU, in order. So with the thread on one CPU, a datagram has arrived
-    or was dropped when a later one has reached the node.
+    or was dropped when a later one has reached the node. With `ipv6`, each host also has its address `to_ipv6`.
     """
 
-    def __init__(self, addresses: Sequence[str], stack: ExitStack) -> None:
+    def __init__(self, addresses: Sequence[str], stack: ExitStack, *, ipv6: bool = False) -> None:
+        self._ipv6 = ipv6
+        if ipv6:
+            Path("/proc/sys/net/ipv6/conf/default/disable_ipv6").write_text("0")
+            Path("/proc/sys/net/ipv6/conf/all/forwarding").write_text("1")
         cpus = os.sched_getaffinity(0)
         os.sched_setaffinity(0, {min(cpus)})
         stack.callback(os.sched_setaffinity, 0, cpus)
@@ -42,7 +68,8 @@ class Wiring:
         self._node.bind((GATEWAY, 9))
         self._node.settimeout(60)
         self._servers: dict[tuple[str, int], socket.socket] = {}
-        self._senders: dict[str, socket.socket] = {}
+        self._raw: dict[tuple[str, str], socket.socket] = {}
+        self._first_addresses: dict[str, str] = {}
         self._source_ports = count(1024)
         for number, address in enumerate(addresses):
             self._attach(number, address, stack)
@@ -61,16 +88,22 @@ class Wiring:
                 f"neighbour add {GATEWAY} lladdr 02:00:00:00:01:00 dev own",
                 pass_fds=[home],
             )
-            # A raw socket chooses the source port of each datagram, so that each one is a new connection.
-            self._senders[address] = stack.enter_context(socket.socket(type=socket.SOCK_RAW, proto=socket.IPPROTO_UDP))
-            for port in PORTS:
-                server = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
-                server.bind((address, port))
-                self._servers[address, port] = server
+            self._open_sockets(socket.AF_INET, address, stack)
+            if self._ipv6:
+                Path("/proc/sys/net/ipv6/conf/own/disable_ipv6").write_text("0")
+                _run_ip(
+                    f"address add {to_ipv6(address)}/128 dev own nodad",
+                    f"route add ::/0 via {GATEWAY6} dev own onlink",
+                    f"neighbour add {GATEWAY6} lladdr 02:00:00:00:01:00 dev own",
+                )
+                self._open_sockets(socket.AF_INET6, to_ipv6(address), stack)
 
         _in_new_namespace(set_up)
         link = f"dev h{number}"
         _run_ip(f"link set {link} up", f"route add {address} {link}", f"neighbour add {address} lladdr {mac} {link}")
+        if self._ipv6:
+            _run_ip(f"route add {to_ipv6(address)} {link}", f"neighbour add {to_ipv6(address)} lladdr {mac} {link}")
+            self._first_addresses[to_ipv6(address)] = address
         self._node.settimeout(0.05)
         for _ in range(1200):
             # The kernel starts the queues of a new link in the background.
@@ -82,6 +115,18 @@ class Wiring:
             self._node.settimeout(60)
             return
         raise AssertionError(f"the link of {address} stays down")
+
+    def _open_sockets(self, family: int, address: str, stack: ExitStack) -> None:
+        # A raw socket chooses the source port of each packet, so that each one is a new connection. It sees SYNs, too.
+        for protocol in ("udp", "tcp"):
+            raw = socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.getprotobyname(protocol))
+            self._raw[address, protocol] = stack.enter_context(raw)
+        for port in PORTS:
+            server = stack.enter_context(socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
+            if family == socket.AF_INET6:
+                server.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            server.bind(("", port))
+            self._servers[address, port] = server
 
     def load(self, compiler: Compiler, *, whole: bool = False) -> None:
         """Brings the kernel's tables up to date as the daemon does. Raises if the kernel or nft refuses."""
@@ -95,15 +140,27 @@ class Wiring:
             apply(commands)
         self._in_kernel = wanted
 
-    def _send(self, source: str, target: tuple[str, int]) -> None:
-        fields = (1024 + next(self._source_ports) % 64_000, target[1], 9, 0)
-        self._senders[source].sendto(b"".join(field.to_bytes(2) for field in fields) + b"?", (target[0], 0))
+    def _send(self, source: str, target: tuple[str, int], protocol: str = "udp") -> None:
+        packet = _first_packet(protocol, (source, 1024 + next(self._source_ports) % 64_000), target)
+        self._raw[source, protocol].sendto(packet, (target[0], 0))
 
-    def follow(self, source: str, target: tuple[str, int]) -> tuple[str, int] | None:
-        """Where the first datagram of a connection arrives; None if it is stopped."""
-        self._send(source, target)
-        self._send(source, (GATEWAY, 9))
+    def _find_syn(self) -> tuple[str, int] | None:
+        arrival = None
+        for (address, protocol), raw in self._raw.items():
+            with suppress(BlockingIOError):
+                while protocol == "tcp":
+                    segment = raw.recv(200)[0 if ":" in address else 20 :]
+                    if segment[13] == _SYN and (port := int.from_bytes(segment[2:4])) in PORTS:
+                        arrival = address, port
+        return arrival
+
+    def follow(self, source: str, target: tuple[str, int], protocol: str = "udp") -> tuple[str, int] | None:
+        """Where the first packet of a connection arrives; None if it is stopped."""
+        self._send(source, target, protocol)
+        self._send(self._first_addresses.get(source, source), (GATEWAY, 9))
         self._node.recv(1)
+        if protocol == "tcp":
+            return self._find_syn()
         for address, server in self._servers.items():
             try:
                 server.recv(1)

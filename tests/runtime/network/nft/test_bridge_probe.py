@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from runtime.network.nft import bridge_probe
+from runtime.network.nft.ruleset import IPV6
 from tests.runtime.network.nft.test_large_rulesets import needs_kernel
 
 pytestmark = [needs_kernel, pytest.mark.usefixtures("own_network")]
@@ -15,6 +16,26 @@ pytestmark = [needs_kernel, pytest.mark.usefixtures("own_network")]
 
 def sh(script: str) -> str:
     return subprocess.run(["sh", "-ec", script], check=True, capture_output=True, text=True).stdout
+
+
+def test_ipv6_is_probed_by_its_own_packets() -> None:
+    sh("ip link add name br0 type bridge; ip link set dev br0 up")
+    sh("echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables; echo 1 > /proc/sys/net/bridge/bridge-nf-call-ip6tables")
+    assert bridge_probe.probe("br0", IPV6) is None
+    sh("echo 0 > /proc/sys/net/bridge/bridge-nf-call-ip6tables")
+    assert bridge_probe.probe("br0") is None
+    assert "IPv6 packets pass bridge br0 unfiltered" in bridge_probe.probe("br0", IPV6)
+    assert sh("nft list tables") == ""
+
+
+@pytest.mark.parametrize("protocol", ["tcp", "udp"])
+def test_a_protocol_that_escapes_the_rules_is_noticed(protocol: str) -> None:
+    """Packets that connection tracking ignores do not pass the rules of networks."""
+    sh("ip link add name br0 type bridge; ip link set dev br0 up")
+    sh("echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables")
+    sh("nft 'add table ip other; add chain ip other early { type filter hook prerouting priority raw; }'")
+    sh(f"nft add rule ip other early meta l4proto {protocol} notrack")
+    assert "unfiltered" in (bridge_probe.probe("br0") or "")
 
 
 def test_only_packets_decide(monkeypatch: pytest.MonkeyPatch) -> None:
