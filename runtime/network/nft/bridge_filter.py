@@ -62,7 +62,8 @@ class BridgeProof:
         families = (IPV4, IPV6) if has_ipv6 else (IPV4,)
         if self._read_settings(families) != self._probed or trio.current_time() >= self._next_probe_s:
             await trio.to_thread.run_sync(bridge_probe.load_module)
-            settings, problem = self._read_settings(families), None
+            settings = self._read_settings(families)
+            problem: str | None = None
             for family in families:
                 problem = problem or await trio.to_thread.run_sync(bridge_probe.probe, self._bridge, family)
             self._problem = problem

@@ -16,7 +16,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -143,7 +143,7 @@ def _apply(commands: list[Command]) -> None:
         raise OSError(f"nft: {done.stderr.strip()[:200]}")
 
 
-def _attach(bridge: str, address: str, kinds: list[tuple[int, int]], cleanup: ExitStack) -> list[socket.socket]:
+def _attach(bridge: str, address: str, kinds: Sequence[tuple[int, int]], cleanup: ExitStack) -> list[socket.socket]:
     """Sockets at `address` in a new namespace on `bridge`, one for each type and protocol in `kinds`.
 
     The namespace ends with its last socket.
