@@ -126,17 +126,19 @@ def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls:
     is_own = any(claim.where == own.where for claim in matching)
     for lane in sorted(lanes):
         winners = list(_list_winners(matching, lane))
+        # With `keep_http`, the route also stands for another router, of other lanes.
+        is_own_lane = lane in own.lanes or own.lanes.isdisjoint(lanes)
         is_hidden = all(claim.service != own.service for claim in winners)
         for claim in winners:
             if lost := claim.guards - own.guards:
                 hint = "end a guarded PathPrefix with a slash, or " if path == claim.path + _OTHER else ""
                 return claim, f"without {', '.join(sorted(lost))}; {hint}"
-            if lane in claim.redirected and (lane in own.lanes or own.lanes.isdisjoint(lanes)):
+            if lane in claim.redirected and is_own_lane:
                 return claim, "that Traefik redirects to HTTPS; "
             is_whole = claim.is_exact or f"{path}/".startswith(f"{claim.path.rstrip('/')}/")
             # The other service may be one that only refuses. A pattern of domains is mostly about other domains.
             diverts = is_hidden if claim.is_certain else claim.domain is not None and lane not in claim.redirected
-            if diverts and is_whole and claim.service != own.service and is_own and lane in own.lanes:
+            if diverts and is_whole and claim.service != own.service and is_own and is_own_lane:
                 return claim, f"that Traefik gives to {claim.service}; raise its priority, or "
     return None
 

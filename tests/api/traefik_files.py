@@ -122,6 +122,10 @@ CASES = {
         ),
         ["one https://a.test/"],
     ),
+    "plain HTTP of which another service has a path": (
+        compose(secure("r") | router("plain", entrypoints="web"), proxy=router("s", below("/a/"), entrypoints="web")),
+        ["one https://a.test/"],
+    ),
     "a TCP router that takes plain HTTP": (
         compose(router("r", entrypoints="web"), {"traefik.tcp.routers.t.rule": "HostSNI(`*`)"}),
         REFUSED,

@@ -6,8 +6,10 @@ import json
 import os
 import shutil
 import threading
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
 
 VARIABLE = "HIVEMIND_TEST_TRAEFIK"
 
@@ -23,24 +25,24 @@ class Quiet(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     wbufsize = -1
 
-    def answer(self, status, body=b"", **headers):
+    def answer(self, status: int, body: bytes = b"", **headers: str) -> None:
         self.send_response(status)
         for name, value in {**headers, "Content-Length": len(body)}.items():
             self.send_header(name, str(value))
         self.end_headers()
         self.wfile.write(body)
 
-    def log_message(self, *_):
+    def log_message(self, *_: Any) -> None:
         pass
 
 
 class _Server(ThreadingHTTPServer):
-    def handle_error(self, request, client_address):
+    def handle_error(self, request: Any, client_address: Any) -> None:
         """Proxies are killed with their connections open."""
 
 
 @contextmanager
-def serving(handler, address="127.0.0.1", port=0):
+def serving(handler: type[Quiet], address: str = "127.0.0.1", port: int = 0) -> Iterator[int]:
     """Yield the port of a server in a thread."""
     with _Server((address, port), handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
@@ -52,7 +54,7 @@ def serving(handler, address="127.0.0.1", port=0):
             thread.join()
 
 
-def container(name, labels, address, port):
+def container(name: str, labels: Mapping[str, str], address: str, port: int) -> dict[str, Any]:
     """A running container of the compose project `s`, as Docker describes it."""
     own = {"com.docker.compose.project": "s", "com.docker.compose.service": name}
     return {
@@ -66,12 +68,13 @@ def container(name, labels, address, port):
 
 
 @contextmanager
-def docker_api(containers):
+def docker_api(containers: Sequence[Mapping[str, Any]]) -> Iterator[list[str]]:
     """Yield the flags with which Traefik reads `containers`, and contacts no other server."""
     by_id = {each["Id"]: each for each in containers}
 
     class Api(Quiet):
-        def do_GET(self):
+        def do_GET(self) -> None:
+            found: object
             match self.path.partition("?")[0].split("/")[-2:]:
                 case ["containers", "json"]:
                     found = [{"Id": name} for name in by_id]
@@ -81,8 +84,8 @@ def docker_api(containers):
                     found = {"Version": "27.0.0", "ApiVersion": "1.44"}
             self.answer(200, json.dumps(found).encode(), **{"Content-Type": "application/json"})
 
-        def do_HEAD(self):
-            self.answer(200, **{"Api-Version": "1.44"})
+        def do_HEAD(self) -> None:
+            self.answer(200, b"", **{"Api-Version": "1.44"})
 
     with serving(Api) as port:
         yield [
