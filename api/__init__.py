@@ -7,7 +7,7 @@ route.py            route table and type of routes; routes/: the routes, a file 
 access.py           who may use a route; subject.py: the row that a route is about; parameter.py: query parameters
 http_connection.py  reads a request (request.py) and sends a reply
 dispatch.py         the steps from request to reply; call.py: a request as handlers see it; answer.py: their results
-latest.py           catches up with the leader before something is refused as unknown
+catch_up.py         brings a lagging replica up to date before it answers
 noun.py             how REST and GraphQL read a noun (routes/nouns.py lists them); plain_noun.py: routes of simple nouns
 views/              the nouns as Structs for answers, a file per noun
 body.py             decodes request bodies; data_body.py: files in them; body_values.py: values that cannot work

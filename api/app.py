@@ -17,6 +17,7 @@ from api.answer import JSON, Reply, encode_error, error_reply
 from api.auth.authenticator import Authenticator
 from api.background import Background
 from api.call import Call, Services
+from api.catch_up import CatchUp
 from api.deps import Deps
 from api.dispatch import Caller, Dispatcher
 from api.errors import PermissionDenied, translate
@@ -25,7 +26,6 @@ from api.events.frames import Frames
 from api.http_connection import HttpConnection
 from api.hypercorn_fixes.websocket_messages import Websocket, WebsocketConnection
 from api.journal import Journal
-from api.latest import Latest
 from api.limits import RateLimits
 from api.memo import Memo
 from api.proxies import client_address, travels_in_clear
@@ -61,14 +61,14 @@ class Api(QuartTrio):
         self._deps = deps
         self._settings = deps.settings
         self._probes = RouteTable(route for route in self.routes if route.probe)
-        latest = Latest(deps)
+        catch_up = CatchUp(deps)
         services = Services(
             deps=deps,
             table=table,
-            authenticator=Authenticator(deps, self.journal, latest),
+            authenticator=Authenticator(deps, self.journal, catch_up),
             closing=self.closing,
             journal=self.journal,
-            latest=latest,
+            catch_up=catch_up,
             background=self.background,
             limits=RateLimits(deps.settings),
             frames=Frames(),

@@ -21,6 +21,7 @@ from api.auth.authenticator import Authenticator
 from api.auth.identity import Identity
 from api.auth.reach import Reach
 from api.background import Background
+from api.catch_up import CatchUp
 from api.deps import Deps
 from api.errors import InvalidRequest, NotFound, UnsupportedMediaType, refused
 from api.events.closing import Closing
@@ -28,7 +29,6 @@ from api.events.frames import Frames
 from api.host_access.admission import admit
 from api.host_access.programs import Author
 from api.journal import Journal
-from api.latest import Latest
 from api.limits import RateLimits
 from api.memo import Memo
 from api.names import Names, Selector
@@ -81,7 +81,7 @@ class Services(Struct, frozen=True):
     authenticator: Authenticator
     closing: Closing
     journal: Journal
-    latest: Latest
+    catch_up: CatchUp
     background: Background
     limits: RateLimits
     frames: Frames

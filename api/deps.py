@@ -79,7 +79,20 @@ class ClusterView(Protocol):
         """The names of the parts of this node's daemon that fail now."""
         ...
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether this node knows of log entries that it has not applied, and that may have been acknowledged."""
+        ...
+
     def members(self) -> Mapping[str, MemberView]: ...
+
+    async def catch_up(self) -> None:
+        """Return when this replica has applied all that the leader has committed.
+
+        Raises:
+            consensus.errors.Unavailable: there is no leader, or it does not respond.
+        """
+        ...
 
     async def read_barrier(self) -> None:
         """Returns when this replica has applied everything that was committed before the call.

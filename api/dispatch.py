@@ -21,7 +21,7 @@ from api.auth.reach import EVERYWHERE, Reach
 from api.auth.revocable import RevocableBody, RevocablePieces
 from api.byte_body import ByteBody
 from api.call import Call, Services
-from api.errors import InvalidRequest, NotFound, PermissionDenied
+from api.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.limits import enforce, headers, tighter
 from api.longpoll import LongPoll
 from api.names import Names
@@ -78,6 +78,10 @@ class Dispatcher(Struct, frozen=True):
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool = False
     ) -> Reply:
         """`free`: whether the request counts for no rate limit of its user."""
+        if not route.reads:
+            await self.services.catch_up.prepare_write()
+        elif not route.probe:
+            await self.services.catch_up.prepare_read()
         while True:
             with suppress(_AccessChanged):
                 return await self._answer(request, caller, route, path, free=free)
@@ -99,7 +103,7 @@ class Dispatcher(Struct, frozen=True):
             if route.counted:
                 self.charge(caller, identity, cost=0 if route.probe or free else 1)
             names = Names(identity, route.need, namespace or query.text(NAMESPACE.name))
-            path, reach = await authorise_latest(self.services, names, route, path=path, target=target, address=address)
+            path, reach = await self._authorise(names, route, path=path, target=target, address=address)
             still_allowed = self.services.authenticator.watch(identity, bearer(authorization), route.need)
             if route.upload:
                 pieces = RevocablePieces(request.body, identity, self.services.deps.replica)
@@ -124,13 +128,26 @@ class Dispatcher(Struct, frozen=True):
         state = self.services.deps.replica.state
         try:
             return await self._respond(call)
-        except NotFound:
-            # What the row consists of, such as the runs of a job, can also be newer than this replica.
+        except (Conflict, InvalidRequest, NotFound):
+            # The query may name rows, too, and the parts of a row, such as the runs of a job, may be newer than it.
             if not route.reads or identity is None or _lacks(state, route.place, path):
                 raise
-            if await self.services.latest.after(state) is None:
+            if await self.services.catch_up.find_newer(state) is None:
                 raise
         return await self._respond(call)
+
+    async def _authorise(
+        self, names: Names, route: Route[Call], *, path: Mapping[str, str], target: str, address: str
+    ) -> tuple[Mapping[str, str], Reach]:
+        """Authorise a request as `authorise` does. Before a read is refused, the replica catches up."""
+        if route.reads:
+            state = self.services.deps.replica.state
+            with suppress(InvalidRequest, NotFound, PermissionDenied):
+                keys, reach = _permitted(state, names, route, path)
+                if not _lacks(state, route.place, keys):
+                    return keys, reach
+            await self.services.catch_up.find_newer(state)
+        return authorise(self.services, names, route, path=path, target=target, address=address)
 
     async def _respond(self, call: Call) -> Reply:
         if not call.route.reads:
@@ -220,21 +237,6 @@ def take_namespace(route: Route[Call], query: Query) -> str | None:
 def about(path: str, namespace: str | None) -> str:
     """The target of a request in the audit log: the `path` below ``/api`` and the namespace that the client gave."""
     return path if namespace is None else f"{path}?{NAMESPACE.name}={namespace}"
-
-
-async def authorise_latest(
-    services: Services, names: Names, route: _Operation, *, path: Mapping[str, str], target: str, address: str
-) -> tuple[Mapping[str, str], Reach]:
-    """As `authorise`, but if the path names a row that this replica does not have, it catches up with the leader first:
-    the client may have created the row a moment ago, at another node."""
-    with _refusals_noted(services, names, route, target=target, address=address):
-        state = services.deps.replica.state
-        with suppress(InvalidRequest, NotFound):
-            keys, reach = _permitted(state, names, route, path)
-            if not _lacks(state, route.place, keys):
-                return keys, reach
-        await services.latest.after(state)
-        return _permitted(services.deps.replica.state, names, route, path)
 
 
 def _lacks(state: State, place: Subject | None, path: Mapping[str, str]) -> bool:

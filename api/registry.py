@@ -71,6 +71,9 @@ async def _answer(dispatcher: Dispatcher, request: RegistryRequest, caller: Call
     if registry is None:
         raise Unavailable("this node has no image registry")
     dispatcher.require_fit()
+    if request.method != "PATCH":
+        # Reads too: a pull that fails is not tried again, and one more round trip is little beside an image.
+        await dispatcher.services.catch_up.prepare_write()
     authorization = _with_token(request.headers.get("authorization"))
     identity = await dispatcher.services.authenticator.identify(authorization, caller.address)
     # A push sends several requests for each layer, so that only the last one, with the manifest, counts.

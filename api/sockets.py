@@ -15,7 +15,7 @@ from api.auth.authenticator import bearer
 from api.auth.identity import Identity
 from api.auth.reach import Reach
 from api.call import Services
-from api.dispatch import Caller, Dispatcher, authorise_latest
+from api.dispatch import Caller, Dispatcher, authorise
 from api.hypercorn_fixes.early_answers import SEND_RAW
 from api.names import Names
 from api.parameter import NAMESPACE, Parameter
@@ -92,6 +92,7 @@ def view(dispatcher: Dispatcher, route: SocketRoute) -> Callable[..., Awaitable[
         caller: Caller = g.caller
         address = caller.address
         dispatcher.require_fit()
+        await services.catch_up.prepare_write()
         query = Query(websocket.args.items(multi=True))
         query.refuse_unknown((*route.parameters, NAMESPACE, TOKEN))
         authorization = websocket.headers.get("Authorization")
@@ -104,7 +105,7 @@ def view(dispatcher: Dispatcher, route: SocketRoute) -> Callable[..., Awaitable[
         # The audit log gets the path without the query, which may contain the token.
         target = websocket.path.removeprefix("/api")
         names = Names(identity, route.need, query.text(NAMESPACE.name))
-        variables, reach = await authorise_latest(services, names, route, path=path, target=target, address=address)
+        variables, reach = authorise(services, names, route, path=path, target=target, address=address)
         headers = {name.lower(): value for name, value in websocket.headers.items()}
         await route.handler(
             SocketCall(

@@ -14,10 +14,10 @@ from api.access import Access, Need
 from api.auth import api_keys, grants, tokens
 from api.auth.identity import Identity
 from api.auth.lockout import Lockout
+from api.catch_up import CatchUp
 from api.deps import Deps
 from api.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
 from api.journal import Journal
-from api.latest import Latest
 from consensus.model.user import User, trace_lineage
 from consensus.state import State
 
@@ -38,11 +38,11 @@ class Authenticator:
     argon2 hash for each request. A change of the user's password or role invalidates the cache entry at once.
     """
 
-    def __init__(self, deps: Deps, journal: Journal, latest: Latest) -> None:
+    def __init__(self, deps: Deps, journal: Journal, catch_up: CatchUp) -> None:
         self._deps = deps
         self._journal = journal
         self._lockout = Lockout()
-        self._latest = latest
+        self._catch_up = catch_up
         self._tokens: OrderedDict[str, tuple[bytes, tokens.TokenClaims]] = OrderedDict()
         self._memory_key = secrets.token_bytes(32)
         self._verified: OrderedDict[bytes, _Verified] = OrderedDict()
@@ -71,7 +71,7 @@ class Authenticator:
 
     async def _learned(self, state: State) -> bool:
         """Whether the leader knows other users or keys than those in `state`, by which credentials were refused."""
-        now = await self._latest.after(state)
+        now = await self._catch_up.find_newer(state)
         return now is not None and (now.users is not state.users or now.api_keys is not state.api_keys)
 
     def identify_token(self, token: str) -> Identity:

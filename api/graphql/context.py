@@ -27,10 +27,14 @@ class FrozenCluster:
         self.node_id, self.leader_id, self.term = view.node_id, view.leader_id, view.term
         self.last_leader_contact_s, self.voters = view.last_leader_contact_s, view.voters
         self.unfit, self.failing_parts = view.unfit, view.failing_parts
+        self.is_behind = view.is_behind
         self._members = dict(view.members())
 
     def members(self) -> Mapping[str, MemberView]:
         return self._members
+
+    async def catch_up(self) -> None:
+        raise RuntimeError("call catch_up before the query begins")
 
     async def read_barrier(self) -> None:
         raise RuntimeError("call read_barrier before the query begins")

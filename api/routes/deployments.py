@@ -149,9 +149,6 @@ async def create(call: Call) -> Answer:
     """Create a deployment of an app without starting it. Fields that are left out stay as the app has them."""
     body = await call.body(DeploymentBody)
     refuse_problems(body.problems())
-    if call.key("apps", body.app_name) not in call.state.apps:
-        # What the user may change depends on the app, which may be newer than this replica.
-        await call.services.latest.after(call.state)
     name = call.key("apps", body.app_name)
     app = call.state.apps.get(name)
     before = None if app is None else app.spec

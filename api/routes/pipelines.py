@@ -298,9 +298,6 @@ async def renew_webhook(call: Call) -> Answer:
 async def receive_push(call: Call) -> Answer:
     """Take the webhook of a git server, which starts a run if the pipeline's branch got a new commit."""
     pipeline = hooked(call.state, call.path["hook_id"])
-    if pipeline is None and (newer := await call.services.latest.after(call.state)) is not None:
-        # The webhook may have been created through another node a moment ago.
-        pipeline = hooked(newer, call.path["hook_id"])
     # An unknown webhook is refused like a wrong signature, so that nobody learns which ones exist. Its body, which may
     # be large, is not read.
     body = b"" if pipeline is None else await call.raw_body()

@@ -320,6 +320,27 @@ class RaftNode(StateTransfer):
         if self._core is not None:
             self._core.send_commit(node_id)
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether the log has entries that this node has not applied, and that may be committed."""
+        core = self._core
+        if core is None:
+            return False
+        known: int = self.get_read_index() if core._isLeader() else core.journal.last.index
+        return self._applied.value < known
+
+    def get_read_index(self) -> int:
+        """Return the index up to which entries may have been acknowledged, if this node still leads.
+
+        Raises NotLeader.
+        """
+        core = self._core
+        if core is None or not core._isLeader():
+            raise NotLeader(self.leader_id)
+        # A new leader knows what earlier ones have committed only once the first entry of its own term is.
+        index: int = max(core.raftCommitIndex, core._SyncObj__noopIDx or 0)
+        return index
+
     async def read_barrier(self, *, timeout_s: float) -> int:
         """Confirm by a new round of heartbeats that this node leads.
 
@@ -328,7 +349,7 @@ class RaftNode(StateTransfer):
         """
         core = self._leading()
         term = core.raftCurrentTerm
-        index: int = max(core.raftCommitIndex, core._SyncObj__noopIDx or 0)
+        index = self.get_read_index()
         exchange = core.begin_confirmation()
 
         def still_leads() -> bool:

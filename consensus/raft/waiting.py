@@ -14,19 +14,19 @@ class Threshold:
     """A growing number. Tasks wait until it reaches a value."""
 
     def __init__(self) -> None:
-        self._value = 0
+        self.value = 0
         self._waiting: list[tuple[int, int, trio.Event]] = []
         self._order = itertools.count()
 
     def advance(self, value: int) -> None:
         """Set the number to `value`, and wake the tasks that wait for at most that."""
-        self._value = value
+        self.value = value
         while self._waiting and self._waiting[0][0] <= value:
             heapq.heappop(self._waiting)[2].set()
 
     async def wait(self, value: int) -> None:
         """Return once the number is at least `value`."""
-        if self._value >= value:
+        if self.value >= value:
             await trio.lowlevel.checkpoint()
             return
         event = trio.Event()

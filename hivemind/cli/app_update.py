@@ -224,8 +224,7 @@ def rollback(session: Session, name: str, to: int | None, detach: bool, timeout:
     path = f"/apps/{path_part(name)}"
 
     async def work(client: AsyncRequests) -> Any:
-        # The deployment may have begun through another node a moment ago.
-        current = (await client.get(path, consistent=True))["deployment_id"] if to is None else None
+        current = (await client.get(path))["deployment_id"] if to is None else None
         if current is None:
             return await client.post(f"{path}/rollback", {"to": to})
         return await client.post(f"/deployments/{current}/rollback")

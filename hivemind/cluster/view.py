@@ -13,12 +13,15 @@ from consensus.machine import Machine
 from consensus.model.cluster import Cluster
 from consensus.raft import RaftError, RaftNode
 from hivemind.peer.channel import PeerChannel
-from hivemind.peer.errors import PeerError
+from hivemind.peer.errors import PeerError, PeerRefusal
 from membership import Membership, MemberState
 from runtime.node.vitals import unpack
 
 BARRIER_SERVICE = "raft.barrier"
+INDEX_SERVICE = "raft.index"
 BARRIER_TIMEOUT_S = 3.0
+CALLER_TIMEOUT_S = 2.0
+"""How long a call of another node waits for this replica. It is well below the shortest timeout of a service."""
 _CATCH_UP_PAUSE_S = 0.1
 
 
@@ -113,6 +116,48 @@ class ClusterView:
             raise Unavailable(f"no leader confirmed a consistent read within {BARRIER_TIMEOUT_S:g} s") from error
         except (RaftError, PeerError) as error:
             raise Unavailable(f"no leader confirmed a consistent read: {error}") from error
+
+    @property
+    def is_behind(self) -> bool:
+        return self._raft.is_behind
+
+    async def catch_up(self) -> None:
+        """Return when this replica has applied all that the leader has committed. Raises Unavailable.
+
+        This takes one round trip less than `read_barrier`, because the leader does not confirm its leadership.
+        """
+        try:
+            await self._raft.wait_applied(await self._fetch_index())
+        except (RaftError, PeerError) as error:
+            raise Unavailable(f"the leader did not send its log index: {error}") from error
+
+    async def _fetch_index(self) -> int:
+        if self._raft.is_leader:
+            return self._raft.get_read_index()
+        if (leader_id := self._raft.leader_id) is None:
+            raise Unavailable("the cluster has no leader now")
+        try:
+            return int(await self._channel.call(leader_id, INDEX_SERVICE, None, timeout_s=BARRIER_TIMEOUT_S))
+        except PeerRefusal as error:
+            if error.code != "unknown_service":
+                raise
+        # The leader runs a version below feature level 4.
+        return int(await self._channel.call(leader_id, BARRIER_SERVICE, None, timeout_s=BARRIER_TIMEOUT_S))
+
+    async def serve_index(self, peer: str, body: object) -> int:
+        """Respond to `catch_up` of another node; registered as `INDEX_SERVICE`. Raises PeerRefusal."""
+        try:
+            index = self._raft.get_read_index()
+        except RaftError as error:
+            raise PeerRefusal("not_leader", str(error)) from error
+        self._raft.send_commit(peer)
+        return index
+
+    async def wait_for_caller(self, index: int) -> None:
+        """Wait until this replica has applied `index`, which a calling node has, but at most `CALLER_TIMEOUT_S`."""
+        if self._machine.index < index and self._raft.leader_id is not None:
+            with trio.move_on_after(CALLER_TIMEOUT_S):
+                await self._machine.watch.reached(index)
 
     def why_removed(self, node_id: str) -> str | None:
         """Why the peer channel must refuse a node that has a certificate of this cluster.

@@ -62,11 +62,9 @@ class PasswordReset:
             asked = msgspec.convert(body, _Request)
         except msgspec.ValidationError as error:
             raise PeerRefusal("invalid", str(error)) from error
+        with suppress(Unavailable):
+            await self._catch_up()
         user = self._machine.state.user_named(asked.username)
-        if user is None:
-            with suppress(Unavailable):
-                await self._catch_up()
-            user = self._machine.state.user_named(asked.username)
         if user is None:
             users = self._machine.state.users.values()
             admins = ", ".join(sorted(user.username for user in users if user.role == Role.ADMIN))

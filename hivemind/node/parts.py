@@ -468,11 +468,12 @@ class Parts:
         admissions = _admissions(core, self.cluster_view)
         channel.serve_join(admissions.admit)
         channel.serve_vouch(admissions.vouch)
+        channel.serve(view.INDEX_SERVICE, self.cluster_view.serve_index)
         channel.serve(view.BARRIER_SERVICE, self.cluster_view.serve_barrier)
         channel.serve(orchestrator_deps.PING_SERVICE, ping.serve)
         channel.serve(leaving.SERVICE, self.leaving.serve)
         reset = password_reset.PasswordReset(
-            machine, core.proposer, hash_password=core.passwords.hash, catch_up=self.cluster_view.read_barrier
+            machine, core.proposer, hash_password=core.passwords.hash, catch_up=self.cluster_view.catch_up
         )
         channel.serve(password_reset.SERVICE, reset.serve)
         channel.serve(upkeep.TRANSFER_SERVICE, cluster_upkeep.serve_transfer)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -11,7 +11,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from api import latest
+from api import catch_up
 from api.app import Api, create_app
 from api.deps import DeployPlan, Deps, KeyRound, KeyUnknown, MemberView, Settings
 from api.upkeep import LeadershipKept
@@ -90,7 +90,21 @@ class FakeCluster:
         self.unfit: str | None = None
         self.failing_parts: list[str] = []
         self.last_leader_contact_s: float | None = 0.012
-        self.barriers = 0
+        self.barriers = self.catch_ups = 0
+        self.is_behind = False
+        self._apply_missing: Callable[[], Awaitable[object]] | None = None
+
+    def lag(self, apply_missing: Callable[[], Awaitable[object]], *, has_received: bool = False) -> None:
+        """Make this node a follower that calls `apply_missing` when it first catches up."""
+        self.leader_id, self.is_behind, self._apply_missing = "node-2", has_received, apply_missing
+
+    async def catch_up(self) -> None:
+        self.catch_ups += 1
+        if self.leader_id is None:
+            raise Unavailable("no leader", retry_after_s=2.5)
+        apply_missing, self._apply_missing, self.is_behind = self._apply_missing, None, False
+        if apply_missing is not None:
+            await apply_missing()
 
     def members(self) -> Mapping[str, MemberView]:
         return {"node-1": MemberView(state="alive", vitals=VITALS, rtt_s=0.001, last_seen_s=NOW_S)}
@@ -503,10 +517,10 @@ def user(name: str, role: Role) -> User:
 class World:
     """A replica and its API; `found` creates the cluster, node-1 and one user of each built-in role."""
 
-    def __init__(self, **settings: Any) -> None:
+    def __init__(self, *, session: str = "local", **settings: Any) -> None:
         self.clock = Clock()
         self.machine = Machine()
-        self.proposer = LocalProposer(self.machine, now_s=self.clock)
+        self.proposer = LocalProposer(self.machine, now_s=self.clock, session=session)
         self.cluster = FakeCluster()
         self.containers = FakeContainers()
         self.nodes = FakeNodes()
@@ -671,7 +685,7 @@ class Client:
 @pytest.fixture(autouse=True)
 def _no_pause_between_questions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The leader is a task of the same process, and thousands of requests here are for what does not exist."""
-    monkeypatch.setattr(latest, "PAUSE_S", 0.0)
+    monkeypatch.setattr(catch_up, "PAUSE_S", 0.0)
 
 
 @pytest.fixture

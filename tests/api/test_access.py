@@ -190,14 +190,15 @@ async def test_credentials_made_at_another_node_are_known_at_once(world: Any, ma
     token = tokens.issue(ann, key=world.token_key, token_id="t1", now_s=world.clock(), lifetime_s=60)[0]
     headers = {"Authorization": f"Bearer {token}"} if by_token else basic("ann", "ann-password")
     client = make_client(world, headers)
+    world.cluster.leader_id = "node-2"
     assert (await client.send("GET", "/apps"))[0] == 401
-    assert world.cluster.barriers == 1
+    assert world.cluster.catch_ups == 1
 
     async def catch_up() -> None:
         if "ann" not in world.machine.state.users:
             await world.propose(commands.CreateUser(user=ann))
 
-    world.cluster.read_barrier = catch_up
+    world.cluster.lag(catch_up)
     assert (await client.send("GET", "/apps"))[0] == 200
 
 
@@ -221,7 +222,8 @@ async def test_refused_credentials_ask_the_leader_once_for_all(world: Any, make_
         asked += 1
         await answer.wait()
 
-    world.cluster.read_barrier = barrier
+    world.cluster.lag(trio.lowlevel.checkpoint)
+    world.cluster.catch_up = barrier
     client = make_client(world, {"Authorization": "Bearer nonsense"})
     async with trio.open_nursery() as nursery:
         for _ in range(20):
