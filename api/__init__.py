@@ -1,8 +1,7 @@
 """The HTTP API of a node: parses, authenticates, authorises and answers requests.
 
 app.py              `create_app(deps)`; serve.py: listens for clients
-deps.py             what the API needs from the daemon; image_gateway.py, volume_gateway.py, pipeline_gateway.py,
-                    export_gateway.py, cloud_gateway.py, upkeep.py, tracing.py: more
+deps.py             what the API needs from the daemon; export_gateway.py, cloud_gateway.py, upkeep.py, tracing.py: more
 route.py            route table and type of routes; routes/: the routes, a file per noun; sockets.py: WebSockets
 access.py           who may use a route; subject.py: the row that a route is about; parameter.py: query parameters
 http_connection.py  reads a request (request.py) and sends a reply
@@ -18,7 +17,7 @@ errors.py           the HTTP status and error code of every exception
 replica_containers.py  chooses a container of a replica
 each_node.py        asks one node or all; usage_sums.py: adds up what they say about apps
 discovery.py        what Prometheus finds here; scraping.py: gets the metrics of a container
-image_checks.py     asks the security policies about the images of a request; scan_gateway.py: scans images
+image_checks.py     asks the security policies about the images of a request
 app_updates.py      updates an app to a new spec
 image_pins.py       asks registries for the digests of a deploy's images; host_access.py: who may give access to nodes
 data_access.py      who may use secrets and config files in containers; secret_values.py: compares values of secrets

@@ -48,12 +48,12 @@ async def loss_warnings(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
 
 
 async def _image_volumes(
-    look_up: ImageVolumes | None, images: Iterable[tuple[str, str]]
+    look_up: ImageVolumes, images: Iterable[tuple[str, str]]
 ) -> Mapping[tuple[str, str], Sequence[str] | None]:
     found: dict[tuple[str, str], Sequence[str] | None] = {}
 
     async def look_up_one(image: str, namespace: str) -> None:
-        found[image, namespace] = None if look_up is None else await look_up(image, namespace)
+        found[image, namespace] = await look_up(image, namespace)
 
     async with trio.open_nursery() as nursery:
         for image, namespace in images:

@@ -158,7 +158,7 @@ class Api(QuartTrio):
             return permission
         is_probe = self._probes.find("GET", request.path.removeprefix("/api")) is not None
         self.dispatcher.admit(caller, cost=0 if is_probe else 1)
-        if self._installer is not None and request.path in (install.SCRIPT, install.PROGRAM):
+        if request.path in (install.SCRIPT, install.PROGRAM):
             return await install.answer(self._installer, request, self._settings.trusted_proxies)
         return await self.dispatcher.answer(request, caller, *self._found(request))
 

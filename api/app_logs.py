@@ -9,12 +9,12 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deps import ContainerGateway
 from consensus.machine import Machine
 from consensus.model.container_access import ContainerGone, GatewayError, LogLine, LogSearch
 from consensus.model.run import Run
 from consensus.model.task import Task, TaskState
 from consensus.state import State
+from runtime.gateway.client import ContainerGateway
 
 AT_ONCE = 64
 """The number of containers whose logs are read at the same time; the others wait until one of these ends."""

@@ -1,14 +1,12 @@
-"""The interfaces between the API and the rest of the daemon. `hivemind/node/parts.py` provides them; tests use fakes.
+"""What the API needs from the rest of the daemon. `hivemind/node/api_deps.py` provides it; tests use fakes.
 
-Reads use the replica and changes the proposer. Logs, stats and probe results, which only the container's node has, come
-through the gateways, which find that node.
+Reads use the replica, and changes the proposer. What only one node has, such as logs and images, comes through `Nodes`.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Protocol
 
 from msgspec import Struct, field
@@ -16,30 +14,26 @@ from msgspec import Struct, field
 from api.cloud_gateway import CloudGateway
 from api.export_gateway import ExportGateway
 from api.helm.charts import Charts
-from api.image_gateway import ImageBuilder, ImageGateway
 from api.install_gateway import Installer
-from api.pipeline_gateway import PipelineGateway
 from api.proxies import Network
-from api.scan_gateway import ScanGateway
 from api.stacks.files import ReadComposeFile
 from api.tracing import NoTracer, Tracer
 from api.upkeep import ClusterUpkeep
-from api.volume_gateway import VolumeGateway
 from consensus.machine import Machine
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import IssuedCertificate
-from consensus.model.container_access import ContainerStats, ExecStream, HealthReport, LogLines, LogSearch
-from consensus.model.former_container import FormerContainer
-from consensus.model.handled_request import HandledRequest, RequestQuery
 from consensus.model.image import ImageFound
 from consensus.model.node_vitals import NodeVitals
 from consensus.model.registry import AnswerRegistry
 from consensus.model.secret import DataKey, SealedValue
-from consensus.model.task import Task
-from consensus.model.usage import UsageQuery, UsageSeries
 from consensus.outcomes import Refusal
 from consensus.proposer import UserProposer
 from consensus.state import State
+from runtime.builds.gateway import BuildGateway
+from runtime.gateway.client import ContainerGateway
+from runtime.peers.nodes import Nodes
+from runtime.scanning.gateway import ScanGateway
+from runtime.volumes.gateway import VolumeGateway
 
 # -- the cluster as this node sees it
 
@@ -118,105 +112,6 @@ Raises ImageUnresolved, after a few seconds at most.
 """
 ImageVolumes = Callable[[str, str], Awaitable[Sequence[str] | None]]
 """The `VOLUME` paths of an image of a namespace; None if this node does not have the image. Pulls nothing."""
-
-
-# -- containers and nodes
-
-
-class LeaveRefused(Exception):
-    """The node refused to leave the cluster; the text says why."""
-
-
-class ContainerGateway(Protocol):
-    """Access to containers on any node. All methods, and the streams that they open, raise GatewayErrors.
-
-    `container` names an init container or a sidecar of the task; "" is the main container.
-    """
-
-    def logs(
-        self,
-        task: Task,
-        *,
-        tail: int | None = None,
-        since_s: float | None = None,
-        until_s: float | None = None,
-        follow: bool = False,
-        search: LogSearch | None = None,
-        container: str = "",
-    ) -> AbstractAsyncContextManager[AsyncIterator[LogLines]]:
-        """The lines of the container's log, oldest first, in batches. Entering the context finds the container.
-
-        With `search`, only matching lines count.
-        With `follow`, the iterator ends when the container ends. Waiting for the next batch may be cancelled and
-        resumed without losing lines.
-        """
-        ...
-
-    async def former(
-        self, node_id: str, *, namespace: str = "", app: str = "", container_id: str = ""
-    ) -> list[FormerContainer]:
-        """The removed containers whose logs the node still has: those of an app or job, or the one with this id."""
-        ...
-
-    def exec(
-        self,
-        task: Task,
-        command: Sequence[str],
-        *,
-        tty: bool,
-        container: str = "",
-        env: Mapping[str, str] = {},
-        user: str = "",
-        workdir: str = "",
-    ) -> AbstractAsyncContextManager[ExecStream]:
-        """Entering the context starts the command; leaving it closes the connection.
-
-        `user` and `workdir` are by default those of the container.
-        """
-        ...
-
-    def connect(self, task: Task, port: int) -> AbstractAsyncContextManager[ExecStream]:
-        """A TCP connection to a port of the container. Leaving the context closes it."""
-        ...
-
-    def read_files(
-        self, task: Task, path: str, *, container: str = ""
-    ) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        """A file or directory of the container as a tar archive, which has it under its last name."""
-        ...
-
-    async def write_files(self, task: Task, path: str, pieces: AsyncIterator[bytes], *, container: str = "") -> None:
-        """Unpack a tar archive into an existing directory of the container."""
-        ...
-
-    async def stats(self, task: Task, *, container: str = "") -> ContainerStats: ...
-
-    async def health(self, task: Task, *, container: str = "") -> HealthReport: ...
-
-
-class UsageGateway(Protocol):
-    async def read(self, node_id: str, query: UsageQuery) -> list[UsageSeries]:
-        """The figures of a node and its containers. Raises GatewayErrors."""
-        ...
-
-
-class RequestGateway(Protocol):
-    async def read(self, node_id: str, query: RequestQuery) -> list[HandledRequest]:
-        """The HTTP requests that a node has answered. Raises GatewayErrors."""
-        ...
-
-
-class NodeGateway(Protocol):
-    async def history(self, node_id: str) -> list[NodeVitals]:
-        """The vitals that the node has recorded, newest first. Raises GatewayErrors."""
-        ...
-
-    async def request_leave(self, node_id: str) -> None:
-        """Asks a node to drain, leave and remove everything of Hivemind's; returns when the node has agreed.
-
-        Raises NodeUnreachable, LeaveRefused.
-        """
-        ...
 
 
 # -- gossip keys
@@ -393,25 +288,22 @@ class Deps(Struct, frozen=True, kw_only=True):
     Attributes:
         token_key: returns the Ed25519 private key (32 bytes) that signs JWTs; all nodes of the cluster have the same.
         previous_token_key: returns the key before the last rotation while tokens that it signed are valid, else None.
-        seal: encrypts secrets for the members of the cluster before they enter the replicated state. None: operations
-            that need it are refused.
+        seal: encrypts secrets for the members of the cluster before they enter the replicated state.
         rotate_member_key: replaces the key that encrypts all secrets, and returns the new one's fingerprint. Raises
             KeyRoundRefused.
         fingerprint_key: returns a secret that is always the same on all nodes, for fingerprints of requests.
         join_token: returns the token with which a new node joins.
         plan_deploy: `(spec, namespaces, updates)` → the plan of a deploy, without executing it. It mentions only apps
-            in these namespaces (None: all). `updates`: whether the app may exist. None if there is no scheduler.
-        resolve_image: resolves an image's name to a digest; None: every node resolves names itself.
-        read_compose_file: reads a compose file. None: this node cannot.
+            in these namespaces (None: all). `updates`: whether the app may exist.
+        resolve_image: resolves an image's name to a digest.
+        read_compose_file: reads a compose file.
         charts: fetches and renders Helm charts.
         registry: answers the requests of clients that push and pull images.
         builder: builds images.
-        scans: scans images. None: no node does.
-        pipelines: reads the logs of pipelines.
+        scans: scans images.
+        check_login: `(host, username, password)` logs in to an image registry once. Raises LoginRefused.
         exports: the exports to other systems.
-        cloud: asks cloud providers. None: this node cannot.
-        usage: reads what nodes and containers have used.
-        requests: reads the HTTP requests to the domains of apps.
+        cloud: asks cloud providers.
         tracer: makes spans of requests that change something.
         render_metrics: returns the body of ``GET /metrics`` in Prometheus' text format.
         static: the dashboard's files by path; no path is below ``/api``.
@@ -426,9 +318,9 @@ class Deps(Struct, frozen=True, kw_only=True):
     proposer: UserProposer
     cluster: ClusterView
     containers: ContainerGateway
-    nodes: NodeGateway
+    nodes: Nodes
     volumes: VolumeGateway
-    images: ImageGateway
+    check_login: Callable[[str, str, str], Awaitable[None]]
     upkeep: ClusterUpkeep
     gossip_keys: GossipKeys
     passwords: PasswordHasher
@@ -439,30 +331,27 @@ class Deps(Struct, frozen=True, kw_only=True):
     join_token: Callable[[], Awaitable[str]]
     render_metrics: Callable[[], bytes]
     settings: Settings
-    plan_deploy: Callable[[AppSpec, frozenset[str] | None, bool], Awaitable[DeployPlan | Refusal]] | None = None
-    resolve_image: ResolveImage | None = None
-    image_volumes: ImageVolumes | None = None
-    read_compose_file: ReadComposeFile | None = None
-    charts: Charts | None = None
-    registry: AnswerRegistry | None = None
-    builder: ImageBuilder | None = None
-    scans: ScanGateway | None = None
-    pipelines: PipelineGateway | None = None
-    exports: ExportGateway | None = None
-    cloud: CloudGateway | None = None
-    usage: UsageGateway | None = None
-    requests: RequestGateway | None = None
+    plan_deploy: Callable[[AppSpec, frozenset[str] | None, bool], Awaitable[DeployPlan | Refusal]]
+    resolve_image: ResolveImage
+    image_volumes: ImageVolumes
+    read_compose_file: ReadComposeFile
+    charts: Charts
+    registry: AnswerRegistry
+    builder: BuildGateway
+    scans: ScanGateway
+    exports: ExportGateway
+    cloud: CloudGateway
+    installer: Installer
+    seal: Callable[[bytes], bytes]
     tracer: Tracer = NoTracer()
     contain: Callable[[str, BaseException], None] = _raise_error
     """Reports an unexpected error of work beside the requests, with the name of its object, so that the API goes on."""
     static: Mapping[str, StaticFile] = field(default_factory=dict)
     manual: Callable[[], Mapping[str, StaticFile]] = dict
-    installer: Installer | None = None
     public_key_pin: Callable[[], str | None] = lambda: None
     now_s: Callable[[], float] = time.time
     previous_token_key: Callable[[], bytes | None] = lambda: None
     fingerprint_key: Callable[[], bytes] = lambda: b""
-    seal: Callable[[bytes], bytes] | None = None
 
     def token_keys(self) -> tuple[bytes, ...]:
         """All keys that verify tokens, the signing key first."""

@@ -12,7 +12,9 @@ from api.errors import InvalidRequest
 from consensus.model.container_access import GatewayError
 from consensus.model.node import NodeStatus
 from consensus.state import State
+from runtime.peers.nodes import Nodes, Service
 
+Q = TypeVar("Q")
 T = TypeVar("T")
 
 
@@ -21,6 +23,13 @@ class NodeProblem(Struct, frozen=True):
 
     node_id: str
     message: str
+
+
+async def call_nodes(
+    state: State, nodes: Nodes, node_id: str | None, service: Service[Q, T], request: Q
+) -> tuple[dict[str, T], list[NodeProblem]]:
+    """Call a service at one node or at all, and return the results as `ask_nodes` does."""
+    return await ask_nodes(state, node_id, lambda each: nodes.call(each, service, request))
 
 
 async def ask_nodes(

@@ -31,8 +31,8 @@ import structlog
 from msgspec import Struct
 from werkzeug.exceptions import HTTPException
 
-from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown, LeaveRefused
-from api.upkeep import LeadershipKept
+from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown
+from api.upkeep import LeadershipKept, LeaveRefused
 from consensus import errors as consensus_errors
 from consensus.model.cloud_instance import CloudAway, CloudMissing, CloudRefusal
 from consensus.model.container_access import ContainerGone, EngineRefusal, FileMissing, GatewayError

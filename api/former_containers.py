@@ -10,6 +10,7 @@ from api.each_node import ask_nodes
 from consensus.model.container_access import LogLine
 from consensus.model.former_container import FormerContainer
 from consensus.model.task import Task
+from runtime.gateway.local import FORMER, FormerRequest
 
 
 async def of_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:
@@ -19,7 +20,7 @@ async def of_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Tas
     for namespace, app in apps:
 
         async def ask(node_id: str, namespace: str = namespace, app: str = app) -> list[FormerContainer]:
-            return await call.deps.containers.former(node_id, namespace=namespace, app=app)
+            return await call.deps.nodes.call(node_id, FORMER, FormerRequest(namespace=namespace, app=app))
 
         found, problems = await ask_nodes(call.state, None, ask)
         tasks += [former.task for each in found.values() for former in each if former.task.id not in call.state.tasks]
@@ -35,7 +36,7 @@ async def with_id(call: Call, container_id: str) -> Task | None:
     """The removed container; None if no node has its log any more, or the client may not read it."""
 
     async def ask(node_id: str) -> list[FormerContainer]:
-        return await call.deps.containers.former(node_id, container_id=container_id)
+        return await call.deps.nodes.call(node_id, FORMER, FormerRequest(container_id=container_id))
 
     found, _ = await ask_nodes(call.state, None, ask)
     visible = (former.task for each in found.values() for former in each if call.reach.holds(former.namespace))

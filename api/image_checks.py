@@ -12,7 +12,6 @@ import trio
 
 from api.deps import Deps
 from api.errors import SCANNER_RETRY_S, ApiError, Conflict, Unavailable
-from api.scan_gateway import ScanGateway
 from consensus import image_policy
 from consensus.commands import AnyCommand, Batch
 from consensus.image_policy import Brought
@@ -21,6 +20,7 @@ from consensus.model.image_scan import ImageNotScanned, ImageScan, ScannerMissin
 from consensus.model.namespace import Reach
 from consensus.model.security_policy import SecurityPolicy
 from consensus.state import State
+from runtime.scanning.gateway import ScanGateway
 
 WAIT_S = 20.0
 """For scans. Clients wait 30 s for an answer, and repeat requests that get status 503."""
@@ -47,7 +47,7 @@ async def check(
         for part in image_policy.brought(state, each)
         if allowed is None or part.namespace in allowed.namespaces
     ]
-    scans = {} if deps.scans is None or not may_wait else await _missing_scans(deps.scans, state, parts)
+    scans = await _missing_scans(deps.scans, state, parts) if may_wait else {}
     return [
         image_policy.worded(image, objection)
         for part in parts

@@ -105,7 +105,7 @@ async def resolve(call: Call, images: Iterable[str], namespace: str, before: Wor
 
     resolver = call.deps.resolve_image
     # Logins serve only users of their namespace. For others, the cluster refuses the whole request later.
-    if resolver is not None and call.reach.holds(namespace):
+    if call.reach.holds(namespace):
         async with trio.open_nursery() as nursery:
             for image in dict.fromkeys(images):
                 nursery.start_soon(resolve_one, resolver, image)

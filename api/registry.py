@@ -15,7 +15,7 @@ from api.answer import Reply
 from api.auth.authenticator import basic
 from api.auth.identity import Identity
 from api.dispatch import Caller, Dispatcher
-from api.errors import ApiError, RequestTimeout, Unavailable, translate
+from api.errors import ApiError, RequestTimeout, translate
 from api.request import Request
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
@@ -68,8 +68,6 @@ async def answer(dispatcher: Dispatcher, request: RegistryRequest, caller: Calle
 
 async def _answer(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
     registry = dispatcher.services.deps.registry
-    if registry is None:
-        raise Unavailable("this node has no image registry")
     dispatcher.require_fit()
     if request.method != "PATCH":
         # Reads too: a pull that fails is not tried again, and one more round trip is little beside an image.

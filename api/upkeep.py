@@ -11,6 +11,10 @@ class LeadershipKept(Exception):
     """The leadership cannot be transferred to the requested node; the text says why."""
 
 
+class LeaveRefused(Exception):
+    """The node refused to leave the cluster; the text says why."""
+
+
 class ClusterUpkeep(Protocol):
     """Maintenance of the whole cluster, by the leader or by this node."""
 
@@ -20,6 +24,13 @@ class ClusterUpkeep(Protocol):
         Raises:
             LeadershipKept: the node cannot lead, or leads already.
             consensus.errors.Unavailable: there is no leader, or no node took over in time.
+        """
+        ...
+
+    async def request_leave(self, node_id: str) -> None:
+        """Ask a node to drain, leave and remove everything of Hivemind's. Return when the node has agreed.
+
+        Raises NodeUnreachable, LeaveRefused.
         """
         ...
 

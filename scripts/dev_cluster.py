@@ -22,10 +22,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
 
-from hivemind.peer.errors import IdentityBroken, IdentityMissing
 from hivemind.peer.identity import Identity
 from runtime.data_mounts.memory_folder import folder_of_node
 from runtime.labels import CLUSTER
+from runtime.peers.errors import IdentityBroken, IdentityMissing
 from tests.support.addresses import is_free
 from tests.support.engine_api import NOT_UP, EngineApi, EngineRefused
 from tests.support.processes import end_processes_of

@@ -164,6 +164,6 @@ async def _fetch_events(context: QueryContext, deps: Deps) -> None:
 async def _fetch_images(context: QueryContext, deps: Deps) -> None:
     for node_id in context.wanted_images:
         try:
-            context.images[node_id] = await images_on(context.state, deps.images, node_id)
+            context.images[node_id] = await images_on(context.state, deps.nodes, node_id)
         except (GatewayError, InvalidRequest) as error:
             context.images[node_id] = translate(error)

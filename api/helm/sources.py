@@ -9,8 +9,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.call import Call, refuse_problems
-from api.errors import InvalidRequest, Unavailable
-from api.helm.charts import ChartError, ChartRepository, ChartRequest, Charts, RenderedChart
+from api.errors import InvalidRequest
+from api.helm.charts import ChartError, ChartRepository, ChartRequest, RenderedChart
 from api.helm.repositories import repositories, repository_of
 from consensus.model.urls import url_problems, without_login
 
@@ -55,19 +55,13 @@ async def attempt(work: Awaitable[T], field: str = "chart") -> T:
         raise InvalidRequest(f"{field}: {error}") from None
 
 
-def charts_of(call: Call) -> Charts:
-    if call.deps.charts is None:
-        raise Unavailable("this node cannot render charts")
-    return call.deps.charts
-
-
 async def archive_of(call: Call, source: ChartSource, namespace: str) -> bytes:
     """The chart as ``.tgz``, for apps of `namespace`. Raises ApiError."""
     if source.archive is not None:
         return source.archive
     repository, chart = _place(call, source)
     repository = replace(repository, namespace=namespace)
-    return await attempt(charts_of(call).fetch(repository, chart, source.version, devel=source.devel))
+    return await attempt(call.deps.charts.fetch(repository, chart, source.version, devel=source.devel))
 
 
 def _place(call: Call, source: ChartSource) -> tuple[ChartRepository, str]:
@@ -109,7 +103,7 @@ async def rendered(
     known: list[dict[str, Any]],
 ) -> RenderedChart:
     """Raises ApiError."""
-    charts = charts_of(call)
+    charts = call.deps.charts
     archive = await archive_of(call, source, namespace)
     if source.archive is not None:
         added = repositories(call)

@@ -7,7 +7,7 @@ from api.answer import Answer
 from api.call import Call
 from api.plain_noun import plain_noun, plain_routes
 from api.route import Route
-from api.routes.observability import ExportTest, export_gateway
+from api.routes.observability import ExportTest
 from api.subject import Subject
 from consensus.commands import CreateAlertReceiver, DeleteAlertReceiver, UpdateAlertReceiver
 from consensus.model.alert_receiver import AlertReceiver
@@ -30,7 +30,7 @@ ALERT_RECEIVER = plain_noun(
 async def test_receiver(call: Call) -> Answer:
     """Send a test message to a receiver of alerts, and answer whether it has taken it."""
     receiver = call.named(call.state.alert_receivers, ALERT_RECEIVER.variable, ALERT_RECEIVER.words)
-    problem = await export_gateway(call).test_receiver(receiver)
+    problem = await call.deps.exports.test_receiver(receiver)
     return Answer(ExportTest(not problem, problem or "The receiver has taken a test message"))
 
 

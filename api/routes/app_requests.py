@@ -7,14 +7,15 @@ from msgspec import Struct
 from api.access import Access
 from api.answer import Answer
 from api.call import Call
-from api.each_node import NodeProblem, ask_nodes
-from api.errors import InvalidRequest, NotFound, Unavailable
+from api.each_node import NodeProblem, call_nodes
+from api.errors import InvalidRequest, NotFound
 from api.parameter import Kind, Parameter
 from api.route import Route
 from api.subject import Subject
 from consensus.model.handled_request import HandledRequest, RequestQuery
 from consensus.model.namespace import short
 from consensus.timestamp import iso_utc
+from runtime.proxy.access_log import READ_REQUESTS
 
 USUAL_LIMIT, MAX_LIMIT = 100, 10_000
 
@@ -57,12 +58,10 @@ class AppRequests(Struct, frozen=True, kw_only=True):
 
 async def get_app_requests(call: Call) -> Answer:
     """Get the latest HTTP requests to the domains of an app."""
-    name, log = call.path["app_name"], call.deps.requests
+    name = call.path["app_name"]
     app = call.state.apps.get(name)
     if app is None:
         raise NotFound(f"there is no app {name!r}")
-    if log is None:
-        raise Unavailable("this node has no access log")
     query = RequestQuery(
         namespace=app.spec.namespace,
         app=short(name),
@@ -70,11 +69,7 @@ async def get_app_requests(call: Call) -> Answer:
         since_s=call.query.time_s("since") or 0.0,
         status=_status(call),
     )
-
-    async def ask(node_id: str) -> list[HandledRequest]:
-        return await log.read(node_id, query)
-
-    answers, problems = await ask_nodes(call.state, call.query.text("node"), ask)
+    answers, problems = await call_nodes(call.state, call.deps.nodes, call.query.text("node"), READ_REQUESTS, query)
     found = sorted(
         ((each, node_id) for node_id, rows in answers.items() for each in rows), key=lambda item: item[0].ended_at_s
     )

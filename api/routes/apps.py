@@ -131,8 +131,6 @@ async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: b
     authorise_spec(call.state, call.author, spec, None if before is None else before.spec, spec.update_strategy)
     refuse_replica_volumes(call.state, spec)
     plan = call.deps.plan_deploy
-    if plan is None:
-        raise InternalError("this node has no scheduler")
     planned = await plan(spec, call.reach.namespaces, updates)
     if isinstance(planned, Refusal):
         raise refused(planned)

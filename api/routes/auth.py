@@ -14,7 +14,7 @@ from api.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from api.answer import Answer, Message
 from api.auth import api_keys, grants, tokens
 from api.call import Call
-from api.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, Unavailable
+from api.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.listing import Listing
 from api.noun import Noun, ReadContext
 from api.route import Route
@@ -274,8 +274,6 @@ async def replace_token_key(call: Call, *, previous_until_s: float) -> None:
 
     Raises ApiError.
     """
-    if call.deps.seal is None:
-        raise Unavailable("this node cannot seal a new key")
     sealed = call.deps.seal(secrets.token_bytes(32))
     await call.propose(RotateTokenKey(token_key_sealed=sealed, previous_until_s=previous_until_s))
 

@@ -40,6 +40,9 @@ from consensus.model.backup import (
 from consensus.model.namespace import qualified, short, split
 from consensus.model.volume_data import StoredBackup
 from consensus.outcomes import BackupStarted
+from runtime.volumes.gateway import (
+    STORED,
+)
 
 
 class StoredItem(Struct, frozen=True):
@@ -66,8 +69,6 @@ def _schedule(call: Call) -> BackupSchedule:
 
 
 def _seal(call: Call) -> Callable[[bytes], bytes]:
-    if call.deps.seal is None:
-        raise InternalError("this node cannot seal secrets")
     return call.deps.seal
 
 
@@ -180,7 +181,7 @@ async def list_backups(call: Call) -> Answer:
     """List the stored backups of a schedule, newest first."""
     schedule = _schedule(call)
     node_id = reader_of(call, call.state.volumes[schedule.spec.volume], call.query.text("node"))
-    backups = await call.deps.volumes.stored(node_id, schedule.name)
+    backups = await call.deps.nodes.call(node_id, STORED, schedule.name)
     return await call.listed(backups, _stored_item)
 
 

@@ -17,7 +17,6 @@ from api.errors import Conflict, InvalidRequest, NotFound
 from api.listing import Listing
 from api.parameter import Kind, Parameter
 from api.route import Route
-from api.routes.cloud_providers import cloud_gateway
 from api.subject import Subject
 from api.views.cloud_instance import CloudInstanceItem, instance_item, instance_items, own_item
 from consensus.commands import DeleteCloudMachine
@@ -71,7 +70,7 @@ async def list_cloud_instances(call: Call) -> Answer:
     if chosen and chosen not in state.cloud_providers:
         found = FoundInstances({}, [])
     else:
-        found = await cloud_gateway(call).instances(chosen)
+        found = await call.deps.cloud.instances(chosen)
     items = sorted(instance_items(call.state, found, chosen), key=lambda item: (item.provider, item.name, item.id))
     answer = await call.listed(items, lambda item: item)
     return replace(answer, data={**answer.data, "problems": found.troubles}) if found.troubles else answer
@@ -116,7 +115,7 @@ async def create_cloud_instance(call: Call) -> Answer:
         raise Conflict(f"{error}, or create the machine with join: false") from error
     if body.dry_run:
         try:
-            await cloud_gateway(call).rehearse(body.name, spec)
+            await call.deps.cloud.rehearse(body.name, spec)
         except CloudRefusal as error:
             raise InvalidRequest(str(error)) from error
         return Answer(replace(own_item(call.state, command.machine), message="Dry run: no machine was created"))
@@ -146,7 +145,7 @@ def _machine(call: Call) -> CloudMachine:
 async def get_cloud_instance(call: Call) -> Answer:
     """Get a machine that the cluster has created."""
     row = _machine(call)
-    found = (await cloud_gateway(call).instances(row.spec.provider)).instances.get(row.spec.provider, [])
+    found = (await call.deps.cloud.instances(row.spec.provider)).instances.get(row.spec.provider, [])
     instance = next((each for each in found if each.operation == row.operation), None)
     if instance is None:
         return Answer(own_item(call.state, row))
@@ -175,7 +174,7 @@ async def _change_power(call: Call, change: PowerChange) -> Answer:
     row = _machine(call)
     if row.phase is not MachinePhase.CREATED:
         raise Conflict(f"machine {row.name!r} is {row.phase}")
-    await cloud_gateway(call).change_power(row.spec.provider, row.instance_id, change)
+    await call.deps.cloud.change_power(row.spec.provider, row.instance_id, change)
     call.note()
     return Answer(Message(name=row.name, message=f"Machine is being {'started' if change == 'start' else 'stopped'}"))
 

@@ -7,8 +7,7 @@ from msgspec.structs import replace
 from api.access import Access
 from api.answer import Answer
 from api.call import Call
-from api.cloud_gateway import CloudGateway
-from api.errors import InvalidRequest, NotFound, Unavailable
+from api.errors import InvalidRequest, NotFound
 from api.listing import Listing
 from api.plain_noun import plain_noun, plain_routes
 from api.route import Route
@@ -25,16 +24,10 @@ CLOUD_PROVIDER = plain_noun(
 )
 
 
-def cloud_gateway(call: Call) -> CloudGateway:
-    if call.deps.cloud is None:
-        raise Unavailable("this node cannot ask cloud providers")
-    return call.deps.cloud
-
-
 async def _accepted(call: Call, provider: CloudProvider) -> None:
     """Raises InvalidRequest if the provider does not accept the credentials."""
     try:
-        await cloud_gateway(call).check(provider)
+        await call.deps.cloud.check(provider)
     except CloudRefusal as error:
         raise InvalidRequest(str(error)) from error
 
@@ -52,7 +45,7 @@ async def list_instance_types(call: Call) -> Answer:
     If the provider should have told its prices, and did not, `problems` says why.
     """
     provider = _provider(call)
-    offered = await cloud_gateway(call).types(provider)
+    offered = await call.deps.cloud.types(provider)
     # Providers have no order of their own, and the next page comes from another answer.
     answer = await call.listed(sorted(offered.types, key=_cheapest_first), lambda item: item)
     if not offered.price_problem:
@@ -67,12 +60,12 @@ def _cheapest_first(kind: InstanceType) -> tuple[float, float, int, str]:
 
 async def list_ssh_keys(call: Call) -> Answer:
     """List the SSH keys that a provider knows."""
-    return await call.listed(await cloud_gateway(call).ssh_keys(_provider(call)), lambda item: item)
+    return await call.listed(await call.deps.cloud.ssh_keys(_provider(call)), lambda item: item)
 
 
 async def list_cloud_networks(call: Call) -> Answer:
     """List the networks and subnets of a provider's region."""
-    return await call.listed(await cloud_gateway(call).networks(_provider(call)), lambda item: item)
+    return await call.listed(await call.deps.cloud.networks(_provider(call)), lambda item: item)
 
 
 ROUTES = (

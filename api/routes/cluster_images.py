@@ -12,7 +12,7 @@ from api.answer import Answer, Message, Stream, encode
 from api.body import explain
 from api.byte_body import LongBody
 from api.call import Call
-from api.errors import InvalidRequest, Unavailable
+from api.errors import InvalidRequest
 from api.host_access.admission import authorise_values
 from api.host_access.programs import Author
 from api.listing import Listing
@@ -111,8 +111,6 @@ async def build(call: Call) -> Stream:
     Each line of the answer is a JSON document: `log`, a line of the build's output, or at the end `digest` or `error`.
     """
     builder = call.deps.builder
-    if builder is None:
-        raise Unavailable("this node cannot build images")
     fields = {
         "namespace": call.query.text("namespace") or DEFAULT,
         "images": call.query.words("image"),

@@ -31,6 +31,7 @@ from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.state import State
 from consensus.tables import namespace_of
 from consensus.timestamp import iso_utc
+from runtime.gateway.local import NODE_HISTORY
 
 
 class Component(Struct, frozen=True):
@@ -271,7 +272,7 @@ async def get_node_health(call: Call) -> Answer:
     vitals = member.vitals if member is not None else None
     alive = member is not None and member.state == "alive"
     # Only the node itself has its history, so do not ask a node that is unreachable.
-    samples = await call.deps.nodes.history(node.id) if alive else []
+    samples = (await call.deps.nodes.call(node.id, NODE_HISTORY, None))[::-1] if alive else []
     last_seen_s = member.last_seen_s if member is not None else None
     return Answer(
         NodeHealthAnswer(

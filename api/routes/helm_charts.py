@@ -16,7 +16,7 @@ from api.helm import hiding
 from api.helm.charts import ChartRepository, ChartSearch, ChartVersion
 from api.helm.releases import SEE_VALUES, deployed_number, opened, release_secret
 from api.helm.repositories import repositories, repository_of
-from api.helm.sources import ChartSource, archive_of, attempt, charts_of, rendered
+from api.helm.sources import ChartSource, archive_of, attempt, rendered
 from api.parameter import Kind, Parameter
 from api.route import Route
 from consensus.model.namespace import DEFAULT, Name
@@ -99,7 +99,7 @@ async def search_charts(call: Call) -> Answer:
     chosen = call.query.text("repository")
     found: dict[str, list[HelmChartItem]] = {}
     warnings: list[str] = []
-    charts = charts_of(call)
+    charts = call.deps.charts
 
     async def look(repository: ChartRepository) -> None:
         try:

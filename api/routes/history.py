@@ -9,8 +9,8 @@ from msgspec import Struct
 from api.access import Access, Need
 from api.answer import Answer
 from api.call import Call
-from api.each_node import NodeProblem, ask_nodes
-from api.errors import InvalidRequest, NotFound, Unavailable
+from api.each_node import NodeProblem, call_nodes
+from api.errors import InvalidRequest, NotFound
 from api.parameter import Kind, Parameter
 from api.route import Route
 from api.usage_sums import UsageSum, summed
@@ -18,8 +18,9 @@ from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
 from consensus.model.quantity import duration_s
-from consensus.model.usage import Grouping, UsageQuery, UsageSeries
+from consensus.model.usage import Grouping, UsageQuery
 from consensus.timestamp import iso_utc
+from runtime.history.sampler import READ_USAGE
 
 SHORTEST_STEP_S = 15
 KEPT_S = 6 * 3600
@@ -47,16 +48,10 @@ class History(Struct, frozen=True, kw_only=True):
 
 async def get_history(call: Call) -> Answer:
     """Get the usage of CPU, memory and network in the last hours."""
-    query, node_id, usage = _query(call), call.query.text("node"), call.deps.usage
-    if usage is None:
-        raise Unavailable("this node has no history")
+    query, node_id = _query(call), call.query.text("node")
     if query.by == "node":
         call.identity.authorise(_NODES)
-
-    async def ask(each: str) -> list[UsageSeries]:
-        return await usage.read(each, query)
-
-    answers, problems = await ask_nodes(call.state, node_id, ask)
+    answers, problems = await call_nodes(call.state, call.deps.nodes, node_id, READ_USAGE, query)
     if query.by != "node":
         answers = {
             each: [row for row in rows if call.reach.holds(row.namespace or None)] for each, rows in answers.items()

@@ -10,7 +10,6 @@ from api.access import Access
 from api.answer import Answer
 from api.call import Call, refuse_problems
 from api.deps import ImageUnresolved
-from api.errors import Unavailable
 from api.route import Route
 from api.views.image_scan import SeveritiesView, VulnerabilityItem, objections, severities, vulnerability_item
 from consensus.model.container import image_problems
@@ -60,8 +59,6 @@ async def scan_image(call: Call) -> Answer:
     refuse_problems(image_problems("image", body.image))
     namespace = body.namespace or call.usual_namespace
     call.require(namespace)
-    if call.deps.scans is None:
-        raise Unavailable("this node has no access to scanners")
     image, problem = await _resolved(call, body.image, namespace)
     report = await call.deps.scans.scan(image, namespace, confirmed=bool(digest_in(image)) and not problem)
     result, against = report.scan, objections(call.state, image, report.scan, namespace, call.now_s)
@@ -88,8 +85,6 @@ async def scan_image(call: Call) -> Answer:
 async def _resolved(call: Call, image: str, namespace: str) -> tuple[str, str]:
     """The image with the digest that a deploy would get, and why there is none if its registry failed."""
     resolve = call.deps.resolve_image
-    if resolve is None:
-        return image, ""
     try:
         found = await resolve(image, namespace)
     except ImageUnresolved as error:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Iterable
 from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
@@ -10,8 +10,7 @@ from msgspec import Meta, Struct
 from api.access import Access, Need
 from api.answer import Answer, Message
 from api.call import Call
-from api.each_node import NodeProblem, ask_nodes
-from api.image_gateway import ImageGateway
+from api.each_node import NodeProblem, call_nodes
 from api.listing import Listing
 from api.route import Route
 from consensus.model.container_access import NodeUnreachable
@@ -19,6 +18,8 @@ from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node_images import PullUnderWay
 from consensus.state import State
 from consensus.timestamp import iso_utc
+from runtime.images.node import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest
+from runtime.peers.nodes import Nodes, Service
 
 T = TypeVar("T")
 ImageName = Annotated[str, Meta(min_length=1, max_length=512)]
@@ -136,22 +137,22 @@ class ImagesPrunedAnswer(Struct, frozen=True):
 
 
 async def _everywhere(
-    state: State, node_id: str | None, ask: Callable[[str], Awaitable[list[T]]]
+    state: State, nodes: Nodes, node_id: str | None, service: Service[None, list[T]]
 ) -> tuple[list[tuple[str, T]], list[str]]:
     """What one node or all have, and the nodes that did not answer.
 
     Raises NodeUnreachable if nothing was found and a node did not answer, since the list could not name it.
     """
-    answers, problems = await ask_nodes(state, node_id, ask)
+    answers, problems = await call_nodes(state, nodes, node_id, service, None)
     found = [(node_id, each) for node_id, answer in answers.items() for each in answer]
     if problems and not found:
         raise NodeUnreachable("; ".join(f"{problem.node_id}: {problem.message}" for problem in problems))
     return found, [problem.node_id for problem in problems]
 
 
-async def images_on(state: State, gateway: ImageGateway, node_id: str | None) -> list[ImageItem]:
+async def images_on(state: State, nodes: Nodes, node_id: str | None) -> list[ImageItem]:
     """The images on one node or on all, by name. Raises GatewayErrors, InvalidRequest."""
-    found, unanswered = await _everywhere(state, node_id, gateway.all)
+    found, unanswered = await _everywhere(state, nodes, node_id, LIST)
     found.sort(key=lambda each: (each[1].names or each[1].digests, each[0]))
     return [
         ImageItem(
@@ -176,12 +177,12 @@ def _chosen(call: Call) -> str | None:
 
 async def list_images(call: Call) -> Answer:
     """List the images on the nodes."""
-    return await call.listed(await images_on(call.state, call.deps.images, _chosen(call)), lambda item: item)
+    return await call.listed(await images_on(call.state, call.deps.nodes, _chosen(call)), lambda item: item)
 
 
 async def list_pulls(call: Call) -> Answer:
     """List the pulls of images that have begun, with their progress."""
-    found, unanswered = await _everywhere(call.state, _chosen(call), call.deps.images.under_way)
+    found, unanswered = await _everywhere(call.state, call.deps.nodes, _chosen(call), PROGRESS)
 
     def item(source: tuple[str, PullUnderWay]) -> PullItem:
         node_id, pull = source
@@ -202,8 +203,8 @@ async def pull(call: Call) -> Answer:
     body = await call.body(ImagePullBody)
     # Whoever may run containers in the namespace may use its logins.
     call.identity.authorise_in(Need(Access.OPERATE, "apps:create"), body.namespace)
-    found, problems = await ask_nodes(
-        call.state, body.node, lambda node_id: call.deps.images.pull(node_id, body.image, body.namespace)
+    found, problems = await call_nodes(
+        call.state, call.deps.nodes, body.node, PULL, PullRequest(body.image, body.namespace)
     )
     pulled = [
         PulledImageItem(node_id=node_id, id=image.id, digest=image.digest, new=image.new)
@@ -217,17 +218,15 @@ async def pull(call: Call) -> Answer:
 async def check_login(call: Call) -> Answer:
     """Check a login to an image registry, without storing it."""
     body = await call.body(RegistryLoginBody)
-    await call.deps.images.check_login(body.host, body.username, body.password)
+    await call.deps.check_login(body.host, body.username, body.password)
     return Answer(Message(name=body.host, message="Login succeeded"))
 
 
 async def prune_images(call: Call) -> Answer:
     """Remove the images that nothing needs from one node or from all."""
     body = await call.body(ImagePruneBody)
-    found, problems = await ask_nodes(
-        call.state,
-        body.node,
-        lambda node_id: call.deps.images.prune(node_id, foreign=body.all, dry_run=body.dry_run),
+    found, problems = await call_nodes(
+        call.state, call.deps.nodes, body.node, PRUNE, PruneRequest(body.all, body.dry_run)
     )
     removed = [
         RemovedImageItem(node_id=node_id, id=image.id, names=image.names, freed=image.freed_bytes)

@@ -12,7 +12,7 @@ from api import delegation
 from api.access import Access
 from api.answer import Answer, Message
 from api.call import Call
-from api.errors import Conflict, InvalidRequest, Unavailable
+from api.errors import Conflict, InvalidRequest
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
@@ -122,8 +122,6 @@ async def rotate_join_token(call: Call) -> Answer:
 
 def plan_rotation(call: Call) -> RotateJoinSecret:
     """The command that gives the cluster a new join token. Raises Unavailable."""
-    if call.deps.seal is None:
-        raise Unavailable("this node cannot encrypt the token")
     secret = secrets.token_hex(_SECRET_BYTES)
     return RotateJoinSecret(_hash(secret), call.deps.seal(secret.encode()))
 

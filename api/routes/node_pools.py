@@ -9,7 +9,6 @@ from api.call import Call
 from api.errors import InvalidRequest, NotFound
 from api.listing import Listing
 from api.plain_noun import plain_noun, plain_routes
-from api.routes.cloud_providers import cloud_gateway
 from api.views.node_pool import NodePoolItem, node_pool_item
 from consensus.commands import CreateNodePool, DeleteNodePool, UpdateNodePool
 from consensus.model.cloud_instance import CloudRefusal, InstanceType
@@ -50,7 +49,7 @@ async def _possible(call: Call, pool: NodePool) -> None:
         return
     try:
         needs_price = pool.monthly_cost_limit is not None and pool.hourly_price is None
-        answer = await cloud_gateway(call).types(pool.provider, needs_prices=needs_price)
+        answer = await call.deps.cloud.types(pool.provider, needs_prices=needs_price)
         offered = {each.name: each for each in answer.types}
         chosen = offered.get(pool.instance_type)
         if chosen is None:
@@ -61,7 +60,7 @@ async def _possible(call: Call, pool: NodePool) -> None:
                 + (f"; similar ones are: {similar}" if similar else "")
             )
         _check_cost(pool, chosen, answer.price_problem)
-        await cloud_gateway(call).rehearse(f"{pool.name}-1", pool.machine_spec)
+        await call.deps.cloud.rehearse(f"{pool.name}-1", pool.machine_spec)
     except CloudRefusal as error:
         raise InvalidRequest(str(error)) from error
 

@@ -167,7 +167,7 @@ async def lock_out_node(call: Call) -> Answer:
 async def leave(call: Call) -> Answer:
     """Make a node leave the cluster. Its containers move to other nodes, and its daemon stops."""
     node = find(call)
-    await call.deps.nodes.request_leave(node.id)
+    await call.deps.upkeep.request_leave(node.id)
     call.note()
     return Answer(Message(id=node.id, message="Node is draining and will leave the cluster"))
 

@@ -11,8 +11,7 @@ from api.access import Access
 from api.answer import Answer, Message
 from api.call import Call
 from api.each_node import NodeProblem, ask_nodes
-from api.errors import Conflict, InvalidRequest, Unavailable
-from api.export_gateway import ExportGateway
+from api.errors import Conflict, InvalidRequest
 from api.route import Route
 from consensus import data_uses
 from consensus.commands import ChangeSettings
@@ -149,7 +148,7 @@ class ObservabilityAnswer(Struct, frozen=True, kw_only=True):
 
 async def exports(call: Call) -> Answer:
     """Show the exports of metrics, traces and logs, and how they do on each node."""
-    answers, problems = await ask_nodes(call.state, None, export_gateway(call).status)
+    answers, problems = await ask_nodes(call.state, None, call.deps.exports.status)
     nodes = [
         NodeExport(node_id=node_id, **structs.asdict(status)) for node_id, found in answers.items() for status in found
     ]
@@ -229,14 +228,8 @@ async def end_logging(call: Call) -> Answer:
     return await _end(call, "logging")
 
 
-def export_gateway(call: Call) -> ExportGateway:
-    if call.deps.exports is None:
-        raise Unavailable("this node has no exports")
-    return call.deps.exports
-
-
 async def _test(call: Call, name: ExportName) -> Answer:
-    problem = await export_gateway(call).test(name)
+    problem = await call.deps.exports.test(name)
     return Answer(ExportTest(not problem, problem or "The target has taken a test item"))
 
 

@@ -14,7 +14,7 @@ from api import delegation, push_hooks
 from api.access import SEE_ENV, Access
 from api.answer import Answer, Message
 from api.call import Call, refuse_problems
-from api.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, Unavailable, refused
+from api.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, refused
 from api.listing import Listing
 from api.names import need_to_read
 from api.noun import Noun
@@ -47,6 +47,7 @@ from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec, is_ref
 from consensus.model.pipeline_run import PipelineRun
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted
+from runtime.pipelines.logs import READ_LOG, LogRequest
 
 
 class PipelineBody(PipelineSpec, frozen=True, kw_only=True):
@@ -263,14 +264,12 @@ async def cancel_pipeline_run(call: Call) -> Answer:
 async def get_pipeline_run_log(call: Call) -> Answer:
     """Get a part of the log of a run. Its node keeps the first 16 MiB."""
     run = _run(call)
-    if call.deps.pipelines is None:
-        raise Unavailable("this node has no access to the logs of pipelines")
     offset = call.query.integer("offset", least=0) or 0
     ended, message = run.status.ended, message_of(call.state, run)
     if not run.node_id:
         return Answer(PipelineLogAnswer([], 0, ended, message, run.attempt))
     try:
-        part = await call.deps.pipelines.log(run.node_id, run.id, offset)
+        part = await call.deps.nodes.call(run.node_id, READ_LOG, LogRequest(run.id, offset))
     except NodeUnreachable as error:
         if ended:
             raise

@@ -15,7 +15,7 @@ from api.answer import Answer, Message, Raw, Stream
 from api.app_logs import LogSource
 from api.batch import Operation, run_atomically
 from api.call import Call
-from api.errors import InvalidRequest, NotFound, Unavailable
+from api.errors import InvalidRequest, NotFound
 from api.listing import Listing
 from api.names import need_to_read
 from api.noun import Noun, ReadContext
@@ -158,8 +158,6 @@ def _name(text: str) -> str:
 async def read_compose_file(call: Call) -> Answer:
     """Read a compose file, without deploying it."""
     body, read = await call.body(ComposeFiles), call.deps.read_compose_file
-    if read is None:
-        raise Unavailable("this node reads no compose files")
     name = _name(call.path["stack_name"])
     state, present = call.state, {}
     # Only those who may deploy the stack learn what it has.

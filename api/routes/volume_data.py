@@ -32,6 +32,17 @@ from consensus.names import key_for
 from consensus.namespaces import homes
 from consensus.timestamp import iso_utc
 from consensus.volume_copies import absent_note, blocking_users, live_copy
+from runtime.volumes.gateway import (
+    ARRIVED,
+    COPY,
+    FETCH,
+    RESTORE_STORED,
+    STORED,
+    USAGE,
+    CopyRequest,
+    FetchRequest,
+    RestoreStoredRequest,
+)
 
 log = structlog.get_logger()
 
@@ -114,7 +125,7 @@ async def _arriving(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
         yield
     finally:
         try:
-            await call.deps.volumes.arrived(node_id, name)
+            await call.deps.nodes.call(node_id, ARRIVED, name)
         except VolumeUnreachable as error:
             # The result of the operation stands. The node cleans up by itself when its daemon starts again.
             log.warning("volume_arrival_not_told", volume=name, node=node_id, reason=str(error))
@@ -124,7 +135,7 @@ async def usage(call: Call) -> Answer:
     """Get the size of the data in a volume."""
     volume = _find(call)
     node_id = _home(volume)
-    contents = await call.deps.volumes.usage(node_id, volume.name)
+    contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
     return Answer(
         UsageAnswer(
             name=short(volume.name),
@@ -175,11 +186,11 @@ async def restore_stored(call: Call) -> Answer:
     node_id, backup = reader_of(call, volume, body.node), body.backup
     _refuse_users(call, volume, node_id)
     if backup is None:
-        stored = await call.deps.volumes.stored(node_id, key)
+        stored = await call.deps.nodes.call(node_id, STORED, key)
         if not stored:
             raise Conflict(f"schedule {body.schedule!r} has no backup that node {node_id} can read")
         backup = stored[0].name
-    fill = partial(call.deps.volumes.restore_stored, node_id, key, backup, volume.name)
+    fill = partial(call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredRequest(key, backup, volume.name))
     return await _restored(call, volume, node_id, fill, f"Volume restored from {backup}")
 
 
@@ -255,7 +266,7 @@ async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool)
         snapshot=snapshot,
     )
     async with _arriving(call, node_id, name):
-        done = await call.deps.volumes.copy(node_id, source.name, name)
+        done = await call.deps.nodes.call(node_id, COPY, CopyRequest(source.name, name))
         await call.propose(CreateVolume(volume=copy, engine_name=done.engine_name))
     noun = "Snapshot" if snapshot else "Volume"
     return _done(call, name, node_id, done, f"{noun} of {short(source.name)} created successfully", status=201)
@@ -281,7 +292,7 @@ async def roll_back(call: Call) -> Answer:
     _refuse_users(call, volume, node_id)
     if snapshot.node_id != node_id:
         raise Conflict(f"snapshot {snapshot.name!r} is on node {snapshot.node_id}, the volume on {node_id}")
-    fill = partial(call.deps.volumes.copy, node_id, snapshot.name, volume.name)
+    fill = partial(call.deps.nodes.call, node_id, COPY, CopyRequest(snapshot.name, volume.name))
     return await _restored(call, volume, node_id, fill, f"Volume restored to snapshot {short(snapshot.name)}")
 
 
@@ -296,7 +307,7 @@ async def move(call: Call) -> Answer:
         raise Conflict(f"volume {volume.name!r} is on node {source} already")
     _refuse_users(call, volume, node.id)
     async with _arriving(call, node.id, volume.name):
-        done = await call.deps.volumes.move(volume.name, source=source, target=node.id)
+        done = await call.deps.nodes.call(node.id, FETCH, FetchRequest(volume.name, source))
         await call.propose(BindVolume(volume.name, source, node.id, done.engine_name, moved=bool(done.engine_name)))
     return _done(call, volume.name, node.id, done, f"Volume moved from {source}")
 

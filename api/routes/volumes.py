@@ -96,7 +96,7 @@ async def create(call: Call) -> Answer:
 def _seal_passwords(call: Call, volume: Volume) -> Volume:
     """`volume` with the passwords of its mount options encrypted, so that the log and backups do not have them."""
     seal = call.deps.seal
-    if seal is None or call.state.feature_level < FIELDS_SINCE[Volume, "access"] or not volume.has_password_to_seal:
+    if call.state.feature_level < FIELDS_SINCE[Volume, "access"] or not volume.has_password_to_seal:
         return volume
     return volume.with_sealed_options(seal((volume.mount_options or "").encode()))
 

@@ -106,7 +106,6 @@ class ScanRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
         namespace: whose logins to registries are used.
         confirmed: whether the registry has given the digest to this namespace, so that it need not be asked again.
         source: the node that has the image, if the scanning node can only get it there; `image_id` is its id.
-        index: the log index that the asking node has applied.
     """
 
     image: str
@@ -114,7 +113,6 @@ class ScanRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
     confirmed: bool = False
     source: str = ""
     image_id: str = ""
-    index: int = 0
 
 
 class ScannerMissing(GatewayError):

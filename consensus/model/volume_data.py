@@ -82,7 +82,7 @@ class BackupStoreFailed(VolumeError):
     code: ClassVar[str] = "store"
 
 
-_KINDS = (
+KINDS = (
     VolumeUnreachable,
     VolumeNotHere,
     VolumeUnsupported,
@@ -92,8 +92,3 @@ _KINDS = (
     BackupMissing,
     BackupStoreFailed,
 )
-
-
-def error_of(code: str, message: str) -> VolumeError:
-    """The error that another node sent as its code and text."""
-    return next((kind for kind in _KINDS if kind.code == code), VolumeError)(message)

@@ -2,7 +2,6 @@
 
 server.py          listens, with or without TLS
 tls.py             its certificates, which change while the daemon runs; certificate.py: makes the node's own
-nodes.py           histories of nodes, and requests to leave
 upkeep.py          handing over the leadership, and backups of the state
 planning.py        where a deploy would place its replicas
 installer.py       the install script and the program for new machines

@@ -14,11 +14,13 @@ from typing import Any
 
 import trio
 
-from api.upkeep import LeadershipKept
+from api.upkeep import LeadershipKept, LeaveRefused
 from consensus.errors import StorageFull, Unavailable
+from consensus.model.container_access import NodeUnreachable
 from consensus.raft import NotLeader, RaftError, RaftNode
+from hivemind.lifecycle import leaving
 from hivemind.peer.channel import PeerChannel
-from hivemind.peer.errors import PeerError, PeerRefusal
+from runtime.peers.errors import PeerError, PeerRefusal
 
 TRANSFER_SERVICE = "raft.transfer"
 _TRANSFER_TIMEOUT_S = 3.0
@@ -49,6 +51,14 @@ class Upkeep:
         except PeerError as error:
             raise Unavailable(str(error)) from error
         return str(leader)
+
+    async def request_leave(self, node_id: str) -> None:
+        try:
+            await self._channel.call(node_id, leaving.SERVICE, None, timeout_s=leaving.CALL_TIMEOUT_S)
+        except PeerRefusal as error:
+            raise LeaveRefused(error.message) from error
+        except PeerError as error:
+            raise NodeUnreachable(str(error)) from error
 
     async def serve_transfer(self, peer: str, body: Any) -> str:
         """The leader's side of `transfer_leadership`; registered as `TRANSFER_SERVICE`."""

@@ -42,7 +42,7 @@ from hivemind.credentials.data_keys import DataKeys
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.peer.ca import dump_key
-from hivemind.peer.errors import CertificateInvalid
+from runtime.peers.errors import CertificateInvalid
 from runtime.supervision.containment import contain
 
 log = structlog.get_logger()

@@ -93,9 +93,9 @@ def restore(file: Path, data_dir: Path, name: str | None, key_from: Path | None,
     the new one publishes ports. The command lists what the new cluster lacks, such as images and the data of volumes.
     """
     from hivemind.config import generated_name
-    from hivemind.peer.errors import IdentityBroken, IdentityMissing
     from hivemind.recovery import offline, restoring
     from hivemind.settings import NODE_ID
+    from runtime.peers.errors import IdentityBroken, IdentityMissing
 
     node_id = name or generated_name(socket.gethostname())
     if not NODE_ID.fullmatch(node_id):
@@ -165,8 +165,8 @@ def ca(data_dir: Path | None, fingerprint: bool) -> None:
     """Print the cluster's CA certificate, by which clients recognise its nodes."""
     from hivemind.client import pinning
     from hivemind.config import default_data_dir
-    from hivemind.peer.errors import IdentityBroken, IdentityMissing
     from hivemind.peer.identity import Identity
+    from runtime.peers.errors import IdentityBroken, IdentityMissing
 
     try:
         identity = Identity.load(data_dir or default_data_dir())

@@ -26,7 +26,7 @@ def reset_password(data_dir: Path | None, user: str) -> None:
 
     from hivemind.config import default_data_dir
     from hivemind.credentials import password_reset
-    from hivemind.peer.errors import PeerError
+    from runtime.peers.errors import PeerError
 
     try:
         password = trio.run(password_reset.reset, data_dir or default_data_dir(), user)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, TypeVar, cast
 from uuid import uuid4
 
 import msgspec
@@ -25,17 +25,14 @@ from consensus.model.cloud_instance import (
 )
 from consensus.model.cloud_machine import CloudMachine, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
-from consensus.model.container_access import GatewayError, NodeUnreachable
+from consensus.model.container_access import NodeUnreachable
 from hivemind.cloud.drivers import Drivers
 from hivemind.cloud.machines import order_of
 from hivemind.cloud.prices import LONG_PATIENCE_S, PATIENCE_S
-from runtime.peers.channel import PeerCalls, PeerFailures, PeerServices
+from runtime.peers.nodes import Nodes, Service
+from runtime.peers.responses import ErrorFamily
 
 T = TypeVar("T")
-SERVICE = "cloud.ask"
-TIMEOUT_S = 30.0
-"""Longer than drivers take."""
-_ERRORS: dict[str, type[CloudError]] = {"refusal": CloudRefusal, "missing": CloudMissing, "away": CloudAway}
 
 
 class _Check(Struct, frozen=True, tag=True):
@@ -70,33 +67,22 @@ class _Offers(Struct, frozen=True, tag=True):
 _Question = _Check | _Instances | _Rehearse | _Power | _Types | _Offers
 
 
-class _Answer(Struct, frozen=True):
-    """`error`: a key of _ERRORS, or ""."""
-
-    content: Any = None
-    error: str = ""
-    message: str = ""
+_ERRORS = ErrorFamily(
+    CloudError, NodeUnreachable, {"missing": CloudMissing, "refusal": CloudRefusal, "away": CloudAway}
+)
+ASK: Service[_Question, Any] = Service("cloud.ask", cast("Any", _Question), object, 30.0, _ERRORS, envelope="content")
+"""Its timeout is longer than drivers take."""
 
 
 class CloudProviders:
-    """`leader`: returns the id of the leader; None if there is none."""
+    """Passes each question to the leader. `leader` returns its id, or None if there is none."""
 
-    def __init__(
-        self,
-        node_id: str,
-        machine: Machine,
-        drivers: Drivers,
-        *,
-        leader: Callable[[], str | None],
-        peers: PeerCalls,
-        peer_failures: PeerFailures,
-    ) -> None:
-        self._node_id = node_id
+    def __init__(self, nodes: Nodes, machine: Machine, drivers: Drivers, *, leader: Callable[[], str | None]) -> None:
+        self._nodes = nodes
         self._machine = machine
         self._drivers = drivers
         self._leader = leader
-        self._peers = peers
-        self._peer_failures = peer_failures
+        nodes.serve(ASK, self._found)
 
     # -- for the API of this node
 
@@ -126,35 +112,9 @@ class CloudProviders:
         leader = self._leader()
         if leader is None:
             raise CloudAway("the cluster has no leader now, which asks cloud providers")
-        if leader == self._node_id:
-            answer = await self._answer(question)
-        else:
-            try:
-                body = await self._peers.call(leader, SERVICE, msgspec.to_builtins(question), timeout_s=TIMEOUT_S)
-                answer = msgspec.convert(body, _Answer)
-            except self._peer_failures as error:
-                raise NodeUnreachable(f"the leader {leader} does not answer: {error}") from error
-            except msgspec.ValidationError as error:
-                raise GatewayError(f"invalid answer from the leader {leader}: {error}") from error
-        if answer.error:
-            raise _ERRORS.get(answer.error, CloudRefusal)(answer.message)
-        return msgspec.convert(answer.content, kind)
+        return msgspec.convert(msgspec.to_builtins(await self._nodes.call(leader, ASK, question)), kind)
 
     # -- on the leader
-
-    def serve(self, services: PeerServices) -> None:
-        """Answer other nodes."""
-        services.serve(SERVICE, self._serve)
-
-    async def _serve(self, peer: str, body: Any) -> Any:
-        return msgspec.to_builtins(await self._answer(msgspec.convert(body, _Question)))
-
-    async def _answer(self, question: _Question) -> _Answer:
-        try:
-            return _Answer(msgspec.to_builtins(await self._found(question)))
-        except CloudError as error:
-            kind = next(name for name in ("missing", "refusal", "away") if isinstance(error, _ERRORS[name]))
-            return _Answer(error=kind, message=str(error))
 
     async def _found(self, question: _Question) -> Any:
         match question:

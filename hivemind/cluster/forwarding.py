@@ -11,7 +11,7 @@ from msgspec import Struct
 from consensus.entry import MAX_ENTRY_BYTES
 from consensus.proposer import NotAccepted
 from consensus.raft import Leadership, NotLeader, OutcomeUnknown, RaftError, RaftNode, StorageFull
-from hivemind.peer.errors import PeerError, PeerRefusal
+from runtime.peers.errors import PeerError, PeerRefusal
 
 SERVICE = "raft.propose"
 MAX_PIECES = 1024

@@ -19,7 +19,9 @@ from membership import Membership, VitalsChanged
 from runtime.engine.base import CpuTime
 from runtime.engine.errors import EngineError
 from runtime.gateway.client import ContainerGateway
+from runtime.gateway.local import CPU_TIMES
 from runtime.node.vitals import unpack
+from runtime.peers.nodes import Nodes
 
 log = structlog.get_logger()
 
@@ -123,12 +125,12 @@ def cpu_use_of(membership: Membership) -> dict[str, float]:
 class CpuCounters:
     """Reads the CPU counters of tasks where they run (`Deps.cpu_times`)."""
 
-    def __init__(self, gateway: ContainerGateway) -> None:
-        self._gateway = gateway
+    def __init__(self, nodes: Nodes) -> None:
+        self._nodes = nodes
 
     async def __call__(self, node_id: str, task_ids: Sequence[str]) -> Mapping[str, CpuTime]:
         try:
-            return await self._gateway.cpu_times(node_id, task_ids)
+            return await self._nodes.call(node_id, CPU_TIMES, list(task_ids))
         except GatewayError as error:
             log.info("cpu_not_measured", node=node_id, reason=str(error))
             return {}

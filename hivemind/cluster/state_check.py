@@ -24,8 +24,8 @@ from msgspec import Struct
 from consensus.machine import Machine
 from consensus.raft import RaftError, RaftNode
 from hivemind.peer.channel import PeerChannel
-from hivemind.peer.errors import PeerError, PeerRefusal
 from hivemind.peer.stream import PeerStream
+from runtime.peers.errors import PeerError, PeerRefusal
 
 log = structlog.get_logger()
 

@@ -13,9 +13,9 @@ from consensus.machine import Machine
 from consensus.model.cluster import Cluster
 from consensus.raft import RaftError, RaftNode
 from hivemind.peer.channel import PeerChannel
-from hivemind.peer.errors import PeerError, PeerRefusal
 from membership import Membership, MemberState
 from runtime.node.vitals import unpack
+from runtime.peers.errors import PeerError, PeerRefusal
 
 BARRIER_SERVICE = "raft.barrier"
 INDEX_SERVICE = "raft.index"

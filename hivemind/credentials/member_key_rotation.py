@@ -30,7 +30,7 @@ from hivemind.credentials.data_keys import new_data_key
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.credentials.sealing import MemberKeys, fingerprint, seal, unseal
 from hivemind.peer.channel import PeerChannel
-from hivemind.peer.errors import PeerError, PeerRefusal
+from runtime.peers.errors import PeerError, PeerRefusal
 
 log = structlog.get_logger()
 

@@ -24,8 +24,8 @@ from consensus.outcomes import Refusal
 from consensus.proposer import UserProposer
 from hivemind.cluster import known_peers
 from hivemind.peer.client import call_once
-from hivemind.peer.errors import PeerRefusal, PeerUnreachable
 from hivemind.peer.identity import Identity
+from runtime.peers.errors import PeerRefusal, PeerUnreachable
 
 SERVICE = "user.reset_password"
 _PASSWORD_BYTES = 15

@@ -16,7 +16,7 @@ from consensus.model.cluster import Cluster
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.peer.ca import ClusterCA, make_csr
 from hivemind.peer.channel import PeerChannel
-from hivemind.peer.errors import CertificateInvalid
+from runtime.peers.errors import CertificateInvalid
 
 log = structlog.get_logger()
 

@@ -9,7 +9,7 @@ import trio
 from hivemind.exports.courier import Courier
 from hivemind.exports.log_lines import LogOrigin, LogPart, Position, Resumed
 from hivemind.exports.positions import Positions
-from runtime.gateway.client import LocalContainers, LogRequest
+from runtime.gateway.local import LogRequest, NodeContainers
 
 PATIENCE_S = 1.0
 """How long lines may wait for room. After that the log is closed, so that the engine does not wait, too."""
@@ -25,7 +25,7 @@ class ContainerLog:
     """
 
     def __init__(
-        self, origin: LogOrigin, containers: LocalContainers, courier: Courier, positions: Positions, *, begin_s: float
+        self, origin: LogOrigin, containers: NodeContainers, courier: Courier, positions: Positions, *, begin_s: float
     ) -> None:
         self._origin = origin
         self._containers = containers

@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Protocol
-
-import msgspec
+from typing import Protocol
 
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.export import ExportName, ExportStatus
-from runtime.peers.answers import ask
-from runtime.peers.channel import PeerCalls, PeerFailures, PeerServices
+from runtime.peers.nodes import NOTHING, Nodes, Service
 
-STATUS_SERVICE = "export.status"
-RECEIVER_SERVICE = "export.test_receiver"
-TIMEOUT_S = 5.0
-RECEIVER_TIMEOUT_S = 40.0
-"""Longer than any receiver may take."""
+STATUS = Service("export.status", NOTHING, list[ExportStatus], timeout_s=5.0, envelope="")
+TEST_RECEIVER = Service("export.test_receiver", AlertReceiver, str, timeout_s=40.0, envelope="")
+"""Its timeout is longer than any receiver may take."""
 
 
 class Export(Protocol):
@@ -32,7 +27,8 @@ class Sender(Export, Protocol):
 
 
 class Exports:
-    """
+    """The exports of all nodes.
+
     Args:
         listeners: the exports of this node that others read.
         senders: those that send, by name.
@@ -42,34 +38,27 @@ class Exports:
 
     def __init__(
         self,
-        node_id: str,
+        nodes: Nodes,
         listeners: Sequence[Export],
         senders: Mapping[ExportName, Sender],
         test_receiver: Callable[[AlertReceiver], Awaitable[str]],
         *,
         leader: Callable[[], str | None],
-        peers: PeerCalls,
-        peer_failures: PeerFailures,
     ) -> None:
-        self._node_id = node_id
+        self._nodes = nodes
         self._local = [*listeners, *senders.values()]
         self._senders = senders
-        self._test_receiver = test_receiver
         self._leader = leader
-        self._peers = peers
-        self._peer_failures = peer_failures
+        nodes.serve(STATUS, self._serve_status)
+        nodes.serve(TEST_RECEIVER, test_receiver)
 
     def here(self) -> list[ExportStatus]:
         """The exports of this node."""
         return [export.status() for export in self._local]
 
     async def status(self, node_id: str) -> list[ExportStatus]:
-        """Raises GatewayError."""
-        if node_id == self._node_id:
-            return self.here()
-        return await ask(
-            self._peers, self._peer_failures, node_id, STATUS_SERVICE, None, list[ExportStatus], timeout_s=TIMEOUT_S
-        )
+        """Return the exports of a node. Raises GatewayError."""
+        return await self._nodes.call(node_id, STATUS, None)
 
     async def test(self, name: ExportName) -> str:
         """Send an item from this node. Returns why the target did not take it; "" if it did."""
@@ -80,21 +69,7 @@ class Exports:
 
         Raises GatewayError.
         """
-        leader = self._leader()
-        if leader is None or leader == self._node_id:
-            return await self._test_receiver(receiver)
-        body = msgspec.to_builtins(receiver)
-        return await ask(
-            self._peers, self._peer_failures, leader, RECEIVER_SERVICE, body, str, timeout_s=RECEIVER_TIMEOUT_S
-        )
+        return await self._nodes.call(self._leader() or self._nodes.node_id, TEST_RECEIVER, receiver)
 
-    def serve(self, services: PeerServices) -> None:
-        """Answer other nodes."""
-        services.serve(STATUS_SERVICE, self._serve_status)
-        services.serve(RECEIVER_SERVICE, self._serve_receiver_test)
-
-    async def _serve_receiver_test(self, peer: str, body: Any) -> Any:
-        return await self._test_receiver(msgspec.convert(body, AlertReceiver))
-
-    async def _serve_status(self, peer: str, body: Any) -> Any:
-        return msgspec.to_builtins(self.here())
+    async def _serve_status(self, request: None) -> list[ExportStatus]:
+        return self.here()

@@ -32,7 +32,7 @@ from hivemind.exports.log_lines import START, LogOrigin, LogPart
 from hivemind.exports.log_targets import log_target
 from hivemind.exports.positions import Positions
 from runtime import labels
-from runtime.gateway.client import LocalContainers
+from runtime.gateway.local import NodeContainers
 from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
@@ -72,7 +72,7 @@ class LogExport:
         self,
         node_id: str,
         machine: Machine,
-        containers: LocalContainers,
+        containers: NodeContainers,
         daemon: DaemonLines,
         *,
         login: Callable[[str], bytes],

@@ -21,10 +21,10 @@ from consensus.proposer import Proposer
 from hivemind.lifecycle.founding import join_token
 from hivemind.lifecycle.joining import Admission
 from hivemind.peer.ca import ClusterCA
-from hivemind.peer.errors import CertificateInvalid, PeerRefusal
 from hivemind.peer.identity import Identity
 from hivemind.peer.token import secret_matches
 from hivemind.peer.vouch import Vouch, vouching
+from runtime.peers.errors import CertificateInvalid, PeerRefusal
 
 log = structlog.get_logger()
 

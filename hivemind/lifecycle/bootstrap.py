@@ -36,11 +36,11 @@ from hivemind.lifecycle.listening import listening
 from hivemind.observability import service_manager
 from hivemind.peer.ca import ClusterCA, make_csr, make_key
 from hivemind.peer.channel import PeerChannel
-from hivemind.peer.errors import PeerError, PeerRefusal, PeerUnreachable
 from hivemind.peer.identity import Identity
 from hivemind.peer.join import request_vouch
 from hivemind.peer.token import JoinToken
 from hivemind.peer.vouch import UNFOUNDED, Vouch, vouching
+from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
 
 log = structlog.get_logger()
 

@@ -13,10 +13,10 @@ from msgspec import Struct
 from consensus.model.node import NodeFacts
 from hivemind.observability import service_manager
 from hivemind.peer.ca import make_csr, make_key
-from hivemind.peer.errors import PeerError, PeerIncompatible, PeerRefusal, PeerUntrusted
 from hivemind.peer.identity import Identity
 from hivemind.peer.join import request_join
 from hivemind.peer.token import JoinToken
+from runtime.peers.errors import PeerError, PeerIncompatible, PeerRefusal, PeerUntrusted
 
 log = structlog.get_logger()
 

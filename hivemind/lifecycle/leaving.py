@@ -17,14 +17,15 @@ from consensus.outcomes import Refusal
 from consensus.proposer import Proposer
 from consensus.raft import RaftError, RaftNode
 from hivemind.observability import service_manager
-from hivemind.peer.errors import PeerRefusal
 from membership import Membership
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
+from runtime.peers.errors import PeerRefusal
 
 log = structlog.get_logger()
 
 SERVICE = "node.leave"
+CALL_TIMEOUT_S = 5.0
 DRAIN_TIMEOUT_S = 300.0
 VOTE_WARNING_S = 30.0
 TRANSFER_TIMEOUT_S = 2.0

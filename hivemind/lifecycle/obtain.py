@@ -23,12 +23,12 @@ from hivemind.lifecycle.founder import Found, Join
 from hivemind.lifecycle.founding import ADMIN, found_cluster
 from hivemind.lifecycle.joining import JoinRefused, join_cluster
 from hivemind.lifecycle.seeds import NotAMember
-from hivemind.peer.errors import IdentityBroken, IdentityMissing, TokenInvalid
 from hivemind.peer.identity import Identity
 from hivemind.peer.token import JoinToken, parse_token
 from hivemind.peer.vouch import join_secret_of
 from runtime.network.overlay import netlink_reader, ranges
 from runtime.network.overlay.errors import OverlayError
+from runtime.peers.errors import IdentityBroken, IdentityMissing, TokenInvalid
 
 log = structlog.get_logger()
 

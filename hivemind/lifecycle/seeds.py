@@ -8,11 +8,11 @@ from pathlib import Path
 import trio
 
 from hivemind.peer.ca import fingerprint, load_certificate
-from hivemind.peer.errors import PeerError, TokenInvalid
 from hivemind.peer.identity import Identity
 from hivemind.peer.join import Met, meet
 from hivemind.peer.token import parse_token
 from hivemind.peer.vouch import UNFOUNDED
+from runtime.peers.errors import PeerError, TokenInvalid
 
 ANSWER_S = 2.0
 """How long a start waits for an answer; all members may be down."""

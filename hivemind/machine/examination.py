@@ -25,7 +25,6 @@ from hivemind.config import DaemonConfig
 from hivemind.machine import findings, protection
 from hivemind.machine.findings import Finding, Level, Port
 from hivemind.node.lockfile import daemon_of
-from hivemind.peer.errors import PeerError
 from hivemind.peer.join import meet
 from hivemind.peer.vouch import UNFOUNDED
 from runtime.engine.docker.engine import DockerEngine
@@ -36,6 +35,7 @@ from runtime.network.overlay import wireguard
 from runtime.network.overlay.choice import choose
 from runtime.network.overlay.claim import Claim
 from runtime.node import disks
+from runtime.peers.errors import PeerError
 from runtime.proxy.haproxy import ProxyError, find_program
 
 _TIME_ERROR = 5

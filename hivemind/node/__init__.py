@@ -1,14 +1,16 @@
 """The daemon of a node.
 
 run.py                the process: settings, log, engine and identity, then the daemon
-parts.py              makes all parts of a node and connects them; core.py: what they are built on; groups of parts:
-                      image_parts.py, pipeline_parts.py, proxy_parts.py, export_parts.py,
+assembly.py           makes the core (core.py), which all parts are built on, and the membership
+parts.py              makes the groups of parts and connects them. The groups:
+                      cluster_parts.py, key_parts.py, host_parts.py, network_parts.py, container_parts.py,
+                      certificate_parts.py, image_parts.py, pipeline_parts.py, proxy_parts.py, export_parts.py,
                       cloud_parts.py
+api_deps.py           what the API gets of them; node_metrics.py: their metrics
 daemon.py             starts and stops the parts in order
 failure_reporter.py   alerts about parts that fail
 engine.py             which engine runs this node's tasks; engine_memory.py: remembers it on disk
 facts.py              engine, sizes and addresses of this node; fact_keeper.py: reports their changes
-certificate_parts.py  certificates of domains
 data_values.py        the values of secrets and configs for the node's containers; secret_reader.py: for other uses
 container_network.py  starts and removes this node's part of the overlay
 heap.py               the settings of malloc and of the garbage collector

@@ -23,7 +23,7 @@ from hivemind.credentials.sealing import MemberKeys
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from hivemind.peer.ca import ClusterCA
-from hivemind.peer.errors import CertificateInvalid
+from runtime.peers.errors import CertificateInvalid
 from runtime.registry.door import loopback_for
 from runtime.supervision.supervisor import Part
 

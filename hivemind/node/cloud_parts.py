@@ -23,15 +23,14 @@ from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.token_keys import TokenKeys
 from hivemind.lifecycle import leaving
 from hivemind.lifecycle.founding import join_token
-from hivemind.node.core import PEER_FAILURES, NodeCore
+from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
-from hivemind.peer.errors import TrustError
 from membership import Membership
+from runtime.peers.errors import PeerError, TrustError
 from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
 
 log = structlog.get_logger()
-LEAVE_TIMEOUT_S = 5.0
 METADATA_URL = "http://169.254.169.254"
 """Of the server that tells a cloud machine about itself, the same at AWS, Azure and Google."""
 
@@ -65,8 +64,8 @@ class CloudParts:
 
         async def leave(node_id: str) -> bool:
             try:
-                await core.channel.call(node_id, leaving.SERVICE, None, timeout_s=LEAVE_TIMEOUT_S)
-            except PEER_FAILURES as error:
+                await core.channel.call(node_id, leaving.SERVICE, None, timeout_s=leaving.CALL_TIMEOUT_S)
+            except PeerError as error:
                 log.info("node_not_asked_to_leave", node=node_id, reason=str(error))
                 return False
             return True
@@ -98,14 +97,7 @@ class CloudParts:
             cpu_use=lambda: cpu_use_of(membership),
             now_s=time.time,
         )
-        self.providers = CloudProviders(
-            core.node_id,
-            core.machine,
-            self._drivers,
-            leader=lambda: core.raft.leader_id,
-            peers=core.channel,
-            peer_failures=PEER_FAILURES,
-        )
+        self.providers = CloudProviders(core.nodes, core.machine, self._drivers, leader=lambda: core.raft.leader_id)
 
     def list_parts(self) -> list[Part]:
         return [

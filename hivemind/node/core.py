@@ -17,13 +17,10 @@ from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel
-from hivemind.peer.errors import PeerError
 from hivemind.peer.identity import Identity
 from runtime.engine.base import Engine, EngineInfo
 from runtime.engine.docker.engine import DockerEngine
-
-PEER_FAILURES = (PeerError,)
-"""The errors of calls to other nodes."""
+from runtime.peers.nodes import Nodes
 
 
 class NodeCore(Struct, frozen=True, kw_only=True):
@@ -48,6 +45,7 @@ class NodeCore(Struct, frozen=True, kw_only=True):
     machine: Machine
     addresses: AddressBook
     channel: PeerChannel
+    nodes: Nodes
     raft: RaftNode
     proposer: ClusterProposer
     leader_proposer: ClusterProposer

@@ -17,9 +17,10 @@ from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import FirstSteps, StartAsFounder, StartAsLearner, StartFromBackup
 from hivemind.lifecycle.listening import listening
 from hivemind.node import heap
+from hivemind.node.assembly import meta_of, open_gossip
 from hivemind.node.core import NodeCore
 from hivemind.node.data_dir import forget_cluster
-from hivemind.node.parts import Parts, meta_of, open_gossip
+from hivemind.node.parts import Parts
 from hivemind.observability import service_manager
 from hivemind.recovery.repairs import explain_way_out
 from runtime import labels
@@ -56,7 +57,7 @@ class Daemon:
         async with open_gossip(self.core) as membership:
             parts = Parts(self.core, membership)
             # For work outside of the parts, such as answers to other nodes.
-            current_part.set(parts.failures.open_part("daemon"))
+            current_part.set(parts.cluster.failures.open_part("daemon"))
             # All else that holds the event loop for long comes before this node takes part in gossip, too.
             heap.exclude_objects()
             try:
@@ -71,16 +72,16 @@ class Daemon:
 
     async def _start(self, parts: Parts, nursery: trio.Nursery) -> None:
         core, config = self.core, self.core.config
-        supervisor = Supervisor(nursery, parts.failures, safe_mode=config.safe_mode)
-        await supervisor.start([Part("known-peers", parts.known_peers.run, optional=False)])
+        supervisor = Supervisor(nursery, parts.cluster.failures, safe_mode=config.safe_mode)
+        await supervisor.start([Part("known-peers", parts.cluster.known_peers.run, optional=False)])
         await self._start_essentials(parts, nursery)
         await supervisor.start([*self._list_lifecycle_parts(parts), *parts.list_parts()])
         await supervisor.start(await parts.api.prepare())
         # After a restart, the replica has the state of an earlier time. Without a leader, it is the best there is.
         with trio.move_on_after(config.leader_wait_s), contained("the key of the secrets"):
-            await parts.cluster_view.caught_up()
+            await parts.cluster.view.caught_up()
             # The key of the secrets may have changed, too. Without it, each value given for a secret would seem new.
-            await parts.member_key_rotation.in_step()
+            await parts.keys.member_key_rotation.in_step()
         await supervisor.start([self._make_vital("api", partial(self._serve_api, parts))])
         await self._serving.wait()
         heap.tune_garbage_collector()
@@ -100,8 +101,8 @@ class Daemon:
 
     def _list_lifecycle_parts(self, parts: Parts) -> list[Part]:
         first_steps_done = partial(first_steps.done, self.core.config.data_dir)
-        announce = partial(parts.presence.announce_start, self._steps, first_steps_done, self._serving)
-        meet = partial(parts.presence.meet_peers, parts.membership, self.core.addresses)
+        announce = partial(parts.cluster.presence.announce_start, self._steps, first_steps_done, self._serving)
+        meet = partial(parts.cluster.presence.meet_peers, parts.membership, self.core.addresses)
         return [
             self._make_vital("removal", partial(self._watch_removal, parts)),
             Part("gossip-join", meet, optional=False),
@@ -161,14 +162,14 @@ class Daemon:
 
         Its containers are removed first: the cluster has replaced them, and both would run.
         """
-        reason = await parts.removal.noticed()
+        reason = await parts.cluster.removal.noticed()
         log.warning("removed_from_the_cluster", node=self.core.node_id)
-        parts.agent.dismiss()
+        parts.containers.agent.dismiss()
         await self._clean_up(parts)
         raise StartupError(reason)
 
     async def _leave_when_asked(self, parts: Parts) -> None:
-        await parts.leaving.run()
+        await parts.cluster.leaving.run()
         self._left.set()
 
     async def _stop(self, parts: Parts, *, left: bool) -> None:
@@ -179,7 +180,7 @@ class Daemon:
             await self._clean_up(parts)
         else:
             parts.membership.set_meta(meta_of(self.core, Intent.RESTARTING))
-            await parts.presence.announce_restart()
+            await parts.cluster.presence.announce_restart()
         await parts.api.wait_ended()
         if left:
             core = self.core
@@ -191,7 +192,7 @@ class Daemon:
             own = labels.own_labels(self.core.identity.cluster_id, self.core.node_id)
             await leaving.until_no_containers(self.core.engine, own)
             await parts.proxy.remove()
-            await parts.data_delivery.clear()
-            await parts.agent.scratch.remove_all()
-            if parts.network is not None:
-                await parts.network.remove()
+            await parts.containers.data_delivery.clear()
+            await parts.containers.agent.scratch.remove_all()
+            if parts.network.container_network is not None:
+                await parts.network.container_network.remove()

@@ -19,7 +19,6 @@ from consensus.model.node import NodeFacts
 from hivemind.config import DaemonConfig
 from hivemind.node import engine_memory
 from hivemind.node.engine_memory import EngineMemory
-from hivemind.peer.errors import IdentityBroken, IdentityMissing
 from hivemind.peer.identity import Identity
 from runtime import labels
 from runtime.engine.base import Engine, EngineInfo
@@ -28,6 +27,7 @@ from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError, EngineUnavailable
 from runtime.engine.reserve import Reserve, ReserveSettings
 from runtime.engine.select import EngineKind, EngineName, open_engine, select_engine
+from runtime.peers.errors import IdentityBroken, IdentityMissing
 
 log = structlog.get_logger()
 

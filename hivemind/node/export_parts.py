@@ -15,10 +15,10 @@ from hivemind.exports.log_export import LogExport
 from hivemind.exports.metrics_port import MetricsPort
 from hivemind.exports.trace_export import TraceExport
 from hivemind.exports.tracer import RequestTracer
-from hivemind.node.core import PEER_FAILURES, NodeCore
+from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from hivemind.observability.logs import own_lines
-from runtime.gateway.client import LocalContainers
+from runtime.gateway.local import NodeContainers
 from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
 
@@ -50,7 +50,7 @@ class ExportParts:
         core: NodeCore,
         tracing: Tracing,
         render_metrics: Callable[[Collection[str]], bytes],
-        containers: LocalContainers,
+        containers: NodeContainers,
         secrets: SecretReader,
         urls: UserUrls,
         caught_up: Callable[[], Awaitable[None]],
@@ -80,13 +80,11 @@ class ExportParts:
             pace=FAST if config.preset == "local" else None,
         )
         self.on_nodes = Exports(
-            core.node_id,
+            core.nodes,
             [self._metrics, self._alerts],
             {"tracing": tracing.export, "logging": self._logs},
             senders.test,
             leader=lambda: core.raft.leader_id,
-            peers=core.channel,
-            peer_failures=PEER_FAILURES,
         )
 
     def list_parts(self) -> list[Part]:

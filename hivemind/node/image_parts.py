@@ -6,8 +6,7 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from hivemind.node.core import PEER_FAILURES, NodeCore
-from hivemind.peer.channel import PeerChannel
+from hivemind.node.core import NodeCore
 from runtime.builds.gateway import BuildGateway
 from runtime.builds.node import NodeBuilder
 from runtime.builds.server import BuildServer
@@ -17,9 +16,7 @@ from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker.step_cgroups import StepLimits
 from runtime.engine.registry_login import RegistryLogins
 from runtime.images.cleaner import ImageCleaner
-from runtime.images.gateway import ImageGateway
 from runtime.images.node import NodeImages
-from runtime.images.server import ImageServer
 from runtime.node.conditions import NodeConditions
 from runtime.registry.content import Content
 from runtime.registry.distribution import Distribution
@@ -33,7 +30,6 @@ from runtime.scanning.gateway import ScanGateway
 from runtime.scanning.node import NodeScans
 from runtime.scanning.packages import PackageLists
 from runtime.scanning.running import RunningScans
-from runtime.scanning.server import ScanServer
 from runtime.scanning.trivy import Trivy
 from runtime.supervision.supervisor import Part
 from runtime.tasks.image_pulls import ImagePulls
@@ -41,12 +37,13 @@ from runtime.tasks.lent_names import LentNames
 
 
 class ImageParts:
-    """
+    """The parts that handle images.
+
     Attributes:
         pulls: for containers, builds and pipelines of this node.
         registry: serves the images of the cluster to this node's engine; `distribution` answers other clients.
         upkeep: keeps enough copies of the cluster's images.
-        on_nodes, builds, scans: reach all nodes, for the API.
+        builds, scans: reach all nodes, for the API.
         step_limits: what a step of a build or a pipeline may use, by namespace.
     """
 
@@ -73,12 +70,10 @@ class ImageParts:
             free_cache=None if docker is None else docker.builds.free_cache,
         )
         self._content = Content(
-            node_id=node_id,
             folder=config.data_dir / "registry",
             machine=machine,
             proposer=core.proposer,
-            peers=core.channel,
-            peer_failures=PEER_FAILURES,
+            nodes=core.nodes,
         )
         self.distribution = Distribution(self._content)
         self.registry = Door(self.distribution, bind=config.bind, port=config.registry_port)
@@ -101,15 +96,12 @@ class ImageParts:
             self.step_limits,
         )
         self.builds = BuildGateway(
-            node_id=node_id,
             local=self.builder,
             blobs=self._content.blobs,
             state=lambda: machine.state,
-            peers=core.channel,
-            peer_failures=PEER_FAILURES,
+            nodes=core.nodes,
         )
-        self._here = NodeImages(engine, self.pulls, self.cleaner, partial(plain_name, self.registry.address))
-        self.on_nodes = ImageGateway(node_id=node_id, local=self._here, peers=core.channel, peer_failures=PEER_FAILURES)
+        self.local = NodeImages(engine, self.pulls, self.cleaner, partial(plain_name, self.registry.address))
         trivy = Trivy(None if config.trivy == "off" else config.trivy, config.data_dir / "trivy")
         vulnerabilities = VulnerabilityDatabase(trivy, config.trivy_db_repository, now_s=time.time)
         self._scans = NodeScans(
@@ -122,18 +114,10 @@ class ImageParts:
             node_id=node_id,
             now_s=time.time,
         )
-        self._watch = machine.watch
         self._running_scans = RunningScans(self._scans, vulnerabilities, machine, node_id=node_id, caught_up=caught_up)
-        self.scans = ScanGateway(
-            node_id=node_id, local=self._scans, machine=machine, peers=core.channel, peer_failures=PEER_FAILURES
-        )
-
-    def serve(self, channel: PeerChannel) -> None:
-        """Answer other nodes."""
-        ImageServer(self._here).serve(channel)
-        BuildServer(self.builder, peer_failures=PEER_FAILURES).serve(channel)
-        ContentServer(self._content, peer_failures=PEER_FAILURES).serve(channel)
-        ScanServer(self._scans, self._watch, peer_failures=PEER_FAILURES).serve(channel)
+        self.scans = ScanGateway(core.nodes, self._scans, machine)
+        for server in (self.local, BuildServer(self.builder), ContentServer(self._content)):
+            server.serve(core.nodes)
 
     def list_parts(self) -> list[Part]:
         return [

@@ -10,14 +10,13 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.names import key_for
 from consensus.namespaces import homes
-from hivemind.node.core import PEER_FAILURES, NodeCore
+from hivemind.node.core import NodeCore
 from hivemind.node.image_parts import ImageParts
 from hivemind.node.secret_reader import SecretReader
 from runtime.data_mounts.memory_folder import folder_of_node
 from runtime.engine.docker.engine import DockerEngine
 from runtime.node.conditions import NodeConditions
-from runtime.pipelines.gateway import PipelineGateway
-from runtime.pipelines.logs import RunLogs
+from runtime.pipelines.logs import READ_LOG, RunLogs
 from runtime.pipelines.notifier import Notifier
 from runtime.pipelines.poller import PipelinePoller
 from runtime.pipelines.poster import Poster
@@ -28,8 +27,6 @@ from runtime.user_urls import UserUrls
 
 
 class PipelineParts:
-    """`logs` reads the logs of runs on all nodes, for the API."""
-
     def __init__(
         self,
         core: NodeCore,
@@ -40,9 +37,7 @@ class PipelineParts:
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         machine, run_logs = core.machine, RunLogs(core.config.data_dir / "pipeline-logs")
-        self.logs = PipelineGateway(
-            node_id=core.node_id, logs=run_logs, peers=core.channel, peer_failures=PEER_FAILURES
-        )
+        core.nodes.serve(READ_LOG, lambda request: run_logs.read(request.run_id, request.offset))
         tools = _tools(core, images, run_logs, conditions, secrets, urls)
         notifier = Notifier(
             machine, Poster(urls), node_id=core.node_id, secret=secrets.value, logs=run_logs, report=tools.report

@@ -9,15 +9,14 @@ import trio
 from consensus.machine import Machine
 from consensus.model.namespace import split
 from hivemind.node.certificate_parts import CertificateParts
-from hivemind.node.core import PEER_FAILURES, NodeCore
+from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from runtime.data_mounts.memory_folder import folder_of_node
 from runtime.network.dial import Dialer
 from runtime.network.nft.compiler import local_overlay
 from runtime.node.conditions import NodeConditions
-from runtime.proxy.access_log import AccessLog
+from runtime.proxy.access_log import READ_REQUESTS, AccessLog
 from runtime.proxy.driver import ProxyDriver
-from runtime.proxy.gateway import RequestGateway
 from runtime.supervision.supervisor import Part
 
 
@@ -42,7 +41,7 @@ class ProxyParts:
         self._driver = ProxyDriver(
             node_id=node_id,
             machine=machine,
-            dialer=Dialer(node_id, core.channel, peer_failures=PEER_FAILURES),
+            dialer=Dialer(node_id, core.channel),
             folder=folder_of_node(core.identity.cluster_id, f"proxy-{node_id}"),
             requests=requests,
             bind=config.bind,
@@ -57,10 +56,7 @@ class ProxyParts:
         )
 
         self._log = AccessLog(requests)
-        self.requests = RequestGateway(
-            node_id=node_id, local=self._log, peers=core.channel, peer_failures=PEER_FAILURES
-        )
-        """The access logs of all nodes."""
+        core.nodes.serve(READ_REQUESTS, lambda query: trio.to_thread.run_sync(self._log.read, query))
         self.figures = self._driver.figures
         """Of the requests to apps."""
 

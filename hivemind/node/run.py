@@ -27,11 +27,11 @@ from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import StartAsLearner
 from hivemind.lifecycle.obtain import obtain_identity
 from hivemind.node import engine_memory, facts, heap, signals
+from hivemind.node.assembly import make_core
 from hivemind.node.daemon import Daemon
 from hivemind.node.data_dir import refuse_foreign_files
 from hivemind.node.engine import EngineInUse, NodeEngine, find_engine
 from hivemind.node.lockfile import AlreadyRunning, locked
-from hivemind.node.parts import make_core
 from hivemind.observability import logs
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.own_address import LOOPBACK, await_network

@@ -9,7 +9,7 @@ import trio
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Ping
 from hivemind.orchestrator.observer import Observer
-from hivemind.peer.errors import PeerError
+from runtime.peers.errors import PeerError
 
 
 class Pinger:

@@ -11,7 +11,7 @@ messages that reconnects by itself. A stream carries bytes both ways.
 - `services`: the handlers that this node has registered.
 - `lost_machines`: ends streams to machines without power.
 - `outbox`: a bounded queue of frames for one connection.
-- `config`, `errors`, `metrics`: settings, error tree and counters.
+- `config`, `metrics`: settings and counters. The errors are in runtime/peers/errors.py.
 
 **The protocol**
 
@@ -31,7 +31,12 @@ messages that reconnects by itself. A stream carries bytes both ways.
 
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.config import PeerConfig
-from hivemind.peer.errors import (
+from hivemind.peer.identity import Identity
+from hivemind.peer.join import request_join
+from hivemind.peer.metrics import PeerMetrics
+from hivemind.peer.services import LinkReceiver
+from hivemind.peer.stream import PeerStream
+from runtime.peers.errors import (
     FrameTooLarge,
     PeerError,
     PeerIncompatible,
@@ -40,11 +45,6 @@ from hivemind.peer.errors import (
     PeerUnreachable,
     PeerUntrusted,
 )
-from hivemind.peer.identity import Identity
-from hivemind.peer.join import request_join
-from hivemind.peer.metrics import PeerMetrics
-from hivemind.peer.services import LinkReceiver
-from hivemind.peer.stream import PeerStream
 
 __all__ = [
     "FrameTooLarge",

@@ -17,8 +17,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
-from hivemind.peer.errors import CertificateInvalid
 from hivemind.peer.names import CertificateName, is_node_id, node_uri
+from runtime.peers.errors import CertificateInvalid
 
 CERTIFICATE_LIFETIME_S = 90 * 86_400
 CA_LIFETIME_S = 20 * 365 * 86_400

@@ -9,15 +9,16 @@ import trio
 from hivemind.peer.client import Dialler
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.errors import PeerError, PeerRefusal, PeerUnreachable
 from hivemind.peer.messages import Answer, Cancel, Failure, Message, Ping, Pong, Refused, Request
 from hivemind.peer.outbox import Outbox
+from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
 
 
 class OutgoingCall:
     """A call. `settled` is set once it has a result or an error."""
 
-    def __init__(self, service: str, request: Any) -> None:
+    def __init__(self, service: str, request: Any, index: int = 0) -> None:
+        self.index = index
         self.service = service
         self.request = request
         self.sent = False
@@ -69,7 +70,7 @@ class CallConnection:
     async def _call(self, connection: Connection, call: OutgoingCall) -> Any:
         self._last_id += 1
         call_id = self._last_id
-        frame = connection.encode(Request(call_id, call.service, call.request))
+        frame = connection.encode(Request(call_id, call.service, call.request, call.index))
         self._pending[call_id] = call
         try:
             await self._outbox.put(frame)

@@ -14,7 +14,6 @@ from hivemind.peer.calls import CallPool, OutgoingCall
 from hivemind.peer.client import Dialler, Resolver
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import ConnectionLost
-from hivemind.peer.errors import PeerRefusal, PeerTimeout, PeerUnreachable
 from hivemind.peer.identity import Identity
 from hivemind.peer.links import Links
 from hivemind.peer.lost_machines import LostMachines
@@ -25,6 +24,7 @@ from hivemind.peer.server import PeerServer
 from hivemind.peer.services import CallHandler, LinkReceiver, Services, StreamHandler, unknown_service
 from hivemind.peer.stream import PeerStream, memory_duplex_pair, serve_to_end
 from hivemind.peer.trust import Trust
+from runtime.peers.errors import PeerRefusal, PeerTimeout, PeerUnreachable
 
 log = structlog.get_logger()
 
@@ -120,6 +120,10 @@ class PeerChannel:
         """
         self._services.why_removed = why_removed
 
+    def follow_callers(self, wait_for_index: Callable[[int], Awaitable[None]]) -> None:
+        """Await `wait_for_index` before the handler of each call or stream that carries its caller's log index."""
+        self._services.wait_for_index = wait_for_index
+
     def listen(self, receiver: LinkReceiver) -> None:
         """Pass the events and messages of links to the receiver. Call this before `run`."""
         self._services.receiver = receiver
@@ -138,8 +142,8 @@ class PeerChannel:
         """Send on the link without blocking. False if the link is down or its queue is full."""
         return self._links.send(node_id, body)
 
-    async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float) -> Any:
-        """Call a service at another node, or at this one.
+    async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float, index: int = 0) -> Any:
+        """Call a service at another node, or at this one. Another node first waits for the log index `index`.
 
         Raises:
             PeerUnreachable: no connection, or it was lost. If `ambiguous`, the call may have been handled.
@@ -148,7 +152,7 @@ class PeerChannel:
             FrameTooLarge: the body is over the frame limit.
         """
         self._counters.calls += 1
-        call = OutgoingCall(service, body)
+        call = OutgoingCall(service, body, index)
         with trio.move_on_after(timeout_s):
             if node_id == self.node_id:
                 call.sent = True
@@ -157,7 +161,9 @@ class PeerChannel:
         raise PeerTimeout(node_id, service, timeout_s, ambiguous=call.sent)
 
     @asynccontextmanager
-    async def open_stream(self, node_id: str, service: str, request: Any) -> AsyncIterator[PeerStream]:
+    async def open_stream(
+        self, node_id: str, service: str, request: Any, *, index: int = 0
+    ) -> AsyncIterator[PeerStream]:
         """Open a stream to a service at another node, or at this one. It is closed at the end of the block.
 
         Raises:
@@ -176,7 +182,7 @@ class PeerChannel:
         try:
             async with PeerStream(node_id, connection, chunk_bytes=self._config.stream_chunk_bytes) as stream:
                 try:
-                    await connection.send(Request(0, service, request))
+                    await connection.send(Request(0, service, request, index))
                 except ConnectionLost as error:
                     raise PeerUnreachable(node_id, str(error)) from error
                 with self._lost.watched(connection.stream.transport_stream):

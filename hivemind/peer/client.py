@@ -11,7 +11,6 @@ import trio
 
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.errors import CertificateInvalid, PeerRefusal, PeerTimeout, PeerUnreachable, PeerUntrusted
 from hivemind.peer.hello import check_welcome, refusal_error
 from hivemind.peer.identity import Identity
 from hivemind.peer.messages import REMOVED, Answer, Failure, Hello, Kind, Refused, Request, Welcome
@@ -21,6 +20,7 @@ from hivemind.peer.removal_notices import RemovalNotices
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, tune
 from hivemind.peer.tls_stream import TlsStream
 from hivemind.peer.trust import Trust
+from runtime.peers.errors import CertificateInvalid, PeerRefusal, PeerTimeout, PeerUnreachable, PeerUntrusted
 
 log = structlog.get_logger()
 

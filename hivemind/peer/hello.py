@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import msgspec
 
-from hivemind.peer.errors import (
+from hivemind.peer.messages import Hello, Refused, Welcome
+from hivemind.peer.names import CertificateName
+from runtime.peers.errors import (
     PeerIncompatible,
     PeerRefusal,
     PeerUnreachable,
     PeerUntrusted,
 )
-from hivemind.peer.messages import Hello, Refused, Welcome
-from hivemind.peer.names import CertificateName
 
 MIN_VERSION = 1
 MAX_VERSION = 1

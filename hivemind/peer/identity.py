@@ -15,8 +15,8 @@ from cryptography import x509
 
 from consensus import durable
 from hivemind.peer.ca import load_certificate, load_key
-from hivemind.peer.errors import CertificateInvalid, IdentityBroken, IdentityMissing
 from hivemind.peer.names import CertificateName, certificate_name
+from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing
 
 FOLDER = "identity"
 FILE = "identity.json"

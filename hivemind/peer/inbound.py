@@ -7,12 +7,12 @@ import trio
 
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.errors import FrameTooLarge, PeerRefusal
 from hivemind.peer.messages import REMOVED, Answer, Cancel, Failure, LinkMessage, Message, Ping, Pong, Refused, Request
 from hivemind.peer.metrics import Counters
 from hivemind.peer.outbox import Outbox
 from hivemind.peer.services import LinkReceiver, Services
 from hivemind.peer.stream import PeerStream, serve_to_end
+from runtime.peers.errors import FrameTooLarge, PeerRefusal
 
 log = structlog.get_logger()
 
@@ -100,7 +100,7 @@ class InboundCalls:
         if (reason := self._services.why_removed(self._peer)) is not None:
             return self._connection.encode(Failure(request.id, REMOVED, reason))
         try:
-            body = await self._services.call(self._peer, request.service, request.body)
+            body = await self._services.call(self._peer, request.service, request.body, request.index)
             return self._connection.encode(Answer(request.id, body))
         except PeerRefusal as refusal:
             return self._connection.encode(Failure(request.id, refusal.code, refusal.message))
@@ -186,7 +186,7 @@ async def serve_stream(connection: Connection, peer: str, services: Services, co
     async with PeerStream(peer, connection, chunk_bytes=config.stream_chunk_bytes) as stream:
         refusal: PeerRefusal | None = None
         try:
-            await services.stream(peer, request.service, request.body, stream)
+            await services.stream(peer, request.service, request.body, stream, request.index)
         except PeerRefusal as error:
             refusal = error
         await serve_to_end(stream, refusal, linger_s=config.stream_linger_s)

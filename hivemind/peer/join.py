@@ -16,14 +16,6 @@ from hivemind.peer.ca import check_issued_by, fingerprint, load_certificate
 from hivemind.peer.client import connect_tcp
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.errors import (
-    CertificateInvalid,
-    PeerIncompatible,
-    PeerRefusal,
-    PeerTimeout,
-    PeerUnreachable,
-    PeerUntrusted,
-)
 from hivemind.peer.hello import MAX_VERSION, MIN_VERSION, refusal_error
 from hivemind.peer.messages import MET, Answer, Failure, Hello, Refused, Request, Welcome
 from hivemind.peer.metrics import Counters
@@ -32,6 +24,14 @@ from hivemind.peer.tls import TlsFailed, TlsRefused, handshake
 from hivemind.peer.tls_stream import HTTP, TlsStream
 from hivemind.peer.token import JoinToken
 from hivemind.peer.vouch import NONCE_BYTES, UNFOUNDED, Vouch, VouchAnswer, is_proof
+from runtime.peers.errors import (
+    CertificateInvalid,
+    PeerIncompatible,
+    PeerRefusal,
+    PeerTimeout,
+    PeerUnreachable,
+    PeerUntrusted,
+)
 
 
 class Met(Struct, frozen=True):

@@ -11,11 +11,11 @@ import trio
 from hivemind.peer.client import Dialler
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.errors import PeerError
 from hivemind.peer.messages import LinkMessage, Ping, Pong, Refused
 from hivemind.peer.metrics import Counters
 from hivemind.peer.outbox import Outbox
 from hivemind.peer.services import Services
+from runtime.peers.errors import PeerError
 
 log = structlog.get_logger()
 

@@ -9,8 +9,8 @@ from typing import Any, Literal
 
 import msgspec
 
-from hivemind.peer.errors import FrameTooLarge
 from hivemind.peer.frames import LENGTH_BYTES, FrameError, pack_frame
+from runtime.peers.errors import FrameTooLarge
 
 Kind = Literal["rpc", "link", "stream", "join"]
 
@@ -53,11 +53,15 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A call; or, with id 0, the first message on a stream."""
+    """A call; or, with id 0, the first message on a stream.
+
+    `index` is the log index that the receiver should have applied before it handles the request.
+    """
 
     id: int
     service: str
     body: Any
+    index: int = 0
 
 
 class Answer(msgspec.Struct, frozen=True, array_like=True, tag=4):

@@ -8,7 +8,7 @@ import msgspec
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 
-from hivemind.peer.errors import CertificateInvalid
+from runtime.peers.errors import CertificateInvalid
 
 _NODE_ID = re.compile(r"[a-z0-9][a-z0-9.-]{0,62}")
 

@@ -10,7 +10,6 @@ import trio
 from hivemind.peer.admission import Admission, LogBudget
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.errors import CertificateInvalid, PeerRefusal
 from hivemind.peer.hello import answer_hello
 from hivemind.peer.inbound import InboundCalls, InboundLinks, serve_stream
 from hivemind.peer.lost_machines import LostMachines
@@ -21,6 +20,7 @@ from hivemind.peer.services import Services, guarded
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, linger, tune
 from hivemind.peer.tls_stream import TlsStream
 from hivemind.peer.trust import Trust
+from runtime.peers.errors import CertificateInvalid, PeerRefusal
 
 log = structlog.get_logger()
 

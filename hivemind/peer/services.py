@@ -7,8 +7,8 @@ from typing import Any, Protocol
 
 import structlog
 
-from hivemind.peer.errors import PeerRefusal, PeerUnreachable
 from hivemind.peer.stream import PeerStream
+from runtime.peers.errors import PeerRefusal, PeerUnreachable
 
 log = structlog.get_logger()
 
@@ -33,6 +33,7 @@ class Services:
         self.join: CallHandler | None = None
         self.vouch: CallHandler | None = None
         self.receiver: LinkReceiver | None = None
+        self.wait_for_index: Callable[[int], Awaitable[None]] | None = None
         self.contact: Callable[[str], None] = lambda node_id: None
         self.why_removed: Callable[[str], str | None] = lambda node_id: None
 
@@ -49,18 +50,23 @@ class Services:
     def has_stream(self, service: str) -> bool:
         return service in self._streams
 
+    async def _catch_up(self, index: int) -> None:
+        if index and self.wait_for_index is not None:
+            await self.wait_for_index(index)
+
     def for_strangers(self, service: str) -> CallHandler | None:
         """The handler of a request that needs no certificate."""
         return {"join": self.join, "vouch": self.vouch}.get(service)
 
-    async def call(self, peer: str, service: str, body: Any) -> Any:
+    async def call(self, peer: str, service: str, body: Any, index: int = 0) -> Any:
         """Run a handler. Raises PeerRefusal; a bug in the handler is logged and has the code `internal`."""
         handler = self._calls.get(service)
         if handler is None:
             raise unknown_service(service)
+        await self._catch_up(index)
         return await guarded(handler, peer, service, body)
 
-    async def stream(self, peer: str, service: str, request: Any, stream: PeerStream) -> None:
+    async def stream(self, peer: str, service: str, request: Any, stream: PeerStream, index: int = 0) -> None:
         """Run a stream handler. Raises PeerRefusal as :meth:`call` does.
 
         A PeerUnreachable about `peer` is no bug in the handler: the peer has left the stream.
@@ -68,6 +74,7 @@ class Services:
         handler = self._streams.get(service)
         if handler is None:
             raise unknown_service(service)
+        await self._catch_up(index)
         try:
             await handler(peer, request, stream)
         except PeerRefusal:

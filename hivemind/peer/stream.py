@@ -8,9 +8,9 @@ from typing import Protocol
 import trio
 
 from hivemind.peer.connection import LEFT_LOOK_S, ConnectionLost
-from hivemind.peer.errors import PeerRefusal, PeerUnreachable
 from hivemind.peer.messages import Data, Eof, Message, Refused
 from runtime.network.bulk import Bytes, Steps
+from runtime.peers.errors import PeerRefusal, PeerUnreachable
 
 
 class Duplex(Protocol):

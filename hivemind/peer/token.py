@@ -12,7 +12,7 @@ import re
 
 import msgspec
 
-from hivemind.peer.errors import TokenInvalid
+from runtime.peers.errors import TokenInvalid
 
 PREFIX = "hm1"
 _FINGERPRINT = re.compile(r"[a-z2-7]{52}")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from hivemind.peer.errors import PeerUntrusted
 from hivemind.peer.hello import LocalNode
 from hivemind.peer.identity import Identity
+from runtime.peers.errors import PeerUntrusted
 
 
 class Trust:

@@ -21,8 +21,8 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from hivemind.peer.errors import PeerRefusal
 from hivemind.peer.token import JoinToken
+from runtime.peers.errors import PeerRefusal
 
 NONCE_BYTES = 32
 UNFOUNDED = "unfounded"

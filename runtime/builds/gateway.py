@@ -16,8 +16,10 @@ from runtime.builds.base_images import base_images, find_obstacle
 from runtime.builds.node import NodeBuilder
 from runtime.builds.places import place
 from runtime.builds.staging import staged
-from runtime.peers.channel import PeerCalls, PeerFailures, PeerStream
+from runtime.peers.channel import PeerStream
+from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader
+from runtime.peers.nodes import Nodes
 from runtime.peers.pieces import send_pieces
 from runtime.registry.blobs import Blobs
 
@@ -27,24 +29,21 @@ _EVENTS = 256
 
 
 class BuildGateway:
-    """Implements `api.image_gateway.ImageBuilder`."""
+    """Chooses the node of a build, and passes its context and events."""
 
     def __init__(
         self,
         *,
-        node_id: str,
         local: NodeBuilder,
         blobs: Blobs,
         state: Callable[[], State],
-        peers: PeerCalls,
-        peer_failures: PeerFailures,
+        nodes: Nodes,
     ) -> None:
-        self._node_id = node_id
+        self._node_id = nodes.node_id
         self._local = local
         self._blobs = blobs
         self._state = state
-        self._peers = peers
-        self._peer_failures = peer_failures
+        self._nodes = nodes
 
     @asynccontextmanager
     async def build(
@@ -81,31 +80,30 @@ class BuildGateway:
         context: AsyncIterator[bytes],
         send: trio.MemorySendChannel[BuildEvent],
     ) -> None:
-        opened = self._peers.open_stream(node_id, BUILD_SERVICE, msgspec.to_builtins(request))
+        opened = self._nodes.open_stream(node_id, BUILD_SERVICE, request)
         try:
             async with opened as stream, trio.open_nursery() as nursery:
                 nursery.start_soon(self._send_context, stream, context)
                 problem = await self._relay(FrameReader(stream), send)
                 nursery.cancel_scope.cancel()
-        except self._peer_failures as error:
+        except PeerError as error:
             problem = str(error)
         if problem:
             await send.send(BuildEvent(error=f"the build on node {node_id} broke off: {problem}"))
 
     async def _send_context(self, stream: PeerStream, context: AsyncIterator[bytes]) -> None:
         # If the node closes the stream, its last event says why.
-        with suppress(*self._peer_failures):
+        with suppress(PeerError):
             await send_pieces(stream, context)
 
     async def _relay(self, frames: FrameReader, send: trio.MemorySendChannel[BuildEvent]) -> str:
         """Pass on the events of another node. Returns why they broke off; "" after the last one."""
-        broken: PeerFailures = (*self._peer_failures, FrameError, msgspec.MsgspecError)
         try:
             while (data := await frames.next()) is not None:
                 event = msgspec.msgpack.decode(data, type=BuildEvent)
                 await send.send(event)
                 if event.ended:
                     return ""
-        except broken as error:
+        except (PeerError, FrameError, msgspec.MsgspecError) as error:
             return str(error)
         return "the node closed the connection"

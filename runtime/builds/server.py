@@ -12,17 +12,17 @@ import trio
 from consensus.model.image_build import BuildEvent, BuildRequest
 from runtime.builds.gateway import BUILD_SERVICE
 from runtime.builds.node import NodeBuilder
-from runtime.peers.channel import PeerFailures, PeerServices, PeerStream
+from runtime.peers.channel import PeerStream, PeerStreams
+from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameReader, send_frame
 from runtime.peers.pieces import next_piece
 
 
 class BuildServer:
-    def __init__(self, local: NodeBuilder, *, peer_failures: PeerFailures) -> None:
+    def __init__(self, local: NodeBuilder) -> None:
         self._local = local
-        self._peer_failures = peer_failures
 
-    def serve(self, services: PeerServices) -> None:
+    def serve(self, services: PeerStreams) -> None:
         services.serve_stream(BUILD_SERVICE, self._build)
 
     async def _build(self, peer: str, body: Any, stream: PeerStream) -> None:
@@ -35,12 +35,12 @@ class BuildServer:
             async def emit(event: BuildEvent) -> None:
                 try:
                     await send_frame(stream, event)
-                except self._peer_failures:
+                except PeerError:
                     nursery.cancel_scope.cancel()
 
             async def watch() -> None:
                 await context.ended.wait()
-                with suppress(*self._peer_failures):
+                with suppress(PeerError):
                     while await stream.receive():
                         continue
                 nursery.cancel_scope.cancel()

@@ -1,7 +1,7 @@
 """Runs commands in containers of other nodes, and connects to their ports, as an `ExecStream` over the peer channel.
 
-The client sends frames of `_Input`. The container's node sends frames of `Answer`: first an empty one or an error, and
-then `_Output`, the last of which has the exit code.
+The client sends frames of `_Input`. The container's node sends frames of `Response`: first an empty one or an error,
+and then `_Output`, the last of which has the exit code.
 """
 
 from __future__ import annotations
@@ -14,10 +14,12 @@ import msgspec
 import trio
 from msgspec import Struct, field
 
-from consensus.model.container_access import ExecStream, GatewayError, LogStreamName, NodeUnreachable
-from runtime.peers.answers import Answer, raise_gateway_error
-from runtime.peers.channel import PeerCalls, PeerFailures, PeerStream
+from consensus.model.container_access import ExecStream, GatewayError, LogStreamName
+from runtime.peers.channel import PeerStream
+from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
+from runtime.peers.nodes import Nodes
+from runtime.peers.responses import GATEWAY_ERRORS, Response
 
 EXEC_SERVICE = "container.exec"
 PORT_SERVICE = "container.port"
@@ -71,17 +73,15 @@ class LocalExec(Protocol):
 class RemoteExec:
     """The `ExecStream` of a container on another node. Its methods raise GatewayError."""
 
-    def __init__(self, node_id: str, stream: PeerStream, peer_failures: PeerFailures) -> None:
+    def __init__(self, node_id: str, stream: PeerStream) -> None:
         self._node_id = node_id
         self._stream = stream
         self._frames = FrameReader(stream)
-        self._peer_failures = peer_failures
         self._exit_code: int | None = None
 
     async def begin(self) -> None:
         """Return once the command has started."""
-        if await self._next() is None:
-            raise NodeUnreachable(f"node {self._node_id} closed the connection without an answer")
+        await GATEWAY_ERRORS.require(self._frames, self._node_id)
 
     async def send(self, data: bytes) -> None:
         await self._send_input(_Input(data=data))
@@ -94,10 +94,10 @@ class RemoteExec:
 
     async def receive(self) -> tuple[LogStreamName, bytes]:
         while True:
-            answer = await self._next()
-            if answer is None:
+            response = await GATEWAY_ERRORS.read(self._frames, self._node_id)
+            if response is None:
                 return "stdout", b""
-            output = msgspec.convert(answer.value, _Output)
+            output = msgspec.convert(response.value, _Output)
             if output.ended:
                 self._exit_code = output.exit_code
                 return "stdout", b""
@@ -108,34 +108,17 @@ class RemoteExec:
         return self._exit_code
 
     async def _send_input(self, message: _Input) -> None:
-        try:
+        with GATEWAY_ERRORS.translate(self._node_id):
             await send_frame(self._stream, message)
-        except self._peer_failures as error:
-            raise NodeUnreachable(f"node {self._node_id} does not answer: {error}") from error
-
-    async def _next(self) -> Answer | None:
-        try:
-            data = await self._frames.next()
-            if data is None:
-                return None
-            answer = msgspec.msgpack.decode(data, type=Answer)
-        except self._peer_failures as error:
-            raise NodeUnreachable(f"node {self._node_id} does not answer: {error}") from error
-        except (FrameError, msgspec.MsgspecError) as error:
-            raise GatewayError(f"invalid answer from node {self._node_id}: {error}") from error
-        raise_gateway_error(answer.error, answer.message)
-        return answer
 
 
 @asynccontextmanager
-async def exec_elsewhere(
-    peers: PeerCalls, node_id: str, request: ExecRequest | PortRequest, peer_failures: PeerFailures
-) -> AsyncIterator[RemoteExec]:
+async def exec_elsewhere(nodes: Nodes, node_id: str, request: ExecRequest | PortRequest) -> AsyncIterator[RemoteExec]:
     """Run a command, or connect to a port, on another node. Leaving the context also closes its streams there."""
     service = EXEC_SERVICE if isinstance(request, ExecRequest) else PORT_SERVICE
-    try:
-        async with peers.open_stream(node_id, service, msgspec.to_builtins(request)) as stream:
-            remote = RemoteExec(node_id, stream, peer_failures)
+    with GATEWAY_ERRORS.translate(node_id, decodes=False):
+        async with nodes.open_stream(node_id, service, request) as stream:
+            remote = RemoteExec(node_id, stream)
             await remote.begin()
             try:
                 yield remote
@@ -143,16 +126,13 @@ async def exec_elsewhere(
                 if service == EXEC_SERVICE:
                     # The command may never read the rest of its input.
                     stream.discard_unsent()
-    except peer_failures as error:
-        raise NodeUnreachable(f"node {node_id} does not answer: {error}") from error
 
 
 class ExecServer:
     """Runs commands and connects to ports for other nodes' gateways."""
 
-    def __init__(self, local: LocalExec, *, peer_failures: PeerFailures) -> None:
+    def __init__(self, local: LocalExec) -> None:
         self._local = local
-        self._peer_failures = peer_failures
 
     async def serve(self, peer: str, body: Any, stream: PeerStream) -> None:
         await self._serve(lambda: self._local.exec_stream(msgspec.convert(body, ExecRequest)), stream)
@@ -161,15 +141,15 @@ class ExecServer:
         await self._serve(lambda: self._local.port_stream(msgspec.convert(body, PortRequest)), stream)
 
     async def _serve(self, opened: Callable[[], AbstractAsyncContextManager[ExecStream]], stream: PeerStream) -> None:
-        with suppress(*self._peer_failures):
+        with suppress(PeerError):
             try:
                 async with opened() as command:
-                    await send_frame(stream, Answer())
+                    await send_frame(stream, Response())
                     await self._relay(command, stream)
             except msgspec.ValidationError as error:
-                await _send_error(stream, GatewayError(f"invalid request: {error}"))
+                await send_frame(stream, GATEWAY_ERRORS.encode(GatewayError(f"invalid request: {error}")))
             except GatewayError as error:
-                await _send_error(stream, error)
+                await send_frame(stream, GATEWAY_ERRORS.encode(error))
 
     async def _relay(self, command: ExecStream, stream: PeerStream) -> None:
         failure: Exception | None = None
@@ -179,7 +159,7 @@ class ExecServer:
             try:
                 await _send_output(command, stream)
             except Exception as error:
-                if not isinstance(error, (GatewayError, *self._peer_failures)):
+                if not isinstance(error, (GatewayError, PeerError)):
                     raise
                 failure = error
             nursery.cancel_scope.cancel()
@@ -188,7 +168,7 @@ class ExecServer:
 
     async def _receive_input(self, command: ExecStream, stream: PeerStream, scope: trio.CancelScope) -> None:
         frames = FrameReader(stream)
-        with suppress(FrameError, msgspec.MsgspecError, *self._peer_failures):
+        with suppress(FrameError, msgspec.MsgspecError, PeerError):
             while (data := await frames.next()) is not None:
                 message = msgspec.msgpack.decode(data, type=_Input)
                 # A command that has exited or closed its stdin accepts no input, but its output still matters.
@@ -209,8 +189,8 @@ async def _send_output(command: ExecStream, stream: PeerStream) -> None:
         name, data = await command.receive()
         if not data:
             break
-        await send_frame(stream, Answer(value=_Output(name, data)))
-    await send_frame(stream, Answer(value=_Output(ended=True, exit_code=await command.exit_code())))
+        await send_frame(stream, Response(value=_Output(name, data)))
+    await send_frame(stream, Response(value=_Output(ended=True, exit_code=await command.exit_code())))
     await stream.send_eof()
 
 
@@ -221,7 +201,3 @@ async def _apply_input(command: ExecStream, message: _Input) -> None:
         await command.send_eof()
     elif message.data:
         await command.send(message.data)
-
-
-async def _send_error(stream: PeerStream, error: GatewayError) -> None:
-    await send_frame(stream, Answer(error=error.code, message=str(error)))

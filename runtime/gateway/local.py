@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Protocol
 
 import trio
+from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.container_access import (
@@ -22,22 +23,54 @@ from consensus.model.container_access import (
     HealthReport,
     LogLine,
     LogLines,
+    LogSearch,
     LogStreamName,
 )
 from consensus.model.former_container import FormerContainer
 from consensus.model.node_vitals import NodeVitals
 from runtime.engine.base import ContainerState, CpuTime, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec, NoSuchFile
-from runtime.gateway.client import FormerRequest, LogRequest
 from runtime.gateway.exec import ExecRequest, PortRequest
 from runtime.gateway.files import FileRequest
 from runtime.gateway.ports import open_port
 from runtime.logs.kept_logs import KeptLogs
 from runtime.logs.read_ahead import read_ahead
 from runtime.logs.search import After, Matching
+from runtime.peers.nodes import NOTHING, Nodes, Service
 
 _PARALLEL_REQUESTS = 16
 """Requests for CPU times that the engine gets at once."""
+
+
+class LogRequest(Struct, frozen=True, kw_only=True):
+    """The last `tail` lines (None: all) between two times in Unix seconds; with `follow`, also new lines.
+
+    With `search`, only matching lines count. Nodes of older versions ignore it.
+    """
+
+    task_id: str
+    tail: int | None = None
+    since_s: float | None = None
+    until_s: float | None = None
+    follow: bool = False
+    search: LogSearch | None = None
+
+
+class FormerRequest(Struct, frozen=True, kw_only=True):
+    """Selects removed containers whose logs the node still has: those of an app or job, or the one with this id."""
+
+    namespace: str = ""
+    app: str = ""
+    container_id: str = ""
+
+
+STATS = Service("container.stats", str, ContainerStats)
+CPU_TIMES = Service("container.cpu", list[str], dict[str, CpuTime])
+"""By task id; tasks that do not run on the node are left out."""
+HEALTH = Service("container.health", str, HealthReport)
+FORMER = Service("container.former", FormerRequest, list[FormerContainer])
+NODE_HISTORY = Service("node.history", NOTHING, list[NodeVitals])
+"""The node's samples of the last minutes, oldest first."""
 
 
 class TaskContainers(Protocol):
@@ -64,7 +97,7 @@ def _translated(task_id: str, path: str = "") -> Iterator[None]:
 
 
 class NodeContainers:
-    """Implements `LocalContainers` with the agent and the engine. All methods raise GatewayError."""
+    """This node's containers, by its agent and its engine. All methods raise GatewayError."""
 
     def __init__(
         self,
@@ -77,6 +110,13 @@ class NodeContainers:
         self._kept_logs = kept_logs
         self._engine = engine
         self._history = history
+
+    def serve(self, nodes: Nodes) -> None:
+        nodes.serve(STATS, self.stats)
+        nodes.serve(CPU_TIMES, self.cpu_times)
+        nodes.serve(HEALTH, self.health)
+        nodes.serve(FORMER, self.former)
+        nodes.serve(NODE_HISTORY, self._read_history)
 
     def _engine_id(self, task_id: str) -> str:
         container = self._tasks.container(task_id)
@@ -103,13 +143,13 @@ class NodeContainers:
                 nursery.start_soon(ask, task_id)
         return times
 
-    def health(self, task_id: str) -> HealthReport:
+    async def health(self, task_id: str) -> HealthReport:
         report = self._tasks.health(task_id)
         if report is None:
             raise ContainerGone(f"container {task_id} has not run on this node")
         return report
 
-    def history(self) -> list[NodeVitals]:
+    async def _read_history(self, request: None) -> list[NodeVitals]:
         return self._history()
 
     async def former(self, request: FormerRequest) -> list[FormerContainer]:

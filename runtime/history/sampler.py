@@ -27,6 +27,7 @@ from runtime.history.counters import UsageReader
 from runtime.history.host import read_host
 from runtime.history.series import NONE, Sample
 from runtime.history.store import SLOT_S, Owner, RequestSamples, UsageStore
+from runtime.peers.nodes import Service
 from runtime.proxy.figures import Requests, Totals
 
 log = structlog.get_logger()
@@ -50,6 +51,9 @@ class ReplicaUsage(Struct, frozen=True, kw_only=True):
 class _Reading(Struct, frozen=True):
     at_s: float
     used: ContainerUsage
+
+
+READ_USAGE = Service("usage.read", UsageQuery, list[UsageSeries], envelope="")
 
 
 class UsageSampler:

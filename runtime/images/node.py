@@ -1,9 +1,11 @@
-"""The images of this node, for users."""
+"""The images of this node, and the services by which users of any node list, pull and prune them."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+
+from msgspec import Struct
 
 from consensus.model.container_access import EngineTrouble
 from consensus.model.node_images import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
@@ -11,7 +13,28 @@ from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin, place_of
 from runtime.images.cleaner import ImageCleaner
+from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
+
+
+class PullRequest(Struct, frozen=True):
+    """Pull the image that the registry has now, with the logins of `namespace`."""
+
+    image: str
+    namespace: str
+
+
+class PruneRequest(Struct, frozen=True):
+    """Remove all images that nothing needs, whatever their age; with `foreign` also those of other programs."""
+
+    foreign: bool
+    dry_run: bool
+
+
+LIST = Service("image.list", NOTHING, list[NodeImage])
+PROGRESS = Service("image.progress", NOTHING, list[PullUnderWay])
+PULL = Service("image.pull", PullRequest, PulledImage, timeout_s=3600.0)
+PRUNE = Service("image.prune", PruneRequest, list[RemovedImage], timeout_s=600.0)
 
 
 @contextmanager
@@ -36,7 +59,13 @@ class NodeImages:
         self._plain = plain
         self._cleaner = cleaner
 
-    async def all(self) -> list[NodeImage]:
+    def serve(self, nodes: Nodes) -> None:
+        nodes.serve(LIST, self._list)
+        nodes.serve(PROGRESS, self._list_pulls)
+        nodes.serve(PULL, self._pull)
+        nodes.serve(PRUNE, self._prune)
+
+    async def _list(self, request: None) -> list[NodeImage]:
         with _translated():
             images = await self._cleaner.all()
         listed = []
@@ -56,28 +85,27 @@ class NodeImages:
             )
         return listed
 
-    def under_way(self) -> list[PullUnderWay]:
+    async def _list_pulls(self, request: None) -> list[PullUnderWay]:
         return [
             PullUnderWay(image, progress.status, progress.current_bytes, progress.total_bytes)
             for image, progress in self._pulls.under_way.items()
         ]
 
-    async def pull(self, image: str, namespace: str) -> PulledImage:
-        """Pull the image that the registry has now, with the logins of `namespace`."""
+    async def _pull(self, request: PullRequest) -> PulledImage:
+        wanted = ImageRequest(request.image, request.namespace, "always", by_user=True)
         with _translated():
-            found = await self._pulls.ensure(ImageRequest(image, namespace, "always", by_user=True), lambda _: None)
+            found = await self._pulls.ensure(wanted, lambda _: None)
         return PulledImage(found.image_id, found.digest, found.pulled)
 
-    async def prune(self, *, foreign: bool, dry_run: bool) -> list[RemovedImage]:
-        """Remove all images that nothing needs, whatever their age; with `foreign` also those of other programs."""
+    async def _prune(self, request: PruneRequest) -> list[RemovedImage]:
         with _translated():
             return await self._cleaner.remove(
                 unused_s=0.0,
                 want_bytes=0.0,
-                foreign=foreign,
+                foreign=request.foreign,
                 reason="a user asked for it",
                 recheck=True,
-                dry_run=dry_run,
+                dry_run=request.dry_run,
             )
 
     async def check_login(self, host: str, username: str, password: str) -> None:

@@ -19,7 +19,8 @@ from consensus.state import State
 from runtime.network.datagrams import Datagrams, SocketDatagrams, StreamDatagrams, exchange
 from runtime.network.pump import ByteStream, SocketBytes, pump
 from runtime.network.routes import Backend, backend_of
-from runtime.peers.channel import PeerCalls, PeerFailures, PeerStream
+from runtime.peers.channel import PeerStream, PeerStreams
+from runtime.peers.errors import PeerError
 
 SERVICE = "mesh"
 CONNECT_TIMEOUT_S = 2.0
@@ -30,9 +31,8 @@ class DialFailed(Exception):
     """The backend could not be reached; no data was sent to it."""
 
 
-def broken_errors(peer_failures: PeerFailures) -> tuple[type[Exception], ...]:
-    """The errors that a local or remote connection may raise while it is in use."""
-    return (trio.BrokenResourceError, trio.ClosedResourceError, OSError, *peer_failures)
+BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, OSError, PeerError)
+"""The errors that a local or remote connection may raise while it is in use."""
 
 
 @asynccontextmanager
@@ -61,11 +61,10 @@ async def dial_local_udp(backend: Backend) -> AsyncIterator[Datagrams]:
 class Dialer:
     """Dials backends on any node. `broken` are the errors that an open connection may raise."""
 
-    def __init__(self, node_id: str, peers: PeerCalls, *, peer_failures: PeerFailures) -> None:
+    def __init__(self, node_id: str, peers: PeerStreams) -> None:
         self.node_id = node_id
         self._peers = peers
-        self._peer_failures = peer_failures
-        self.broken = broken_errors(peer_failures)
+        self.broken = BROKEN
 
     def dial(self, backend: Backend) -> AbstractAsyncContextManager[ByteStream]:
         """Raises DialFailed when the context is entered."""
@@ -100,7 +99,7 @@ class Dialer:
                     raise DialFailed(f"{label}: no answer within {2 * CONNECT_TIMEOUT_S:g} s")
                 opened = True
                 yield upstream
-        except self._peer_failures as error:
+        except PeerError as error:
             if opened:
                 raise
             raise DialFailed(f"{label}: {error}") from error
@@ -135,18 +134,15 @@ class _PrefixedStream:
 class MeshServer:
     """The receiving end: connects mesh streams from peers to tasks of this node."""
 
-    def __init__(
-        self, node_id: str, machine: Machine, *, peer_failures: PeerFailures, idle_s: float, udp_idle_s: float
-    ) -> None:
+    def __init__(self, node_id: str, machine: Machine, *, idle_s: float, udp_idle_s: float) -> None:
         self._node_id = node_id
         self._udp_idle_s = udp_idle_s
         self._machine = machine
-        self._peer_failures = peer_failures
         self._idle_s = idle_s
 
     async def handle(self, peer: str, request: Any, stream: PeerStream) -> None:
-        """Serve one stream; registered with `PeerServices.serve_stream(SERVICE, …)`."""
-        broken = broken_errors(self._peer_failures)
+        """Serve one stream; registered with `PeerStreams.serve_stream(SERVICE, …)`."""
+        broken = BROKEN
         try:
             backend = self._requested_backend(request)
             if request.get("protocol") == "udp":
@@ -161,9 +157,9 @@ class MeshServer:
         except DialFailed as error:
             try:
                 await stream.send(_FAILED + str(error).encode())
-            except self._peer_failures:
+            except PeerError:
                 return
-        except self._peer_failures:
+        except PeerError:
             return
 
     def _requested_backend(self, request: Any) -> Backend:

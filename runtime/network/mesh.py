@@ -42,7 +42,7 @@ from runtime.network.route_table import RouteTable, affects_routes
 from runtime.network.routes import Route, shift_backend
 from runtime.network.tcp_port import Aim, Allows, TcpPort, listen_tcp
 from runtime.network.udp_port import UdpPort, bind_udp
-from runtime.peers.channel import PeerCalls, PeerFailures, PeerServices
+from runtime.peers.channel import PeerStreams
 from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
@@ -98,8 +98,7 @@ class Mesh:
         *,
         node_id: str,
         machine: Machine,
-        peers: PeerCalls,
-        peer_failures: PeerFailures,
+        peers: PeerStreams,
         rng: random.Random,
         config: MeshConfig | None = None,
         local_overlay: Callable[[State, str], LocalOverlay | None] = lambda state, node_id: None,
@@ -116,11 +115,10 @@ class Mesh:
         self._table = RouteTable()
         self._touched_apps: set[str] = set()
         self._node_id = node_id
-        self._dialer = Dialer(node_id, peers, peer_failures=peer_failures)
+        self._dialer = Dialer(node_id, peers)
         self._server = MeshServer(
             node_id,
             machine,
-            peer_failures=peer_failures,
             idle_s=self._config.idle_s,
             udp_idle_s=self._config.udp_idle_s,
         )
@@ -138,7 +136,7 @@ class Mesh:
         self.open_ports: set[Frontend] = set()
         self.proxied: dict[Frontend, int] = {}
 
-    def serve(self, services: PeerServices) -> None:
+    def serve(self, services: PeerStreams) -> None:
         """Accept mesh streams from other nodes."""
         services.serve_stream(SERVICE, self._server.handle)
 

@@ -27,23 +27,23 @@ class PeerStream(Protocol):
     async def aclose(self) -> None: ...
 
 
-class PeerServices(Protocol):
-    """Registers the services that this node offers to others.
-
-    A handler of `serve` gets the caller's node id and the body, and returns the answer. A handler of `serve_stream`
-    gets the caller's node id, the request and the stream.
-    """
-
-    def serve(self, service: str, handler: Callable[[str, Any], Awaitable[Any]]) -> None: ...
-    def serve_stream(self, service: str, handler: Callable[[str, Any, Any], Awaitable[None]]) -> None: ...
+StreamHandler = Callable[[str, Any, Any], Awaitable[None]]
+"""Serves a stream, given the caller's node id, the request and the PeerStream."""
 
 
-class PeerCalls(Protocol):
-    """Calls the services of other nodes. Raises the channel's own errors; see `PeerFailures`."""
+class PeerStreams(Protocol):
+    """Opens and serves streams. Raises PeerError."""
 
-    async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float) -> Any: ...
+    def serve_stream(self, service: str, handler: StreamHandler) -> None: ...
     def open_stream(self, node_id: str, service: str, request: Any) -> AbstractAsyncContextManager[Any]: ...
 
 
-PeerFailures = tuple[type[Exception], ...]
-"""The base classes of the channel's errors; `(PeerError,)` for `hivemind.peer`."""
+class PeerChannel(Protocol):
+    """Calls and streams. The other node first waits until it has applied the log up to `index`. Raises PeerError."""
+
+    def serve(self, service: str, handler: Callable[[str, Any], Awaitable[Any]]) -> None: ...
+    def serve_stream(self, service: str, handler: StreamHandler) -> None: ...
+    async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float, index: int = 0) -> Any: ...
+    def open_stream(
+        self, node_id: str, service: str, request: Any, *, index: int = 0
+    ) -> AbstractAsyncContextManager[Any]: ...

@@ -16,5 +16,4 @@ logs        keeps the logs of the runs on this node's disk
 notifier    tells other servers when runs begin and end
 notice      pure: these requests
 poster      sends them
-gateway     the logs of runs on any node; also answers other nodes
 """

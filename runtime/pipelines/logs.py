@@ -7,13 +7,23 @@ from collections.abc import Collection
 from pathlib import Path
 
 import trio
+from msgspec import Struct
 
 from consensus.model.pipeline_run import LogPart
+from runtime.peers.nodes import Service
 
 MOST_BYTES = 16 * 1024 * 1024
 PART_BYTES = 256 * 1024
 _LONGEST_LINE = 16 * 1024
 _CUT = "the log is longer than 16 MiB; the rest is not kept"
+
+
+class LogRequest(Struct, frozen=True):
+    run_id: str
+    offset: int
+
+
+READ_LOG = Service("pipeline.log", LogRequest, LogPart, envelope="")
 
 
 class RunLogs:

@@ -14,6 +14,6 @@ driver     keeps HAProxy in step with the State
 ports      where it listens, and whether that is free
 haproxy    the process: starts, reloads and commands it
 figures    how many requests each app got
-access_log the requests themselves; `gateway`: those of all nodes
+access_log the requests themselves
 relays     connections to the API, and to replicas on other nodes where no overlay connects them
 """

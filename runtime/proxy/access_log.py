@@ -13,6 +13,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.handled_request import HandledRequest, RequestQuery
+from runtime.peers.nodes import Service
 
 log = structlog.get_logger()
 
@@ -40,6 +41,9 @@ class _Line(Struct):
     protocol: str
     end: str
     agent: str
+
+
+READ_REQUESTS = Service("requests.read", RequestQuery, list[HandledRequest], envelope="")
 
 
 class AccessLog:

@@ -8,7 +8,6 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-import msgspec
 import structlog
 import trio
 from msgspec import Struct
@@ -23,8 +22,7 @@ from consensus.model.origin import Origin
 from consensus.model.setting import section_of
 from consensus.outcomes import Refusal
 from consensus.proposer import UserProposer
-from runtime.peers.answers import Answer, raise_gateway_error
-from runtime.peers.channel import PeerCalls, PeerFailures
+from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.registry.blobs import DIGEST, BlobError, Blobs
 from runtime.registry.collection import COPIES, in_order, is_ready, repository_of, sources_for
 from runtime.registry.holders import BlobHolders
@@ -34,7 +32,6 @@ from runtime.registry.reading import BlobUnavailable, LocalFile, OpenBlob, Remot
 
 log = structlog.get_logger()
 
-HOLD_SERVICE = "registry.hold"
 HOLD_TIMEOUT_S = 3600.0
 PARALLEL_FETCHES = 3
 MOST_SIZES = 10_000
@@ -49,6 +46,9 @@ class HoldRequest(Struct, frozen=True):
 
     digests: list[str]
     source: str
+
+
+HOLD = Service("registry.hold", HoldRequest, NOTHING, HOLD_TIMEOUT_S)
 
 
 class ImageRefused(Exception):
@@ -84,20 +84,18 @@ class Content:
     def __init__(
         self,
         *,
-        node_id: str,
         folder: Path,
         machine: Machine,
         proposer: UserProposer,
-        peers: PeerCalls,
-        peer_failures: PeerFailures,
+        nodes: Nodes,
         now_s: Callable[[], float] = time.time,
     ) -> None:
         self.blobs = Blobs(folder, lambda: section_of(machine.state.settings, ImageSettings).min_free)
-        self._node_id = node_id
+        self._node_id = nodes.node_id
         self._machine = machine
         self._proposer = proposer
-        self._peers = peers
-        self._peer_failures = peer_failures
+        self._nodes = nodes
+        nodes.serve(HOLD, lambda request: self.hold(request.digests, request.source))
         self._now_s = now_s
         self._allowed: dict[tuple[str, str], _Allowed] = {}
         self._sizes: dict[str, int] = {}
@@ -173,7 +171,7 @@ class Content:
     @asynccontextmanager
     async def _open_remote(self, digest: str, offset: int, holders: Iterable[str]) -> AsyncIterator[OpenBlob]:
         sources = sources_for(self._machine.state, self._node_id, digest, holders)
-        async with RemoteBlob(digest, sources, self._peers, self._peer_failures) as remote:
+        async with RemoteBlob(digest, sources, self._nodes) as remote:
             size = await remote.begin(offset)
             yield OpenBlob(size, remote)
 
@@ -216,8 +214,8 @@ class Content:
         upload = await trio.to_thread.run_sync(self.blobs.begin)
         others = (node_id for node_id in self._candidates(namespace, image)[:COPIES] if node_id != self._node_id)
         node_id = next(others, None)
-        second = None if node_id is None else partial(self._peers.open_stream, node_id, WRITE_SERVICE, None)
-        return IncomingBlob(upload, second, peer_failures=self._peer_failures)
+        second = None if node_id is None else partial(self._nodes.open_stream, node_id, WRITE_SERVICE, None)
+        return IncomingBlob(upload, second)
 
     async def commit(self, namespace: str, blob: IncomingBlob, digest: str) -> None:
         """Store a received blob. Raises BlobError, OSError."""
@@ -334,16 +332,7 @@ class Content:
 
     async def hold_on(self, node_id: str, digests: Sequence[str]) -> None:
         """Make a node store blobs that this node, or a holder of an image, has. Raises GatewayError."""
-        if node_id == self._node_id:
-            await self.hold(digests, node_id)
-            return
-        request = msgspec.to_builtins(HoldRequest(list(digests), self._node_id))
-        try:
-            answer = await self._peers.call(node_id, HOLD_SERVICE, request, timeout_s=HOLD_TIMEOUT_S)
-        except self._peer_failures as error:
-            raise GatewayError(f"no answer: {error}") from error
-        answer = msgspec.convert(answer, Answer)
-        raise_gateway_error(answer.error, answer.message)
+        await self._nodes.call(node_id, HOLD, HoldRequest(list(digests), self._node_id))
 
     async def hold(self, digests: Sequence[str], source: str) -> None:
         """Store the blobs that are missing here, from `source` or from the holders of images. Raises GatewayError."""

@@ -18,8 +18,9 @@ import trio
 from consensus.model.container_access import GatewayError
 from consensus.model.registry import Bytes
 from runtime.network.bulk import BulkPieces, Steps, limited, transfer
-from runtime.peers.answers import Answer, raise_gateway_error
-from runtime.peers.channel import PeerFailures, PeerStream
+from runtime.peers.channel import PeerStream
+from runtime.peers.errors import PeerError
+from runtime.peers.responses import GATEWAY_ERRORS, Response
 from runtime.registry.blobs import BlobError, Blobs, Upload
 from runtime.registry.reading import PEER_IDLE_S, PIECE_BYTES
 
@@ -43,10 +44,9 @@ class IncomingBlob:
         second: connects to the second node; None if there is none.
     """
 
-    def __init__(self, upload: Upload, second: Connect | None, *, peer_failures: PeerFailures) -> None:
+    def __init__(self, upload: Upload, second: Connect | None) -> None:
         self._upload = upload
         self._second = second
-        self._peer_failures = peer_failures
         self._connection: AbstractAsyncContextManager[Any] | None = None
         self._stream: PeerStream | None = None
 
@@ -78,7 +78,7 @@ class IncomingBlob:
                 yield from limited(self._stream.sending(data), PEER_IDLE_S)
             except trio.TooSlowError:
                 self._leave_second(f"the node took nothing for {PEER_IDLE_S:g} s")
-            except self._peer_failures as error:
+            except PeerError as error:
                 self._leave_second(str(error))
 
     def _leave_second(self, reason: str) -> None:
@@ -106,7 +106,7 @@ class IncomingBlob:
         connection = self._second()
         try:
             self._stream = await connection.__aenter__()
-        except self._peer_failures as error:
+        except PeerError as error:
             log.info("blob_not_copied", reason=str(error))
         else:
             self._connection = connection
@@ -115,7 +115,7 @@ class IncomingBlob:
         if self._stream is None:
             await self._disconnect()
             return
-        failures: tuple[type[Exception], ...] = (GatewayError, msgspec.MsgspecError, *self._peer_failures)
+        failures: tuple[type[Exception], ...] = (GatewayError, msgspec.MsgspecError, PeerError)
         try:
             with waiting:
                 await self._stream.send(digest.encode())
@@ -123,8 +123,8 @@ class IncomingBlob:
                 received = b""
                 while piece := await self._stream.receive():
                     received += piece
-                answer = msgspec.msgpack.decode(received, type=Answer)
-                raise_gateway_error(answer.error, answer.message)
+                answer = msgspec.msgpack.decode(received, type=Response)
+                GATEWAY_ERRORS.check(answer.error, answer.message)
             if waiting.cancelled_caught:
                 log.info("blob_not_copied", digest=digest, reason="the node did not answer in time")
         except failures as error:
@@ -184,7 +184,7 @@ async def write_all(upload: Upload, pieces: AsyncIterator[Bytes]) -> None:
         await write_each(lambda data: transfer(writing(data)), pieces)
 
 
-async def receive_copy(blobs: Blobs, stream: PeerStream, *, peer_failures: PeerFailures) -> None:
+async def receive_copy(blobs: Blobs, stream: PeerStream) -> None:
     """Store the blob that another node receives and sends on, and answer whether it is stored."""
     try:
         upload = await trio.to_thread.run_sync(blobs.begin)
@@ -194,12 +194,12 @@ async def receive_copy(blobs: Blobs, stream: PeerStream, *, peer_failures: PeerF
         finally:
             await upload.discard()
     except (BlobError, OSError) as error:
-        answer = Answer(error=GatewayError.code, message=str(error))
-    except peer_failures:
+        answer = Response(error=GatewayError.code, message=str(error))
+    except PeerError:
         return  # The upload was given up.
     else:
-        answer = Answer()
-    with suppress(*peer_failures):
+        answer = Response()
+    with suppress(PeerError):
         await stream.send(msgspec.msgpack.encode(answer))
 
 

@@ -10,7 +10,8 @@ import trio
 from msgspec import Struct
 
 from runtime.network.bulk import BulkPieces, Bytes, Steps, limited, transfer
-from runtime.peers.channel import PeerCalls, PeerFailures
+from runtime.peers.channel import PeerStreams
+from runtime.peers.errors import PeerError
 
 READ_SERVICE = "registry.read"
 SIZE_BYTES = 8
@@ -62,11 +63,10 @@ class LocalFile(AsyncIterator[bytes]):
 class RemoteBlob(BulkPieces[bytes]):
     """A blob from the first of `nodes` that sends it. When one fails, the next one continues."""
 
-    def __init__(self, digest: str, nodes: Sequence[str], peers: PeerCalls, peer_failures: PeerFailures) -> None:
+    def __init__(self, digest: str, nodes: Sequence[str], peers: PeerStreams) -> None:
         self._digest = digest
         self._nodes = list(nodes)
         self._peers = peers
-        self._peer_failures: PeerFailures = (_Silent, *peer_failures)
         self._problems: list[str] = []
         self._connection: Any = None
         self._stream: Any = None
@@ -100,7 +100,7 @@ class RemoteBlob(BulkPieces[bytes]):
                     self._size, self._first = int.from_bytes(head[:SIZE_BYTES], "big"), bytes(head[SIZE_BYTES:])
                     return self._size
                 self._problems.append(f"node {node_id} does not have it")
-            except self._peer_failures as error:
+            except (_Silent, PeerError) as error:
                 self._problems.append(f"node {node_id}: {error}")
             await self._close()
         reason = "; ".join(self._problems) or "no node has it"
@@ -111,7 +111,7 @@ class RemoteBlob(BulkPieces[bytes]):
             piece, self._first = self._first, b""
             try:
                 piece = piece or await self._receive()
-            except self._peer_failures as error:
+            except (_Silent, PeerError) as error:
                 self._problems.append(str(error))
             if piece:
                 self._offset += len(piece)
@@ -125,7 +125,7 @@ class RemoteBlob(BulkPieces[bytes]):
         while self._offset < self._size:
             try:
                 await transfer(self._pouring(take))
-            except self._peer_failures as error:
+            except (_Silent, PeerError) as error:
                 self._problems.append(str(error))
             if self._offset < self._size:
                 await self._close()

@@ -8,12 +8,12 @@ from typing import Any, BinaryIO
 import msgspec
 import trio
 
-from consensus.model.container_access import GatewayError
 from runtime.network.bulk import Steps, transfer
-from runtime.peers.answers import Answer
-from runtime.peers.channel import PeerFailures, PeerServices, PeerStream
+from runtime.peers.channel import PeerStream
+from runtime.peers.errors import PeerError
+from runtime.peers.nodes import Nodes
 from runtime.registry.blobs import BlobError
-from runtime.registry.content import HOLD_SERVICE, Content, HoldRequest
+from runtime.registry.content import Content
 from runtime.registry.incoming import WRITE_SERVICE, receive_copy
 from runtime.registry.reading import PIECE_BYTES, READ_SERVICE, SIZE_BYTES, ReadRequest
 
@@ -21,22 +21,12 @@ from runtime.registry.reading import PIECE_BYTES, READ_SERVICE, SIZE_BYTES, Read
 class ContentServer:
     """Answers the `Content` of other nodes, which checks what a namespace may read."""
 
-    def __init__(self, content: Content, *, peer_failures: PeerFailures) -> None:
+    def __init__(self, content: Content) -> None:
         self._content = content
-        self._peer_failures = peer_failures
 
-    def serve(self, services: PeerServices) -> None:
-        services.serve(HOLD_SERVICE, self._hold)
-        services.serve_stream(READ_SERVICE, self._read)
-        services.serve_stream(WRITE_SERVICE, self._write)
-
-    async def _hold(self, peer: str, body: Any) -> Any:
-        try:
-            request = msgspec.convert(body, HoldRequest)
-            await self._content.hold(request.digests, request.source)
-        except (GatewayError, msgspec.ValidationError) as error:
-            return msgspec.to_builtins(Answer(error=GatewayError.code, message=str(error)))
-        return msgspec.to_builtins(Answer())
+    def serve(self, nodes: Nodes) -> None:
+        nodes.serve_stream(READ_SERVICE, self._read)
+        nodes.serve_stream(WRITE_SERVICE, self._write)
 
     async def _read(self, peer: str, body: Any, stream: PeerStream) -> None:
         """Sends the size and the data of a blob, or nothing if it is not here."""
@@ -45,13 +35,13 @@ class ContentServer:
             file = await trio.to_thread.run_sync(self._content.blobs.path(request.digest).open, "rb")
         except (BlobError, FileNotFoundError):
             return
-        with file, suppress(*self._peer_failures):
+        with file, suppress(PeerError):
             await stream.send(file.seek(0, 2).to_bytes(SIZE_BYTES, "big"))
             file.seek(request.offset)
             await transfer(_sending(file, stream))
 
     async def _write(self, peer: str, body: Any, stream: PeerStream) -> None:
-        await receive_copy(self._content.blobs, stream, peer_failures=self._peer_failures)
+        await receive_copy(self._content.blobs, stream)
 
 
 def _sending(file: BinaryIO, stream: PeerStream) -> Steps[None]:

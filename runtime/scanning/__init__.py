@@ -7,5 +7,5 @@ packages        keeps the list of packages of each image, so that only the first
 report          pure: reads Trivy's reports
 node            `NodeScans`: scans images on this node, and records the results in the cluster
 running         scans the images that run, again after each update of the database
-gateway         scans on any node that has Trivy; `server` answers the gateways of other nodes
+gateway         scans on any node that has Trivy
 """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import msgspec
@@ -11,38 +11,41 @@ import trio
 from msgspec.structs import replace
 
 from consensus.machine import Machine
-from consensus.model.container_access import EngineTrouble, GatewayError, NodeUnreachable
+from consensus.model.container_access import EngineTrouble, GatewayError
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ScannerMissing, ScanReport, ScanRequest
 from consensus.model.node import NodeStatus
-from runtime.peers.answers import Answer, raise_gateway_error
-from runtime.peers.channel import PeerCalls, PeerFailures
-from runtime.peers.framing import FrameError, FrameReader
-from runtime.peers.pieces import next_piece
+from runtime.peers.channel import PeerStream
+from runtime.peers.errors import PeerError
+from runtime.peers.framing import FrameError, FrameReader, send_frame
+from runtime.peers.nodes import Nodes, Service
+from runtime.peers.pieces import Piece, next_piece, send_pieces
+from runtime.peers.responses import GATEWAY_ERRORS
 from runtime.scanning.node import READ_TIMEOUT_S, NodeScans, Offer
 
-OFFER_SERVICE = "scan.offer"
-SCAN_SERVICE = "scan.scan"
+OFFER = Service("scan.offer", ScanRequest, Offer, timeout_s=5.0)
+SCAN = Service("scan.scan", ScanRequest, ScanReport, timeout_s=2 * READ_TIMEOUT_S)
 ARCHIVE_SERVICE = "scan.archive"
-OFFER_TIMEOUT_S = 5.0
-SCAN_TIMEOUT_S = 2 * READ_TIMEOUT_S
 
 
 class ScanGateway:
-    """All methods raise GatewayErrors."""
+    """Chooses the node of a scan, and serves the scans of this node. All methods raise GatewayErrors."""
 
-    def __init__(
-        self, *, node_id: str, local: NodeScans, machine: Machine, peers: PeerCalls, peer_failures: PeerFailures
-    ) -> None:
-        self._node_id = node_id
+    def __init__(self, nodes: Nodes, local: NodeScans, machine: Machine) -> None:
+        self._nodes = nodes
+        self._node_id = nodes.node_id
         self._local = local
         self._machine = machine
-        self._peers = peers
-        self._peer_failures = peer_failures
         local.fetch = self.archive
+        nodes.serve(OFFER, local.offer)
+        nodes.serve(SCAN, local.scan)
+        nodes.serve_stream(ARCHIVE_SERVICE, self._send_archive)
 
     async def scan(self, image: str, namespace: str, *, confirmed: bool = False) -> ScanReport:
-        """See `ScanRequest`. Raises ScannerMissing if no node can scan, and ImageNotScanned."""
+        """Scan an image as `ScanRequest` describes, and record the result.
+
+        Raises ScannerMissing if no node can scan, and ImageNotScanned.
+        """
         request = ScanRequest(image=image, namespace=namespace, confirmed=confirmed)
         offers = {self._node_id: await self._local.offer(request)}
         if not (offers[self._node_id].able and offers[self._node_id].image_id):
@@ -52,22 +55,14 @@ class ScanGateway:
         node_id, source = _chosen(offers, in_registry=is_held or bool(digest_in(image)))
         if source:
             request = replace(request, source=source, image_id=offers[source].image_id)
-        if node_id == self._node_id:
-            return await self._local.scan(request)
-        answer = await self._ask(node_id, SCAN_SERVICE, self._sent(request), SCAN_TIMEOUT_S)
-        return msgspec.convert(answer, ScanReport)
-
-    def _sent(self, request: ScanRequest) -> Any:
-        """The request for another node, which waits until it knows as much as this one: the image may be new."""
-        return msgspec.to_builtins(replace(request, index=self._machine.index))
+        return await self._nodes.call(node_id, SCAN, request)
 
     async def _offers(self, request: ScanRequest) -> dict[str, Offer]:
         offers: dict[str, Offer] = {}
-        body = self._sent(request)
 
         async def ask(node_id: str) -> None:
             try:
-                offers[node_id] = msgspec.convert(await self._ask(node_id, OFFER_SERVICE, body, OFFER_TIMEOUT_S), Offer)
+                offers[node_id] = await self._nodes.call(node_id, OFFER, request)
             except GatewayError as error:
                 offers[node_id] = Offer(False, str(error), "")
 
@@ -80,21 +75,17 @@ class ScanGateway:
     @asynccontextmanager
     async def archive(self, node_id: str, request: ScanRequest) -> AsyncIterator[AsyncIterator[bytes]]:
         """The archive of an image that another node has."""
-        try:
-            async with self._peers.open_stream(node_id, ARCHIVE_SERVICE, msgspec.to_builtins(request)) as stream:
+        with GATEWAY_ERRORS.translate(node_id, decodes=False):
+            async with self._nodes.open_stream(node_id, ARCHIVE_SERVICE, request) as stream:
                 yield _Pieces(node_id, FrameReader(stream))
-        except self._peer_failures as error:
-            raise NodeUnreachable(f"node {node_id} does not answer: {error}") from error
 
-    async def _ask(self, node_id: str, service: str, body: Any, timeout_s: float) -> Any:
-        try:
-            answer = msgspec.convert(await self._peers.call(node_id, service, body, timeout_s=timeout_s), Answer)
-        except self._peer_failures as error:
-            raise NodeUnreachable(f"node {node_id} does not answer: {error}") from error
-        except msgspec.ValidationError as error:
-            raise GatewayError(f"invalid answer from node {node_id}: {error}") from error
-        raise_gateway_error(answer.error, answer.message)
-        return answer.value
+    async def _send_archive(self, peer: str, body: Any, stream: PeerStream) -> None:
+        with suppress(PeerError):
+            try:
+                async with self._local.archive(msgspec.convert(body, ScanRequest)) as pieces:
+                    await send_pieces(stream, pieces)
+            except GatewayError as error:
+                await send_frame(stream, Piece(problem=str(error)))
 
 
 def _chosen(offers: dict[str, Offer], *, in_registry: bool) -> tuple[str, str]:

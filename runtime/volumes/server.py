@@ -1,126 +1,66 @@
-"""Answers the volume gateways of other nodes."""
+"""Sends the archives of this node's volumes to other nodes, and receives theirs."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Any
 
 import msgspec
 
 from consensus.model.volume_data import ArchiveRefused, VolumeError
-from runtime.peers.answers import Answer
-from runtime.peers.channel import PeerFailures, PeerServices, PeerStream
+from runtime.peers.channel import PeerStream
+from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
+from runtime.peers.nodes import Nodes
 from runtime.peers.pieces import Piece, next_piece, send_pieces
-from runtime.volumes.backups.volume_backups import VolumeBackups
+from runtime.peers.responses import Response
 from runtime.volumes.data import VolumeData
-from runtime.volumes.gateway import (
-    ARRIVED_SERVICE,
-    BACKUP_SERVICE,
-    COPY_SERVICE,
-    FETCH_SERVICE,
-    RESTORE_SERVICE,
-    RESTORE_STORED_SERVICE,
-    STORED_SERVICE,
-    USAGE_SERVICE,
-    BackupRequest,
-    CopyRequest,
-    Fetching,
-    FetchRequest,
-    RestoreStoredRequest,
-)
+from runtime.volumes.gateway import BACKUP_SERVICE, RESTORE_SERVICE, VOLUME_ERRORS, BackupRequest
 
 
 class VolumeServer:
-    """Offers this node's volumes to the VolumeGateways of other nodes."""
+    """The other end of the streams of a VolumeGateway."""
 
-    def __init__(
-        self, local: VolumeData, backups: VolumeBackups, gateway: Fetching, *, peer_failures: PeerFailures
-    ) -> None:
+    def __init__(self, local: VolumeData) -> None:
         self._local = local
-        self._backups = backups
-        self._gateway = gateway
-        self._peer_failures = peer_failures
 
-    def serve(self, services: PeerServices) -> None:
-        services.serve(USAGE_SERVICE, self._usage)
-        services.serve(COPY_SERVICE, self._copy)
-        services.serve(FETCH_SERVICE, self._fetch)
-        services.serve(ARRIVED_SERVICE, self._arrived)
-        services.serve(STORED_SERVICE, self._stored)
-        services.serve(RESTORE_STORED_SERVICE, self._restore_stored)
-        services.serve_stream(BACKUP_SERVICE, self._backup)
-        services.serve_stream(RESTORE_SERVICE, self._restore)
-
-    async def _usage(self, peer: str, body: Any) -> Any:
-        return await _answer_of(self._local.usage(str(body)))
-
-    async def _copy(self, peer: str, body: Any) -> Any:
-        request = msgspec.convert(body, CopyRequest)
-        return await _answer_of(self._local.copy(request.source, request.name))
-
-    async def _fetch(self, peer: str, body: Any) -> Any:
-        request = msgspec.convert(body, FetchRequest)
-        return await _answer_of(self._gateway.fetch(request.name, request.node_id))
-
-    async def _arrived(self, peer: str, body: Any) -> Any:
-        """Only older versions need this message."""
-        return _success(None)
-
-    async def _stored(self, peer: str, body: Any) -> Any:
-        return await _answer_of(self._backups.stored(str(body)))
-
-    async def _restore_stored(self, peer: str, body: Any) -> Any:
-        request = msgspec.convert(body, RestoreStoredRequest)
-        return await _answer_of(self._backups.restore(request.schedule, request.backup, request.volume))
+    def serve(self, nodes: Nodes) -> None:
+        nodes.serve_stream(BACKUP_SERVICE, self._backup)
+        nodes.serve_stream(RESTORE_SERVICE, self._restore)
 
     async def _backup(self, peer: str, body: Any, stream: PeerStream) -> None:
         has_started = False
         # A client cancels a backup by closing the connection.
-        with suppress(*self._peer_failures):
+        with suppress(PeerError):
             try:
                 request = msgspec.convert(body, BackupRequest)
                 async with self._local.backup(
                     request.name, request.compression, moving=request.moving, kept=request.kept
                 ) as pieces:
-                    await send_frame(stream, _success(None))
+                    await send_frame(stream, Response())
                     has_started = True
                     await send_pieces(stream, pieces)
             except VolumeError as error:
-                await send_frame(stream, Piece(problem=str(error)) if has_started else _failure(error))
+                await send_frame(stream, Piece(problem=str(error)) if has_started else VOLUME_ERRORS.encode(error))
 
     async def _restore(self, peer: str, body: Any, stream: PeerStream) -> None:
-        pieces = _Received(FrameReader(stream), self._peer_failures)
-        answer = await _answer_of(self._local.restore(str(body), pieces))
-        with suppress(*self._peer_failures):
-            await send_frame(stream, answer)
+        try:
+            response = Response(value=await self._local.restore(str(body), _Received(FrameReader(stream))))
+        except VolumeError as error:
+            response = VOLUME_ERRORS.encode(error)
+        with suppress(PeerError):
+            await send_frame(stream, response)
 
 
 class _Received(AsyncIterator[bytes]):
     """The pieces of an archive that another node sends."""
 
-    def __init__(self, frames: FrameReader, peer_failures: PeerFailures) -> None:
+    def __init__(self, frames: FrameReader) -> None:
         self._frames = frames
-        self._broken: PeerFailures = (FrameError, msgspec.MsgspecError, *peer_failures)
 
     async def __anext__(self) -> bytes:
         try:
             return await next_piece(self._frames)
-        except self._broken as error:
+        except (FrameError, msgspec.MsgspecError, PeerError) as error:
             raise ArchiveRefused(f"the archive is incomplete: {error}") from error
-
-
-async def _answer_of(work: Awaitable[Any]) -> Any:
-    try:
-        return _success(await work)
-    except VolumeError as error:
-        return _failure(error)
-
-
-def _success(value: Any) -> Any:
-    return msgspec.to_builtins(Answer(value=msgspec.to_builtins(value)))
-
-
-def _failure(error: VolumeError) -> Any:
-    return msgspec.to_builtins(Answer(error=error.code, message=str(error)))

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 import trio
-from msgspec.structs import replace
+from msgspec.structs import asdict, astuple, replace
 
 from api import catch_up
 from api.app import Api, create_app
@@ -36,6 +36,7 @@ from consensus.model.cluster import Cluster
 from consensus.model.container_access import (
     ContainerGone,
     ContainerStats,
+    EngineRefusal,
     HealthRecord,
     HealthReport,
     LogLine,
@@ -48,14 +49,23 @@ from consensus.model.image import ImageFound
 from consensus.model.node import NodeFacts
 from consensus.model.node_images import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
 from consensus.model.node_vitals import NodeVitals
+from consensus.model.registry import refusal
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.usage import Usage, UsageQuery, UsageSeries
 from consensus.model.user import Role, User
 from consensus.proposer import LocalProposer
+from hivemind.api_server.compose_files import read_compose_file
 from hivemind.certificates.uploads import Uploads
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
+from runtime.gateway.local import FORMER, NODE_HISTORY
+from runtime.history.sampler import READ_USAGE
+from runtime.images import node as images
+from runtime.peers.nodes import Service
+from runtime.pipelines.logs import READ_LOG
+from runtime.proxy.access_log import READ_REQUESTS
+from runtime.volumes import gateway as volumes
 from tests.api.fake_charts import FakeCharts
 from tests.api.fake_scans import FakeScans
 from tests.api.fake_volumes import FakeVolumes
@@ -275,11 +285,35 @@ class FakeCommand:
 
 
 class FakeNodes:
-    def __init__(self) -> None:
-        self.left: list[str] = []
-        self.fault: Exception | None = None
+    """Passes the calls to all nodes to the fakes of `world`. A handler gets the node's id and the request."""
 
-    async def history(self, node_id: str) -> list[NodeVitals]:
+    def __init__(self, world: World) -> None:
+        self.handlers: dict[Service[Any, Any], Callable[[str, Any], Awaitable[Any]]] = {
+            NODE_HISTORY: self._read_history,
+            FORMER: lambda node, request: world.containers.former(node, **asdict(request)),
+            READ_USAGE: world.usage.read,
+            READ_REQUESTS: world.requests.read,
+            READ_LOG: self._fail,
+            images.LIST: lambda node, _: world.images.all(node),
+            images.PROGRESS: lambda node, _: world.images.under_way(node),
+            images.PULL: lambda node, request: world.images.pull(node, *astuple(request)),
+            images.PRUNE: lambda node, request: world.images.prune(node, **asdict(request)),
+            volumes.USAGE: lambda node, name: world.volumes.usage(node, name),
+            volumes.COPY: lambda node, request: world.volumes.copy(node, *astuple(request)),
+            volumes.FETCH: lambda node, request: world.volumes.move(request.name, source=request.node_id, target=node),
+            volumes.ARRIVED: lambda node, name: world.volumes.arrived(node, name),
+            volumes.STORED: lambda node, name: world.volumes.stored(node, name),
+            volumes.RESTORE_STORED: lambda node, request: world.volumes.restore_stored(node, *astuple(request)),
+        }
+
+    async def call(self, node_id: str, service: Service[Any, Any], request: Any) -> Any:
+        assert msgspec.convert(msgspec.to_builtins(request), service.request) == request
+        return await self.handlers[service](node_id, request)
+
+    async def _fail(self, node_id: str, request: Any) -> Any:
+        raise NodeUnreachable(f"node {node_id} does not answer: timeout")
+
+    async def _read_history(self, node_id: str, request: None) -> list[NodeVitals]:
         return [
             NodeVitals(
                 timestamp_s=NOW_S,
@@ -291,10 +325,12 @@ class FakeNodes:
             )
         ]
 
-    async def request_leave(self, node_id: str) -> None:
-        if self.fault is not None:
-            raise self.fault
-        self.left.append(node_id)
+
+class FakeBuilds:
+    """No node can build."""
+
+    def build(self, request: Any, context: Any) -> Any:
+        raise EngineRefusal("no node can build images")
 
 
 class FakeUpkeep:
@@ -302,6 +338,13 @@ class FakeUpkeep:
 
     def __init__(self, cluster: FakeCluster) -> None:
         self._cluster = cluster
+        self.left: list[str] = []
+        self.fault: Exception | None = None
+
+    async def request_leave(self, node_id: str) -> None:
+        if self.fault is not None:
+            raise self.fault
+        self.left.append(node_id)
 
     async def transfer_leadership(self, to: str | None) -> str:
         await trio.lowlevel.checkpoint()
@@ -523,7 +566,6 @@ class World:
         self.proposer = LocalProposer(self.machine, now_s=self.clock, session=session)
         self.cluster = FakeCluster()
         self.containers = FakeContainers()
-        self.nodes = FakeNodes()
         self.keys = FakeKeys()
         self.volumes = FakeVolumes()
         self.images = FakeImages()
@@ -532,6 +574,7 @@ class World:
         self.usage = FakeUsage()
         self.requests = FakeRequests()
         self.upkeep = FakeUpkeep(self.cluster)
+        self.nodes = FakeNodes(self)
         self.hasher = PlainHasher()
         self.scans = FakeScans(self.machine, self.proposer)
         self.registry = FakeRegistry()
@@ -552,11 +595,14 @@ class World:
             volumes=self.volumes,
             charts=FakeCharts(),
             scans=self.scans,
-            images=self.images,
+            check_login=self.images.check_login,
+            builder=FakeBuilds(),
+            registry=self._serve_registry,
+            installer=None,
+            image_volumes=self._find_image_volumes,
+            read_compose_file=read_compose_file,
             exports=self.exports,
             cloud=self.cloud,
-            usage=self.usage,
-            requests=self.requests,
             gossip_keys=self.keys,
             upkeep=self.upkeep,
             passwords=self.hasher,
@@ -577,6 +623,12 @@ class World:
 
     async def _plan(self, spec: AppSpec, reach: frozenset[str] | None, updates: bool) -> DeployPlan:
         return DeployPlan([], [])
+
+    async def _serve_registry(self, request: Any, caller: Any) -> Any:
+        return refusal(404, "NAME_UNKNOWN", "there is no repository")
+
+    async def _find_image_volumes(self, image: str, namespace: str) -> None:
+        return None
 
     async def _rotate_member_key(self) -> str:
         return "cc" * 8

@@ -82,7 +82,7 @@ async def test_an_atomic_batch_does_all_or_nothing(admin: Any, world: Any) -> No
     assert not world.machine.state.apps
     assert not world.machine.state.volumes
     assert world.machine.events.newest == events
-    assert world.nodes.left == []
+    assert world.upkeep.left == []
 
 
 async def test_a_retried_batch_acts_once(admin: Any, world: Any) -> None:

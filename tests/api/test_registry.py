@@ -21,7 +21,7 @@ from runtime.registry.content import Content
 from runtime.registry.distribution import Distribution
 from runtime.registry.manifests import OCI_MANIFEST
 from tests.api.test_scopes import OURS, scoped
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 
 CONFIG, LAYER = json.dumps({"architecture": "amd64"}).encode(), b"layer"
 
@@ -55,12 +55,10 @@ async def registry(world: Any, tmp_path: Path) -> AsyncIterator[Any]:
     async with trio.open_nursery() as nursery:
         net = PeerNet(nursery)
         content = Content(
-            node_id="node-1",
             folder=tmp_path,
             machine=world.machine,
             proposer=world.proposer,
-            peers=net.channel("node-1"),
-            peer_failures=(FakePeerError,),
+            nodes=net.channel("node-1").nodes,
             now_s=world.clock,
         )
         content.blobs = Blobs(tmp_path, lambda: 0.0)  # Whatever the disk of this machine has left.

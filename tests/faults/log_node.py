@@ -38,8 +38,8 @@ from hivemind.cluster.forwarding import SERVICE, Forwarding
 from hivemind.node import heap
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel
-from hivemind.peer.errors import PeerError
 from hivemind.peer.identity import Identity
+from runtime.peers.errors import PeerError
 
 _BARRIER = "raft.barrier"
 _TIMEOUT_S = 5.0

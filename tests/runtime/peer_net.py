@@ -10,10 +10,8 @@ import trio
 from trio.testing import memory_stream_pair
 
 from runtime.network.bulk import Steps
-
-
-class FakePeerError(Exception):
-    """The base error of this peer channel."""
+from runtime.peers.errors import PeerError
+from runtime.peers.nodes import Nodes
 
 
 class FakeStream:
@@ -24,7 +22,7 @@ class FakeStream:
         try:
             await self._stream.send_all(data)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise FakePeerError("the stream was closed") from error
+            raise PeerError("the stream was closed") from error
 
     def sending(self, data: bytes) -> Steps[None]:
         yield from ()
@@ -38,7 +36,7 @@ class FakeStream:
         try:
             return bytes(await self._stream.receive_some(65536))
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise FakePeerError("the stream was closed") from error
+            raise PeerError("the stream was closed") from error
 
     async def send_eof(self) -> None:
         await self._stream.send_eof()
@@ -67,7 +65,7 @@ class PeerNet:
 
     def reach(self, node_id: str) -> FakeChannel:
         if node_id in self.unreachable or node_id not in self.channels:
-            raise FakePeerError(f"{node_id}: connection refused")
+            raise PeerError(f"{node_id}: connection refused")
         return self.channels[node_id]
 
     async def run_handler(self, handler: Callable[[], Awaitable[None]], stream: FakeStream) -> None:
@@ -86,6 +84,7 @@ class FakeChannel:
     def __init__(self, node_id: str, net: PeerNet) -> None:
         self._node_id = node_id
         self._net = net
+        self.nodes = Nodes(node_id, self, lambda: 0)
         self._calls: dict[str, Callable[[str, Any], Awaitable[Any]]] = {}
         self._streams: dict[str, Callable[[str, Any, Any], Awaitable[None]]] = {}
 
@@ -95,14 +94,16 @@ class FakeChannel:
     def serve_stream(self, service: str, handler: Callable[[str, Any, Any], Awaitable[None]]) -> None:
         self._streams[service] = handler
 
-    async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float) -> Any:
+    async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float, index: int = 0) -> Any:
         await trio.lowlevel.checkpoint()
         with trio.move_on_after(timeout_s):
             return await self._net.reach(node_id)._calls[service](self._node_id, body)
-        raise FakePeerError(f"{node_id}: no answer within {timeout_s} s")
+        raise PeerError(f"{node_id}: no answer within {timeout_s} s")
 
     @asynccontextmanager
-    async def open_stream(self, node_id: str, service: str, request: Any) -> AsyncIterator[FakeStream]:
+    async def open_stream(
+        self, node_id: str, service: str, request: Any, *, index: int = 0
+    ) -> AsyncIterator[FakeStream]:
         await trio.lowlevel.checkpoint()
         handler = self._net.reach(node_id)._streams[service]
         ours, theirs = memory_stream_pair()

@@ -17,7 +17,7 @@ from consensus.model.node import NodeFacts
 from runtime import labels
 from runtime.network.mesh import Mesh, MeshConfig
 from tests.runtime.local_cluster import NODE
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 from tests.runtime.place import Place, all_serving, running, spec_of_web
 
 SERVER = 'mkdir -p /tmp/w; cd /tmp/w; hostname > index.html; exec busybox httpd -f -p "${PORT:-8000}"'
@@ -87,7 +87,6 @@ async def test_published_ports_lead_to_the_containers(place: Place) -> None:
             node_id=NODE,
             machine=place.cluster.machine,
             peers=channel,
-            peer_failures=(FakePeerError,),
             rng=random.Random(1),
             config=MeshConfig(bind_address=bind),
         )

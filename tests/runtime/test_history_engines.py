@@ -8,8 +8,7 @@ import trio
 
 from consensus import commands
 from consensus.model.usage import UsageQuery
-from runtime.gateway.client import LogRequest
-from runtime.gateway.local import NodeContainers
+from runtime.gateway.local import LogRequest, NodeContainers
 from runtime.history.sampler import UsageSampler
 from runtime.history.store import SLOT_S
 from runtime.logs.kept_logs import KeptLogs

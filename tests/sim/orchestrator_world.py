@@ -24,8 +24,8 @@ from hivemind.orchestrator.deps import Deps
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.members import MemberState, MemberView
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.peer.errors import PeerUnreachable
 from runtime.engine.base import CpuTime
+from runtime.peers.errors import PeerUnreachable
 from tests.consensus.making import facts
 from tests.sim.cpu_load import CpuLoad
 

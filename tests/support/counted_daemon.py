@@ -24,8 +24,8 @@ import trio
 import api.auth.authenticator
 import api.events.frames
 import consensus.draft
+import hivemind.node.assembly
 import hivemind.node.engine
-import hivemind.node.parts
 from consensus.events import EventLog
 from consensus.raft import RaftConfig
 from consensus.raft.journal_segments import SEGMENT_BYTES
@@ -88,7 +88,7 @@ def _shrink_buffers() -> None:
     api.events.frames.REMEMBERED_BYTES //= 10
     api.auth.authenticator.MAX_REMEMBERED //= 10
     small = partial(RaftConfig, snapshot_after_entries=1000, tail_entries_kept=200, segment_bytes=SEGMENT_BYTES // 10)
-    hivemind.node.parts.RaftConfig = small  # type: ignore[assignment, attr-defined]
+    hivemind.node.assembly.RaftConfig = small  # type: ignore[assignment, attr-defined]
 
 
 def _count_in_a_copy(*_: object) -> None:

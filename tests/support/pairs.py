@@ -51,6 +51,12 @@ def _list_chains(name: str) -> Iterator[list[Request]]:
         ("DELETE", f"/alert-receivers/{name}", None),
         ("DELETE", f"/security/secrets/{name}", None),
     ]
+    yield [
+        ("POST", "/priority-classes", {"name": name, "value": 0}),
+        ("POST", "/deploy", {**app, "priority_class": name}),
+        ("DELETE", f"/apps/{name}", None),
+        ("DELETE", f"/priority-classes/{name}", None),
+    ]
     bundle = self_signed(f"{name}.test")
     for path, body in (
         ("/jobs", job),
@@ -61,7 +67,6 @@ def _list_chains(name: str) -> Iterator[list[Request]]:
         ("/security/network-policies", {"name": name, "selector": {"labels": {"app": name}}, "ingress_rules": [{}]}),
         ("/security/policies", {"id": name, "namespaces": [name], "enforce": False}),
         ("/silences", {"name": name, "subject": name, "until": "2099-01-01"}),
-        ("/priority-classes", {"name": name, "value": 0}),
         ("/tenants", {"id": name, "name": name, "namespaces": [f"{name}-own"]}),
     ):
         yield [("POST", path, body), ("GET", f"{path}/{name}", None), ("DELETE", f"{path}/{name}", None)]

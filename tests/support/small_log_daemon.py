@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import msgspec
 
-import hivemind.node.parts
+import hivemind.node.assembly
 from consensus.raft import RaftConfig
 from hivemind.cli.main import main
 
 
 class _SmallLog:
-    """Replaces RaftConfig in `hivemind.node.parts`."""
+    """Replaces RaftConfig in `hivemind.node.assembly`."""
 
     def __new__(cls) -> RaftConfig:  # type: ignore[misc]
         return _small(RaftConfig())
@@ -28,5 +28,5 @@ def _small(config: RaftConfig) -> RaftConfig:
 
 
 if __name__ == "__main__":
-    hivemind.node.parts.RaftConfig = _SmallLog  # type: ignore[assignment, attr-defined]
+    hivemind.node.assembly.RaftConfig = _SmallLog  # type: ignore[assignment, attr-defined]
     main()

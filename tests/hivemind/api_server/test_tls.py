@@ -15,8 +15,8 @@ from hivemind.client.pinning import pinned_context
 from hivemind.config import ConfigError, load
 from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.ca import ClusterCA
-from hivemind.peer.errors import CertificateInvalid
 from hivemind.peer.names import certificate_name
+from runtime.peers.errors import CertificateInvalid
 
 NOW = certificate.utc_now()
 NAMES = certificate.names_of("node-1", ["127.8.8.8", "0.0.0.0"])

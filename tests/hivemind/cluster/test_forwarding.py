@@ -11,7 +11,7 @@ from consensus.entry import MAX_ENTRY_BYTES
 from consensus.proposer import NotAccepted
 from consensus.raft import Leadership, NotLeader, OutcomeUnknown, QueueFull
 from hivemind.cluster.forwarding import MAX_PIECES, SERVICE, Forwarding
-from hivemind.peer.errors import PeerRefusal, PeerTimeout, PeerUnreachable
+from runtime.peers.errors import PeerRefusal, PeerTimeout, PeerUnreachable
 
 
 class FakeRaft:

@@ -36,8 +36,8 @@ from hivemind.credentials.member_key_rotation import MemberKeyRotation
 from hivemind.credentials.sealing import MemberKeys, unseal
 from hivemind.credentials.secret_values import SecretValues
 from hivemind.lifecycle.founding import found_cluster
-from hivemind.peer.errors import PeerUnreachable
 from hivemind.peer.identity import Identity
+from runtime.peers.errors import PeerUnreachable
 from tests.consensus.making import facts
 
 Handler = Callable[[str, Any], Awaitable[Any]]

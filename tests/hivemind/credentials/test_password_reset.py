@@ -11,7 +11,7 @@ from consensus import commands as c
 from consensus.errors import Unavailable
 from consensus.proposer import Committed
 from hivemind.credentials.password_reset import PasswordReset
-from hivemind.peer.errors import PeerRefusal
+from runtime.peers.errors import PeerRefusal
 from tests.consensus.making import ADMIN, Feed
 
 

@@ -8,13 +8,13 @@ from contextlib import asynccontextmanager
 import trio
 
 from consensus.model.container_access import ContainerGone, LogLine, LogLines
-from runtime.gateway.client import LogRequest
+from runtime.gateway.local import LogRequest
 
 BATCH = 500
 
 
 class FakeLogs:
-    """Implements the part of `LocalContainers` that exports use.
+    """Implements the part of `NodeContainers` that exports use.
 
     Attributes:
         readers: the number of open logs.

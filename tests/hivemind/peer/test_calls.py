@@ -18,8 +18,8 @@ from hivemind.peer import (
     PeerUntrusted,
 )
 from hivemind.peer.ca import ClusterCA
-from hivemind.peer.errors import PeerIncompatible
 from hivemind.peer.hello import LocalNode
+from runtime.peers.errors import PeerIncompatible
 
 DAY_S = 86_400
 

@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 
 from hivemind.peer.admission import Admission, LogBudget
 from hivemind.peer.config import PeerConfig
-from hivemind.peer.errors import FrameTooLarge, PeerIncompatible, PeerUntrusted
 from hivemind.peer.frames import FrameDecoder, FrameError, pack_frame
 from hivemind.peer.hello import LocalNode, answer_hello, check_welcome
 from hivemind.peer.messages import (
@@ -24,6 +23,7 @@ from hivemind.peer.messages import (
     encode_frame,
 )
 from hivemind.peer.names import CertificateName
+from runtime.peers.errors import FrameTooLarge, PeerIncompatible, PeerUntrusted
 
 US = LocalNode(node_id="b", cluster_id="alpha")
 A = CertificateName(cluster_id="alpha", node_id="a")

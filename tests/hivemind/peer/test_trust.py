@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from hivemind.peer import ca as ca_module
 from hivemind.peer.ca import ClusterCA, check_issued_by, fingerprint, load_certificate, make_csr, make_key
-from hivemind.peer.errors import CertificateInvalid, IdentityBroken, IdentityMissing, TokenInvalid
 from hivemind.peer.identity import Identity
 from hivemind.peer.names import CertificateName, certificate_name, is_node_id
 from hivemind.peer.token import make_token, parse_token, secret_hash, secret_matches
+from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing, TokenInvalid
 
 NOW_S = 1_800_000_000.0
 DAY_S = 86_400

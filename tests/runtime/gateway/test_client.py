@@ -14,11 +14,10 @@ from consensus.model.container_access import ContainerGone, EngineTrouble, Gatew
 from consensus.model.node_vitals import NodeVitals
 from consensus.model.task import Health, Task
 from runtime.gateway.client import ContainerGateway
-from runtime.gateway.local import NodeContainers
-from runtime.gateway.server import GatewayServer
+from runtime.gateway.local import CPU_TIMES, NODE_HISTORY, NodeContainers
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 
 VITALS = [NodeVitals(timestamp_s=1.0, cpu_percent=3.5), NodeVitals(timestamp_s=2.0, cpu_percent=4.5)]
 
@@ -56,11 +55,7 @@ async def pair() -> AsyncIterator[Pair]:
             channel = net.channel(node_id)
             # Node n2 has no containers, so all its answers come from n1.
             local = NodeContainers(agent, engine if node_id == "n1" else FakeEngine(), lambda: VITALS)
-            if node_id == "n1":
-                GatewayServer(local, peer_failures=(FakePeerError,)).serve(channel)
-            it.gateways[node_id] = ContainerGateway(
-                node_id=node_id, local=local, peers=channel, peer_failures=(FakePeerError,)
-            )
+            it.gateways[node_id] = ContainerGateway(channel.nodes, local)
         yield it
         nursery.cancel_scope.cancel()
 
@@ -71,11 +66,11 @@ async def test_any_node_answers_for_the_container(node_id: str) -> None:
         it.engine.log_lines = [LogLine("stdout", 1.5, b"one"), LogLine("stderr", 2.5, b"two \xff")]
         gateway = it.gateways[node_id]
         assert (await gateway.stats(it.task)).cpu_percent == 12.5
-        assert set(await gateway.cpu_times("n1", [it.task_id, "other"])) == {it.task_id}
+        assert set(await it.net.channel(node_id).nodes.call("n1", CPU_TIMES, [it.task_id, "other"])) == {it.task_id}
         report = await gateway.health(it.task)
         assert report.health is Health.HEALTHY
         assert len(report.history) == 1
-        assert await gateway.node_history("n1") == VITALS
+        assert await it.net.channel(node_id).nodes.call("n1", NODE_HISTORY, None) == VITALS
         async with gateway.logs(it.task) as lines:
             assert [line async for found in lines for line in found] == it.engine.log_lines
         assert await it.lines(node_id, tail=1) == [b"two \xff"]

@@ -10,7 +10,7 @@ import trio
 
 from consensus.model.container_access import ContainerGone, EngineTrouble, ExecStream, NodeUnreachable
 from runtime.gateway.exec import EXEC_SERVICE, PORT_SERVICE, ExecRequest, ExecServer, PortRequest, exec_elsewhere
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 
 
 class Command:
@@ -69,7 +69,7 @@ class Local:
 async def cluster() -> AsyncIterator[tuple[PeerNet, Local]]:
     async with trio.open_nursery() as nursery:
         net, local = PeerNet(nursery), Local()
-        server = ExecServer(local, peer_failures=(FakePeerError,))
+        server = ExecServer(local)
         net.channel("n1").serve_stream(EXEC_SERVICE, server.serve)
         net.channel("n1").serve_stream(PORT_SERVICE, server.serve_port)
         yield net, local
@@ -82,8 +82,8 @@ def request(task_id: str = "t1", command: Sequence[str] = ("sh",), env: Mapping[
 
 async def test_input_output_size_and_exit_code_are_transferred() -> None:
     async with cluster() as (net, local):
-        peers = net.channel("n2")
-        async with exec_elsewhere(peers, "n1", request(env={"A": "b"}), (FakePeerError,)) as remote:
+        peers = net.channel("n2").nodes
+        async with exec_elsewhere(peers, "n1", request(env={"A": "b"})) as remote:
             await remote.resize(columns=80, rows=24)
             await remote.send(b"hello \xff")
             assert await remote.receive() == ("stdout", b"hello \xff")
@@ -102,7 +102,7 @@ async def test_input_output_size_and_exit_code_are_transferred() -> None:
 async def test_a_connection_to_a_port() -> None:
     async with cluster() as (net, local):
         wanted = PortRequest(task_id="t1", port=5432)
-        async with exec_elsewhere(net.channel("n2"), "n1", wanted, (FakePeerError,)) as remote:
+        async with exec_elsewhere(net.channel("n2").nodes, "n1", wanted) as remote:
             await remote.send(b"SELECT 1")
             assert await remote.receive() == ("stdout", b"SELECT 1")
         assert local.asked == wanted
@@ -110,7 +110,7 @@ async def test_a_connection_to_a_port() -> None:
 
 async def test_the_command_ends_when_its_client_disconnects() -> None:
     async with cluster() as (net, local):
-        async with exec_elsewhere(net.channel("n2"), "n1", request(), (FakePeerError,)):
+        async with exec_elsewhere(net.channel("n2").nodes, "n1", request()):
             pass
         with trio.fail_after(2):
             await local.command.left.wait()
@@ -118,14 +118,14 @@ async def test_the_command_ends_when_its_client_disconnects() -> None:
 
 async def test_errors_are_sent_to_the_client() -> None:
     async with cluster() as (net, _):
-        peers = net.channel("n2")
+        peers = net.channel("n2").nodes
         with pytest.raises(ContainerGone):
-            async with exec_elsewhere(peers, "n1", request("gone"), (FakePeerError,)):
+            async with exec_elsewhere(peers, "n1", request("gone")):
                 pass
         with pytest.raises(NodeUnreachable):
-            async with exec_elsewhere(peers, "n3", request(), (FakePeerError,)):
+            async with exec_elsewhere(peers, "n3", request()):
                 pass
-        async with exec_elsewhere(peers, "n1", request(), (FakePeerError,)) as remote:
+        async with exec_elsewhere(peers, "n1", request()) as remote:
             await remote.send(b"break")
             with pytest.raises(EngineTrouble, match="went away"):
                 await remote.receive()

@@ -10,9 +10,7 @@ import trio
 
 from consensus.model.container_access import EngineTrouble, FileMissing, GatewayError, NodeUnreachable
 from runtime.gateway.files import FileRequest, FileServer, read_elsewhere, write_elsewhere
-from tests.runtime.peer_net import FakePeerError, PeerNet
-
-FAILURES = (FakePeerError,)
+from tests.runtime.peer_net import PeerNet
 
 
 class Local:
@@ -49,23 +47,23 @@ class Pieces(AsyncIterator[bytes]):
 async def cluster() -> AsyncIterator[tuple[PeerNet, Local]]:
     async with trio.open_nursery() as nursery:
         net, local = PeerNet(nursery), Local()
-        FileServer(local, peer_failures=FAILURES).serve(net.channel("n1"))
+        FileServer(local).serve(net.channel("n1"))
         yield net, local
         nursery.cancel_scope.cancel()
 
 
 async def test_archives_of_any_length_arrive_whole() -> None:
     async with cluster() as (net, local):
-        peers = net.channel("n2")
-        async with read_elsewhere(peers, "n1", FileRequest("t1", "/data"), FAILURES) as archive:
+        peers = net.channel("n2").nodes
+        async with read_elsewhere(peers, "n1", FileRequest("t1", "/data")) as archive:
             assert sum([len(piece) async for piece in archive]) == 5_000_000
-        await write_elsewhere(peers, "n1", FileRequest("t1", "/data"), Pieces(100), FAILURES)
+        await write_elsewhere(peers, "n1", FileRequest("t1", "/data"), Pieces(100))
         assert len(local.written) == 5_000_000
 
 
 async def test_an_incomplete_archive_is_an_error() -> None:
     request = FileRequest("t1", "/broken")
-    async with cluster() as (net, _), read_elsewhere(net.channel("n2"), "n1", request, FAILURES) as archive:
+    async with cluster() as (net, _), read_elsewhere(net.channel("n2").nodes, "n1", request) as archive:
         for _ in range(100):
             await anext(archive)
         with pytest.raises(GatewayError, match="went away"):
@@ -75,9 +73,9 @@ async def test_an_incomplete_archive_is_an_error() -> None:
 @pytest.mark.parametrize(("node_id", "error"), [("n1", FileMissing), ("n3", NodeUnreachable)])
 async def test_the_reason_of_a_refusal_arrives(node_id: str, error: type[GatewayError]) -> None:
     async with cluster() as (net, _):
-        peers, request = net.channel("n2"), FileRequest("t1", "/missing")
+        peers, request = net.channel("n2").nodes, FileRequest("t1", "/missing")
         with pytest.raises(error):
-            async with read_elsewhere(peers, node_id, request, FAILURES):
+            async with read_elsewhere(peers, node_id, request):
                 pass
         with pytest.raises(error):
-            await write_elsewhere(peers, node_id, request, Pieces(3), FAILURES)
+            await write_elsewhere(peers, node_id, request, Pieces(3))

@@ -35,7 +35,7 @@ from runtime.network.dial import Dialer
 from runtime.network.mesh import Mesh, MeshConfig
 from runtime.network.routes import Backend, service_routes
 from tests.runtime.local_cluster import LocalCluster
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_port
 
 Serve = Callable[[trio.SocketStream], object]
@@ -73,7 +73,6 @@ class Net:
                 node_id=node_id,
                 machine=self.machine,
                 peers=channel,
-                peer_failures=(FakePeerError,),
                 rng=random.Random(),
                 config=MeshConfig(bind_address=address, rebind_first_s=0.05),
             )
@@ -223,7 +222,7 @@ async def test_a_connection_may_wait_for_its_turn_to_dial(autojump_clock: Any) -
     async def answer() -> bytes:
         return b"\x01hello"
 
-    dialer = Dialer("n1", cast("Any", Busy()), peer_failures=(FakePeerError,))
+    dialer = Dialer("n1", cast("Any", Busy()))
     async with dialer.dial(Backend("web.1", "n2", "10.0.0.1", 80, 80)) as stream:
         assert await stream.receive() == b"hello"
 

@@ -33,7 +33,7 @@ from runtime.proxy import driver
 from runtime.proxy.driver import ProxyDriver
 from runtime.proxy.haproxy import Haproxy, find_program
 from tests.runtime.local_cluster import LocalCluster
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_port
 from tests.support.certificates import self_signed
 
@@ -81,9 +81,7 @@ class Proxies:
             facts = NodeFacts(address=address, api_port=1, peer_port=number)
             await self.cluster.do(AddNode(node_id=node_id, facts=facts))
             await self.cluster.do(StartNode(node_id=node_id, boot_id="b", facts=facts))
-            server = MeshServer(
-                node_id, self.cluster.machine, peer_failures=(FakePeerError,), idle_s=60.0, udp_idle_s=60.0
-            )
+            server = MeshServer(node_id, self.cluster.machine, idle_s=60.0, udp_idle_s=60.0)
             self.peers.channel(node_id).serve_stream(SERVICE, server.handle)
             self.run(node_id)
 
@@ -99,7 +97,7 @@ class Proxies:
         driver = self.drivers[node_id] = ProxyDriver(
             node_id=node_id,
             machine=self.cluster.machine,
-            dialer=Dialer(node_id, self.peers.channel(node_id), peer_failures=(FakePeerError,)),
+            dialer=Dialer(node_id, self.peers.channel(node_id)),
             folder=MemoryFolder(self._memory(node_id)),
             requests=requests,
             bind=self.addresses[node_id],

@@ -22,7 +22,7 @@ from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
 from runtime.registry.server import ContentServer
 from runtime.registry.upkeep import RegistryUpkeep
 from tests.runtime.local_cluster import FACTS
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 
 NAMES = ("n1", "n2", "n3")
 Part = dict[str, Any]
@@ -52,16 +52,14 @@ class RegistryNode:
     def __init__(self, name: str, folder: Path, cluster: Registries) -> None:
         self.min_free = 0.0
         self.content = Content(
-            node_id=name,
             folder=folder / name,
             machine=cluster.machine,
             proposer=cluster.proposer,
-            peers=cluster.net.channel(name),
-            peer_failures=(FakePeerError,),
+            nodes=cluster.net.channel(name).nodes,
             now_s=cluster.now_s,
         )
         self.content.blobs = Blobs(folder / name, lambda: self.min_free)  # Whatever the disk of this machine has left.
-        ContentServer(self.content, peer_failures=(FakePeerError,)).serve(cluster.net.channel(name))
+        ContentServer(self.content).serve(cluster.net.channel(name).nodes)
         self.upkeep = RegistryUpkeep(
             name, cluster.machine, cluster.proposer, self.content, trio.lowlevel.checkpoint, now_s=cluster.now_s
         )

@@ -18,6 +18,7 @@ from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.distribution import UPLOAD_IDLE_S, Distribution
 from runtime.registry.upkeep import RegistryUpkeep
+from tests.runtime.peer_net import PeerNet
 from tests.support.waiting import wait_until_async
 
 CALLER = RegistryCaller(lambda namespace: True, lambda namespace: True)
@@ -27,7 +28,7 @@ UPLOADS = "/v2/shop/web/blobs/uploads/"
 @pytest.fixture
 def content(tmp_path: Path) -> Content:
     unused: Any = None
-    content = Content(node_id="n1", folder=tmp_path, machine=Machine(), proposer=unused, peers=unused, peer_failures=())
+    content = Content(folder=tmp_path, machine=Machine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes)
     content.blobs = Blobs(tmp_path, lambda: 0.0)  # Whatever the disk of this machine has left.
     return content
 

@@ -23,6 +23,7 @@ from runtime.registry.door import Door
 from runtime.registry.http import serve_connection
 from runtime.registry.incoming import IncomingBlob
 from runtime.registry.reading import BlobUnavailable, LocalFile
+from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_addresses
 
 PORT = 4484
@@ -95,7 +96,7 @@ async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, 
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
     async def answer(request: RegistryRequest) -> RegistryAnswer:
-        blob = IncomingBlob(blobs.begin(), None, peer_failures=())
+        blob = IncomingBlob(blobs.begin(), None)
         try:
             await blob.write(request.body)
             await blob.commit(digest_of(data))
@@ -129,7 +130,7 @@ async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, 
 async def test_only_logins_of_users_are_passed_on(nursery: trio.Nursery, tmp_path: Path) -> None:
     """Not that of the daemon's last run, which an engine may still have: it would count as a guessed password."""
     unused: Any = None
-    content = Content(node_id="n1", folder=tmp_path, machine=Machine(), proposer=unused, peers=unused, peer_failures=())
+    content = Content(folder=tmp_path, machine=Machine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes)
     address, asked = free_addresses(1, (PORT,))[0], list[str]()
     door = Door(Distribution(content), bind=address, port=PORT)
     await nursery.start(door.run)

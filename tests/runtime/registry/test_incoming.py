@@ -14,12 +14,11 @@ import trio
 from runtime.registry import incoming
 from runtime.registry.blobs import Blobs, WrongDigest, digest_of
 from runtime.registry.incoming import PIECE_BYTES, WRITE_SERVICE, IncomingBlob, receive_copy
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 from tests.runtime.registry.frozen import frozen_stream
 from tests.support.waiting import wait_until_async
 
 DATA = os.urandom(3 * PIECE_BYTES + 100)
-FAILURES = (FakePeerError,)
 
 
 class Nodes:
@@ -29,14 +28,14 @@ class Nodes:
         self.net.channel("there").serve_stream(WRITE_SERVICE, self._write)
 
     async def _write(self, peer: str, body: Any, stream: Any) -> None:
-        await receive_copy(self.there, stream, peer_failures=FAILURES)
+        await receive_copy(self.there, stream)
 
     async def _is_quiet(self) -> bool:
         return self.net.streams_open == 0
 
     def begin(self) -> IncomingBlob:
         second = partial(self.net.channel("here").open_stream, "there", WRITE_SERVICE, None)
-        return IncomingBlob(self.here.begin(), second, peer_failures=FAILURES)
+        return IncomingBlob(self.here.begin(), second)
 
     async def files_there(self) -> list[Path]:
         await wait_until_async(self._is_quiet, 60, "the end of all streams")
@@ -103,7 +102,7 @@ async def test_an_upload_goes_on_without_a_second_node_that_freezes(
 ) -> None:
     monkeypatch.setattr(incoming, "PEER_IDLE_S", 0.01)
     blobs = Blobs(tmp_path, lambda: 0.0)
-    blob = IncomingBlob(blobs.begin(), frozen_stream, peer_failures=FAILURES)
+    blob = IncomingBlob(blobs.begin(), frozen_stream)
     with trio.fail_after(60):
         await blob.write(_pieces(DATA))
         await blob.commit(digest_of(DATA))

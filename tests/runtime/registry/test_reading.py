@@ -13,14 +13,14 @@ import trio
 from runtime.network.bulk import Bytes, Steps, Wait
 from runtime.registry import reading
 from runtime.registry.reading import READ_SERVICE, SIZE_BYTES, BlobUnavailable, RemoteBlob
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 from tests.runtime.registry.frozen import frozen_stream
 
 DATA = os.urandom(300_000)
 
 
 def _blob(net: PeerNet, *nodes: str) -> RemoteBlob:
-    return RemoteBlob("sha256:1", nodes, net.channel("here"), (FakePeerError,))
+    return RemoteBlob("sha256:1", nodes, net.channel("here"))
 
 
 async def _send(peer: str, body: Any, stream: Any, *, until: int) -> None:
@@ -76,10 +76,10 @@ async def test_another_node_continues_after_one_that_freezes(net: PeerNet, monke
         received.extend(data)
 
     with trio.fail_after(60):
-        async with RemoteBlob("sha256:1", ["frozen", "whole"], _Peers(net), (FakePeerError,)) as blob:
+        async with RemoteBlob("sha256:1", ["frozen", "whole"], _Peers(net)) as blob:
             await blob.begin(0)
             await blob.pour(take)
-        async with RemoteBlob("sha256:1", ["frozen", "whole"], _Peers(net), (FakePeerError,)) as blob:
+        async with RemoteBlob("sha256:1", ["frozen", "whole"], _Peers(net)) as blob:
             await blob.begin(0)
             assert b"".join([piece async for piece in blob]) == received == DATA
 

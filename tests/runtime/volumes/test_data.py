@@ -32,17 +32,27 @@ from consensus.model.volume_data import (
     VolumeUnsupported,
 )
 from consensus.state import State
+from runtime.peers.errors import PeerError
+from runtime.peers.nodes import Nodes
 from runtime.volumes import data as data_module
 from runtime.volumes.archive import ArchiveError
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.gateway import VolumeGateway
+from runtime.volumes.gateway import (
+    COPY,
+    FETCH,
+    RESTORE_STORED,
+    STORED,
+    USAGE,
+    CopyRequest,
+    FetchRequest,
+    RestoreStoredRequest,
+    VolumeGateway,
+)
 from runtime.volumes.server import VolumeServer
-from tests.runtime.peer_net import FakePeerError, PeerNet
+from tests.runtime.peer_net import PeerNet
 from tests.runtime.volumes.hosts import World
 from tests.support.deep_tree import nest
 from tests.support.waiting import wait_until_async
-
-FAILURES = (FakePeerError,)
 
 
 class Node:
@@ -54,10 +64,9 @@ class Node:
         backups = VolumeBackups(
             self.data, state=lambda: State(backup_schedules=Map(self.schedules)), unseal=lambda sealed: sealed
         )
-        self.gateway = VolumeGateway(
-            node_id=name, local=self.data, backups=backups, peers=channel, peer_failures=FAILURES
-        )
-        VolumeServer(self.data, backups, self.gateway, peer_failures=FAILURES).serve(channel)
+        self.nodes = channel.nodes
+        self.gateway = VolumeGateway(self.nodes, self.data, backups)
+        VolumeServer(self.data).serve(self.nodes)
 
     async def directory(self, name: str) -> Path:
         return Path((await self.provider.engine_volume(name)).path)
@@ -117,7 +126,9 @@ async def test_backup_and_restore_through_another_node(nodes: tuple[Node, Node],
     directory = await one.directory("v")
     assert (directory / "file").read_bytes() == held
     assert not (directory / "more").exists()
-    assert await two.gateway.usage("n1", "v") == await one.gateway.usage("n1", "v") == VolumeContents(900_000, 1)
+    assert (
+        await two.nodes.call("n1", USAGE, "v") == await one.nodes.call("n1", USAGE, "v") == VolumeContents(900_000, 1)
+    )
 
 
 @pytest.mark.parametrize("through", [0, 1])
@@ -182,7 +193,7 @@ async def test_a_tree_deeper_than_python_recurses(nodes: tuple[Node, Node]) -> N
     try:
         archive = await backed_up(one.gateway, "n1")
         assert (await one.gateway.restore("n1", "v", pieces_of(archive))).files == 2
-        assert (await one.gateway.usage("n1", "v")).files == 2
+        assert (await one.nodes.call("n1", USAGE, "v")).files == 2
     finally:
         # pytest cannot remove such a tree, and would fail in later runs, too.
         with trio.CancelScope(shield=True):
@@ -192,9 +203,9 @@ async def test_a_tree_deeper_than_python_recurses(nodes: tuple[Node, Node]) -> N
 async def test_a_copy_and_a_move(nodes: tuple[Node, Node]) -> None:
     one, two = nodes
     held = await filled(one)
-    assert arrived_file(one, await two.gateway.copy("n1", "v", "w")) == held
-    for gateway in (one.gateway, two.gateway):
-        assert arrived_file(two, await gateway.move("v", source="n1", target="n2")) == held
+    assert arrived_file(one, await two.nodes.call("n1", COPY, CopyRequest("v", "w"))) == held
+    for caller in (one.nodes, two.nodes):
+        assert arrived_file(two, await caller.call("n2", FETCH, FetchRequest("v", "n1"))) == held
 
 
 async def test_no_container_starts_on_the_old_node_during_a_move(
@@ -211,7 +222,7 @@ async def test_no_container_starts_on_the_old_node_during_a_move(
         return await restore(name, pieces)
 
     monkeypatch.setattr(two.data, "restore", checked)
-    assert arrived_file(two, await one.gateway.move("v", source="n1", target="n2")) == held
+    assert arrived_file(two, await one.nodes.call("n2", FETCH, FetchRequest("v", "n1"))) == held
     await at_rest(one)
     with one.provider.uses.starting(["v"]):
         pass
@@ -221,7 +232,7 @@ async def test_no_container_starts_on_the_old_node_during_a_move(
 async def test_a_stored_backup_is_listed_and_restored_by_the_node_that_sees_it(
     nodes: tuple[Node, Node], through: int, tmp_path: Path
 ) -> None:
-    one, gateway = nodes[0], nodes[through].gateway
+    one, caller = nodes[0], nodes[through].nodes
     folder = tmp_path / "kept/nightly"
     folder.mkdir(parents=True)
     spec = BackupSpec(name="nightly", volume="v", schedule="@daily", target=DirectoryTarget(path=str(folder.parent)))
@@ -230,31 +241,30 @@ async def test_a_stored_backup_is_listed_and_restored_by_the_node_that_sees_it(
     name = "v-20260101T030000Z-1.tar.zst"
     (folder / name).write_bytes(b"".join(await backed_up(one.gateway, "n1")))
     (await one.directory("v") / "file").write_text("spoilt")
-    assert [stored.name for stored in await gateway.stored("n1", "nightly")] == [name]
-    assert (await gateway.restore_stored("n1", "nightly", name, "v")).files == 1
+    assert [stored.name for stored in await caller.call("n1", STORED, "nightly")] == [name]
+    assert (await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name, "v"))).files == 1
     assert (await one.directory("v") / "file").read_bytes() == held
     with pytest.raises(BackupMissing):
-        await gateway.restore_stored("n1", "nightly", name.replace("1.tar", "2.tar"), "v")
+        await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name.replace("1.tar", "2.tar"), "v"))
     (folder / name).write_bytes(b"no archive")
     with pytest.raises(ArchiveRefused):
-        await gateway.restore_stored("n1", "nightly", name, "v")
+        await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name, "v"))
     assert (await one.directory("v") / "file").read_bytes() == held
 
 
 async def test_a_copy_on_another_node_may_take_a_day(autojump_clock: Any) -> None:
     class SlowPeers:
-        async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float) -> Any:
+        async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float, index: int) -> Any:
             with trio.move_on_after(timeout_s):
                 await trio.sleep(86400)
                 return {"value": {"size_bytes": 5, "files": 1}}
-            raise FakePeerError("timeout")
+            raise PeerError("timeout")
 
-    unused: Any = None
     peers: Any = SlowPeers()
-    gateway = VolumeGateway(node_id="n1", local=unused, backups=unused, peers=peers, peer_failures=FAILURES)
-    assert (await gateway.copy("n2", "v", "w")).files == 1
-    assert (await gateway.move("v", source="n1", target="n2")).files == 1
-    assert (await gateway.restore_stored("n2", "nightly", "b", "v")).files == 1
+    nodes = Nodes("n1", peers, int)
+    assert (await nodes.call("n2", COPY, CopyRequest("v", "w"))).files == 1
+    assert (await nodes.call("n2", FETCH, FetchRequest("v", "n1"))).files == 1
+    assert (await nodes.call("n2", RESTORE_STORED, RestoreStoredRequest("nightly", "b", "v"))).files == 1
 
 
 async def test_an_archive_without_its_directory_keeps_the_owner(nodes: tuple[Node, Node]) -> None:
@@ -298,7 +308,7 @@ async def test_several_backups_at_a_time_and_a_deleted_volume(nodes: tuple[Node,
     async with one.gateway.backup("n1", "v", "zstd") as slow:
         first = await anext(slow)
         assert await backed_up(one.gateway, "n1")
-        await one.gateway.copy("n1", "v", "w")
+        await one.nodes.call("n1", COPY, CopyRequest("v", "w"))
         one.world.feed.accepted(DeleteVolume("v"))
         await one.cleaner.clean()
         assert len(one.host.copies()) == 2, "it stays until the end of the backup"
@@ -306,7 +316,7 @@ async def test_several_backups_at_a_time_and_a_deleted_volume(nodes: tuple[Node,
     await one.cleaner.clean()
     assert len(one.host.copies()) == 1
     with pytest.raises(VolumeNotHere):
-        await one.gateway.usage("n1", "v")
+        await one.nodes.call("n1", USAGE, "v")
     assert arrived_file(one, await one.gateway.restore("n1", "v", pieces_of(archive))) == held
 
 
@@ -320,15 +330,15 @@ async def test_a_failed_restore_on_another_node_leaves_no_copy(nodes: tuple[Node
 async def test_missing_volumes_and_unreachable_nodes(nodes: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch) -> None:
     one, two = nodes
     with pytest.raises(VolumeNotHere, match="has no data on node n1"):
-        await two.gateway.usage("n1", "v")
+        await two.nodes.call("n1", USAGE, "v")
     with pytest.raises(VolumeUnreachable):
-        await two.gateway.usage("n9", "v")
+        await two.nodes.call("n9", USAGE, "v")
     with pytest.raises(VolumeUnreachable):
         await backed_up(two.gateway, "n9")
     await filled(one)
     monkeypatch.setattr(os, "access", lambda *_: False)
     with pytest.raises(VolumeUnsupported, match="cannot be reached by the daemon on n1"):
-        await two.gateway.usage("n1", "v")
+        await two.nodes.call("n1", USAGE, "v")
 
 
 class TestQuota:

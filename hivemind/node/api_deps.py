@@ -1,0 +1,101 @@
+"""Connects the API to the other parts of a node."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import trio
+
+from api import deps as api_deps
+from hivemind.api_server.compose_files import read_compose_file
+from hivemind.api_server.image_resolver import ImageResolver, image_volumes
+from hivemind.api_server.installer import Installer
+from hivemind.api_server.planning import Planner
+from hivemind.certificates.uploads import Uploads
+from hivemind.cloud.gateway import CloudProviders
+from hivemind.credentials.gossip_keys import GossipKeys
+from hivemind.credentials.token_keys import TokenKeys
+from hivemind.dashboard import static_files
+from hivemind.exports.gateway import Exports
+from hivemind.exports.tracer import RequestTracer
+from hivemind.helm.service import HelmCharts
+from hivemind.lifecycle import founding
+from hivemind.manual.site import site
+from hivemind.node.cluster_parts import ClusterParts
+from hivemind.node.container_parts import ContainerParts
+from hivemind.node.core import NodeCore
+from hivemind.node.image_parts import ImageParts
+from hivemind.node.key_parts import KeyParts
+from hivemind.observability import metrics
+from membership import Membership
+from runtime.user_urls import UserUrls
+
+
+def make_api_deps(
+    core: NodeCore,
+    membership: Membership,
+    *,
+    cluster: ClusterParts,
+    keys: KeyParts,
+    containers: ContainerParts,
+    images: ImageParts,
+    certificates: Uploads,
+    exports: Exports,
+    cloud: CloudProviders,
+    tracer: RequestTracer,
+    figures: metrics.Metrics,
+    urls: UserUrls,
+) -> api_deps.Deps:
+    config, limits = core.config, core.config.rate_limit
+    token_keys = TokenKeys(cluster.view.agreed_cluster, keys.member_keys)
+
+    async def join_token() -> str:
+        return str(
+            await trio.to_thread.run_sync(founding.join_token, cluster.view.agreed_cluster(), keys.member_keys.all)
+        )
+
+    return api_deps.Deps(
+        replica=core.machine,
+        proposer=core.proposer,
+        cluster=cluster.view,
+        containers=containers.gateway,
+        nodes=core.nodes,
+        check_login=images.local.check_login,
+        volumes=containers.volumes,
+        scans=images.scans,
+        exports=exports,
+        cloud=cloud,
+        tracer=tracer,
+        upkeep=cluster.upkeep,
+        gossip_keys=GossipKeys(membership, lambda: {*core.machine.state.removed_nodes} - {*core.machine.state.nodes}),
+        passwords=core.passwords,
+        secret_values=keys.secret_values,
+        certificates=certificates,
+        rotate_member_key=keys.member_key_rotation.rotate,
+        token_key=token_keys.current,
+        previous_token_key=token_keys.previous,
+        fingerprint_key=token_keys.of_fingerprints,
+        seal=keys.member_keys.seal,
+        join_token=join_token,
+        render_metrics=figures.render,
+        plan_deploy=Planner(core.machine, membership),
+        resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.machine.state, now_s=trio.current_time),
+        image_volumes=partial(image_volumes, core.engine, images.pulls),
+        read_compose_file=read_compose_file,
+        charts=HelmCharts(keys.logins, urls),
+        registry=images.distribution.answer,
+        builder=images.builds,
+        static=static_files(),
+        manual=site,
+        installer=Installer(config.data_dir, config.peer_port, core.machine, core.facts, speaks_tls=config.speaks_tls),
+        settings=api_deps.Settings(
+            version=core.facts.version,
+            leader_wait_s=config.leader_wait_s,
+            requests_per_ip_per_minute=None if limits is None else limits.per_address_per_minute,
+            requests_per_user_per_hour=None if limits is None else limits.per_user_per_hour,
+            trusted_proxies=config.trusted_proxies,
+            scheme=config.public_scheme,
+            requires_tls=config.tls == "required",
+            cors_origins=config.cors_origins,
+        ),
+    )

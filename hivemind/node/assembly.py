@@ -1,0 +1,112 @@
+"""Makes the core of a node, which needs no gossip, and then its membership."""
+
+from __future__ import annotations
+
+import random
+import secrets
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager
+
+from api.auth.passwords import Argon2Hasher
+from consensus.machine import Machine
+from consensus.model.node import NodeFacts
+from consensus.proposer import ClusterProposer
+from consensus.raft import RaftConfig, RaftNode
+from hivemind.cluster import forwarding, gossip_meta
+from hivemind.cluster.addresses import AddressBook
+from hivemind.cluster.forwarding import Forwarding
+from hivemind.cluster.gossip_exchange import GossipExchange
+from hivemind.cluster.gossip_meta import GossipMeta, Intent
+from hivemind.cluster.known_peers import KnownPeer
+from hivemind.config import DaemonConfig
+from hivemind.credentials.identity_keeper import IdentityKeeper
+from hivemind.lifecycle.listening import listening
+from hivemind.node.core import NodeCore
+from hivemind.observability.loop_lag import LoopLag
+from hivemind.peer.channel import PeerChannel
+from hivemind.peer.identity import Identity
+from membership import PRESETS, FileIncarnationStore, Keyring, Membership, UdpTransport
+from runtime.engine.base import Engine, EngineInfo
+from runtime.peers.nodes import Nodes
+
+_LEADER_PROPOSALS_WAIT_S = 0.5
+
+
+def make_core(
+    config: DaemonConfig,
+    identity: Identity,
+    facts: NodeFacts,
+    *,
+    gather_facts: Callable[[EngineInfo], NodeFacts],
+    known_peers: Iterable[KnownPeer],
+    engine: Engine,
+    passwords: Argon2Hasher,
+    loop_lag: LoopLag,
+) -> NodeCore:
+    """`known_peers`: where to find the other members until gossip or the replicated state says it."""
+    rng, machine, boot_id = random.SystemRandom(), Machine(), secrets.token_hex(6)
+    addresses = AddressBook(machine, known_peers)
+    channel = PeerChannel(identity, bind=(config.bind, config.peer_port), resolve=addresses.resolve, rng=rng)
+    raft = RaftNode(
+        node_id=identity.node_id,
+        data_dir=config.data_dir / "raft",
+        links=channel,
+        machine=machine,
+        config=RaftConfig.local() if config.preset == "local" else RaftConfig(),
+        rng=rng,
+    )
+    to_leader = Forwarding(raft, channel)
+    channel.serve(forwarding.SERVICE, to_leader.serve)
+    channel.listen(raft)
+    session = f"{identity.node_id}-{boot_id}"
+    return NodeCore(
+        config=config,
+        identity=identity,
+        identity_keeper=IdentityKeeper(identity, config.data_dir),
+        facts=facts,
+        gather_facts=gather_facts,
+        boot_id=boot_id,
+        engine=engine,
+        machine=machine,
+        addresses=addresses,
+        channel=channel,
+        nodes=Nodes(identity.node_id, channel, lambda: machine.index),
+        raft=raft,
+        proposer=ClusterProposer(machine, to_leader.submit, session=session, leader_wait_s=config.leader_wait_s),
+        leader_proposer=ClusterProposer(
+            machine, to_leader.submit_here, session=f"{session}-leader", leader_wait_s=_LEADER_PROPOSALS_WAIT_S
+        ),
+        passwords=passwords,
+        loop_lag=loop_lag,
+        rng=rng,
+    )
+
+
+@asynccontextmanager
+async def open_gossip(core: NodeCore) -> AsyncIterator[Membership]:
+    """The membership over a UDP port that is closed at the end. Raises StartupError where the port cannot be bound."""
+    config = core.config
+    folder = config.data_dir / "membership"
+    folder.mkdir(mode=0o700, exist_ok=True)
+    with listening("gossip, --peer-port", config.bind, config.peer_port):
+        transport = await UdpTransport.bind((config.bind, config.peer_port))
+    async with transport as packets:
+        yield Membership(
+            PRESETS[config.preset](),
+            name=core.node_id,
+            address=(config.advertise, config.peer_port),
+            meta=meta_of(core, Intent.NONE),
+            keyring=Keyring.deserialise(core.identity.keyring),
+            packets=packets,
+            exchange=GossipExchange(core.channel),
+            incarnations=FileIncarnationStore(folder / "incarnation"),
+            rng=core.rng,
+            save_keyring=core.identity_keeper.save_keyring,
+        )
+
+
+def meta_of(core: NodeCore, intent: Intent) -> bytes:
+    """What this daemon tells about itself by gossip."""
+    return gossip_meta.pack(
+        GossipMeta(boot_id=core.boot_id, intent=intent, api_port=core.config.api_port, version=core.facts.version)
+    )

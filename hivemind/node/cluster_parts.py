@@ -1,0 +1,110 @@
+"""The parts that make a node a member: its view of the cluster, the check of its state, joining and leaving."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from hivemind.api_server import upkeep
+from hivemind.api_server.upkeep import Upkeep
+from hivemind.cluster import orchestrator_deps, state_check, view
+from hivemind.cluster.gossip_exchange import serve_exchanges
+from hivemind.cluster.known_peers import PeerKeeper
+from hivemind.cluster.orchestrator_deps import GossipMembers, Ping
+from hivemind.cluster.state_check import StateCheck
+from hivemind.cluster.view import ClusterView
+from hivemind.credentials import password_reset
+from hivemind.lifecycle import leaving
+from hivemind.lifecycle.admitting import Admissions
+from hivemind.lifecycle.leaving import Leaving
+from hivemind.lifecycle.presence import Presence
+from hivemind.lifecycle.removal import Removal
+from hivemind.node.core import NodeCore
+from hivemind.node.failure_reporter import FailureReporter
+from membership import Membership, MemberState
+from runtime.supervision.failures import Failures
+from runtime.supervision.supervisor import Part
+
+
+class ClusterParts:
+    """Serves the peer services of the cluster itself.
+
+    `hand_over` gives this node's images to others before it leaves.
+    """
+
+    def __init__(self, core: NodeCore, membership: Membership, *, hand_over: Callable[[], Awaitable[None]]) -> None:
+        config, node_id, machine, channel = core.config, core.node_id, core.machine, core.channel
+        core.addresses.use_members(membership.members)
+        self.known_peers = PeerKeeper(config.data_dir, machine, core.addresses.known_peers)
+        self.state_check = _state_check(core, membership)
+        core.raft.image_failed = self.state_check.report_damage
+        self.view = ClusterView(
+            core.raft,
+            membership,
+            machine,
+            channel,
+            unfit=lambda: self.state_check.unfit,
+            failing_parts=lambda: self.failure_reporter.list_parts(),
+        )
+        self.failures = Failures()
+        self.failure_reporter: FailureReporter = FailureReporter(
+            node_id, machine, core.proposer, self.failures, self.view.caught_up, safe_mode=config.safe_mode
+        )
+        self.members = GossipMembers(membership)
+        self.leaving = Leaving(node_id, machine, core.proposer, core.raft, membership, hand_over=hand_over)
+        self.removal = Removal(machine, self.view, self.leaving, channel.removal_notices)
+        self.presence = Presence(
+            node_id, core.boot_id, core.facts, proposer=core.proposer, raft=core.raft, rng=core.rng
+        )
+        self.ping = Ping(channel)
+        self.upkeep = Upkeep(core.raft, channel, folder=config.data_dir)
+        self._serve(core, membership)
+
+    def _serve(self, core: NodeCore, membership: Membership) -> None:
+        machine, channel = core.machine, core.channel
+        channel.follow_callers(self.view.wait_for_caller)
+        serve_exchanges(channel, membership)
+        channel.on_contact(membership.contact)
+        channel.refuse_removed(self.view.why_removed)
+        admissions = _admissions(core, self.view)
+        channel.serve_join(admissions.admit)
+        channel.serve_vouch(admissions.vouch)
+        channel.serve(view.INDEX_SERVICE, self.view.serve_index)
+        channel.serve(view.BARRIER_SERVICE, self.view.serve_barrier)
+        channel.serve(orchestrator_deps.PING_SERVICE, self.ping.serve)
+        channel.serve(leaving.SERVICE, self.leaving.serve)
+        reset = password_reset.PasswordReset(
+            machine, core.proposer, hash_password=core.passwords.hash, catch_up=self.view.catch_up
+        )
+        channel.serve(password_reset.SERVICE, reset.serve)
+        channel.serve(upkeep.TRANSFER_SERVICE, self.upkeep.serve_transfer)
+        channel.serve(state_check.CHECKPOINT_SERVICE, self.state_check.serve_checkpoint)
+        channel.serve(state_check.WRONG_STATE_SERVICE, self.state_check.serve_wrong_state)
+        channel.serve_stream(state_check.STATE_SERVICE, self.state_check.serve_state)
+
+    def list_parts(self) -> list[Part]:
+        return [
+            Part("failure-reports", self.failure_reporter.run, optional=False),
+            Part("state-check", self.state_check.run, optional=False),
+            Part("members", self.members.run, optional=False),
+        ]
+
+
+def _state_check(core: NodeCore, membership: Membership) -> StateCheck:
+    return StateCheck(
+        core.machine,
+        core.raft,
+        core.channel,
+        members=lambda: [name for name, member in membership.members.items() if member.state is MemberState.ALIVE],
+        folder=core.config.data_dir,
+        period_s=state_check.LOCAL_PERIOD_S if core.config.preset == "local" else state_check.PERIOD_S,
+    )
+
+
+def _admissions(core: NodeCore, cluster_view: ClusterView) -> Admissions:
+    return Admissions(
+        core.machine,
+        core.proposer,
+        identity=lambda: core.identity_keeper.identity,
+        voters=lambda: core.raft.voters,
+        voteless=cluster_view.voteless,
+    )

@@ -1,0 +1,138 @@
+"""The parts that run this node's containers, and keep their volumes, logs and usage."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from consensus.machine import Machine
+from consensus.model.task import Task, TaskStatus
+from hivemind.node.core import NodeCore
+from hivemind.node.data_values import DataValues
+from hivemind.node.export_parts import Tracing
+from hivemind.node.image_parts import ImageParts
+from hivemind.node.key_parts import KeyParts
+from hivemind.node.network_parts import NetworkParts
+from hivemind.node.proxy_parts import ProxyParts
+from membership import Membership
+from runtime.agent import Agent
+from runtime.agent_config import AgentConfig
+from runtime.data_mounts.delivery import DataDelivery
+from runtime.data_mounts.memory_folder import folder_of_node
+from runtime.gateway.client import ContainerGateway
+from runtime.gateway.local import NodeContainers
+from runtime.history.sampler import READ_USAGE, UsageSampler
+from runtime.logs.kept_logs import KeptLogs
+from runtime.network.overlay.attachment import admit_all, default_network
+from runtime.node.conditions import NodeConditions
+from runtime.node.former_nodes import FormerNodes
+from runtime.node.vitals import VitalsSampler
+from runtime.supervision.supervisor import Part
+from runtime.user_urls import UserUrls
+from runtime.volumes.backups.runner import BackupRunner
+from runtime.volumes.backups.volume_backups import VolumeBackups
+from runtime.volumes.data import VolumeData
+from runtime.volumes.gateway import VolumeGateway
+from runtime.volumes.server import VolumeServer
+
+
+class ContainerParts:
+    """`gateway` and `volumes` reach the containers and volumes of all nodes; `local` has those of this one."""
+
+    def __init__(
+        self,
+        core: NodeCore,
+        membership: Membership,
+        caught_up: Callable[[], Awaitable[None]],
+        *,
+        keys: KeyParts,
+        network: NetworkParts,
+        images: ImageParts,
+        proxy: ProxyParts,
+        tracing: Tracing,
+        conditions: NodeConditions,
+        urls: UserUrls,
+        agent_config: AgentConfig,
+    ) -> None:
+        config, node_id, machine, overlay = core.config, core.node_id, core.machine, network.overlay
+        self.kept_logs = kept_logs = KeptLogs(
+            config.data_dir / "kept-logs", namespace_of=partial(_namespace_of, machine)
+        )
+        self.data_delivery = DataDelivery(
+            machine,
+            core.engine,
+            folder_of_node(core.identity.cluster_id, node_id),
+            DataValues(machine, keys.secret_values),
+            remote=not core.engine_is_local,
+        )
+
+        def note_status(task_id: str, status: TaskStatus) -> None:
+            network.packet_rules.note_report()
+            tracing.containers.note(task_id, status)
+
+        self.agent = Agent(
+            node_id=node_id,
+            cluster_id=core.identity.cluster_id,
+            machine=machine,
+            proposer=core.proposer,
+            engine=core.engine,
+            caught_up=caught_up,
+            config=agent_config,
+            attach=default_network if overlay is None else overlay.attach,
+            admit=admit_all if overlay is None else network.packet_rules.admit,
+            facts=core.facts,
+            kept_logs=kept_logs,
+            conditions=conditions,
+            images=images.pulls,
+            data=self.data_delivery,
+            noted=note_status,
+            unseal=keys.member_keys.unseal,
+            urls=urls,
+        )
+        self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, machine, core.engine, caught_up)
+        self.vitals = VitalsSampler(
+            config.data_dir, containers=lambda: self.agent.container_count, publish=membership.set_vitals
+        )
+        self.usage = UsageSampler(
+            node_id,
+            machine,
+            core.engine,
+            lambda: self.agent.running,
+            folder=config.data_dir,
+            local=core.engine_is_local,
+            requests=proxy.figures.read,
+        )
+        core.nodes.serve(READ_USAGE, self.usage.read)
+        self.local = NodeContainers(self.agent, core.engine, lambda: list(self.vitals.history), kept_logs)
+        self.gateway = ContainerGateway(core.nodes, self.local)
+
+        volume_data = VolumeData(core.engine, self.agent.volumes, self.agent.volume_cleaner)
+        backups = VolumeBackups(
+            volume_data,
+            state=lambda: machine.state,
+            unseal=keys.member_keys.unseal,
+            urls=urls,
+        )
+        self.backup_runner = BackupRunner(node_id, machine, core.proposer, backups, caught_up)
+        self.volumes = VolumeGateway(core.nodes, volume_data, backups)
+        VolumeServer(volume_data).serve(core.nodes)
+
+    def list_parts(self) -> list[Part]:
+        """Return the parts beside the agent."""
+        return [
+            Part("former-nodes", self.former_nodes.run),
+            Part("vitals", self.vitals.run),
+            Part("backups", self.backup_runner.run),
+            Part("usage-history", self.usage.run),
+            Part("kept-logs", self.kept_logs.run),
+        ]
+
+
+def _namespace_of(machine: Machine, task: Task) -> str | None:
+    """The namespace of a task that the cluster has forgotten; None if its app or job is gone, too.
+
+    Another app, perhaps of another namespace, may have the name since.
+    """
+    state = machine.state
+    owner = state.apps.get(task.app) or state.jobs.get(task.app)
+    return owner.spec.namespace if owner is not None and owner.created_at_s <= task.created_at_s else None

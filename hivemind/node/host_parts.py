@@ -1,0 +1,40 @@
+"""The parts that watch this node's machine, and report its facts, paths and conditions."""
+
+from __future__ import annotations
+
+from hivemind.node.core import NodeCore
+from hivemind.node.fact_keeper import FactKeeper
+from runtime.node.conditions import NodeConditions, condition_reporter
+from runtime.node.disks import DiskWatch
+from runtime.supervision.supervisor import Part
+from runtime.volumes.host_paths import HostPaths, path_reporter
+
+
+class HostParts:
+    def __init__(self, core: NodeCore) -> None:
+        config, node_id, machine = core.config, core.node_id, core.machine
+        self.conditions = NodeConditions()
+        host_paths = HostPaths(machine, core.engine, local=core.engine_is_local)
+        self.path_reporter = path_reporter(node_id, core.boot_id, machine, core.proposer, host_paths)
+        self.condition_reporter = condition_reporter(node_id, core.boot_id, machine, core.proposer, self.conditions)
+        self.fact_keeper = FactKeeper(
+            node_id,
+            core.boot_id,
+            machine,
+            core.proposer,
+            core.engine,
+            facts=core.facts,
+            gather=core.gather_facts,
+            conditions=self.conditions,
+            data_dir=config.data_dir,
+        )
+        self.disk_watch = DiskWatch(config.data_dir, core.engine, self.conditions, local=core.engine_is_local)
+
+    def list_parts(self) -> list[Part]:
+        return [
+            # Before the reports: conditions from before a restart stay until they were checked again.
+            Part("disk-watch", self.disk_watch.run),
+            Part("condition-reports", self.condition_reporter.run),
+            Part("path-reports", self.path_reporter.run),
+            Part("fact-reports", self.fact_keeper.run),
+        ]

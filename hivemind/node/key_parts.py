@@ -1,0 +1,47 @@
+"""The parts that hold the cluster's keys, open secrets with them, and replace them."""
+
+from __future__ import annotations
+
+import time
+
+from hivemind.credentials.data_keys import DataKeys
+from hivemind.credentials.member_key_rotation import MemberKeyRotation
+from hivemind.credentials.mount_passwords import MountPasswordSealer
+from hivemind.credentials.registry_logins import ClusterLogins
+from hivemind.credentials.renewal import Renewal
+from hivemind.credentials.sealing import MemberKeys
+from hivemind.credentials.secret_values import SecretValues
+from hivemind.credentials.token_keys import TokenKeyRotation
+from hivemind.node.core import NodeCore
+from hivemind.node.secret_reader import SecretReader
+from runtime.supervision.supervisor import Part
+
+
+class KeyParts:
+    def __init__(self, core: NodeCore) -> None:
+        config, machine, channel = core.config, core.machine, core.channel
+        self.member_keys = member_keys = MemberKeys(lambda: core.identity_keeper.identity.member_keys)
+        self.member_key_rotation = MemberKeyRotation(core.identity_keeper, machine, core.proposer, channel, time.time)
+        self.renewal = Renewal(core.identity_keeper, machine, channel)
+        self.token_key_rotation = TokenKeyRotation(
+            machine,
+            core.proposer,
+            leads=lambda: core.raft.is_leader,
+            member_keys=member_keys,
+            lifetime_s=config.token_key_lifetime_s,
+        )
+        self.mount_passwords = MountPasswordSealer(
+            machine, core.proposer, leads=lambda: core.raft.is_leader, seal=member_keys.seal
+        )
+        self.data_keys = DataKeys(lambda: machine.state, member_keys, time.time)
+        self.secret_values = SecretValues(self.data_keys)
+        self.logins = ClusterLogins(lambda: machine.state, self.secret_values.open, config.credential_helpers)
+        self.secrets = SecretReader(machine, self.secret_values)
+
+    def list_parts(self) -> list[Part]:
+        return [
+            Part("node-certificate", self.renewal.run, optional=False),
+            Part("token-key", self.token_key_rotation.run),
+            Part("mount-passwords", self.mount_passwords.run),
+            Part("member-key", self.member_key_rotation.run, optional=False),
+        ]

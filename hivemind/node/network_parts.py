@@ -1,0 +1,145 @@
+"""The parts that carry containers' traffic: published ports, packet rules, names and the overlay."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+
+from consensus.commands import TaskReport
+from consensus.machine import Machine
+from consensus.model.network import OverlayMode
+from hivemind.cluster.dead_nodes import DeadNodes
+from hivemind.cluster.traffic_replica import TrafficReplica
+from hivemind.node.container_network import ContainerNetwork, ProbeTargets
+from hivemind.node.core import NodeCore
+from hivemind.peer.identity import FOLDER as IDENTITY_FOLDER
+from membership import Membership, MemberState
+from runtime import labels
+from runtime.engine.docker.engine import DockerEngine
+from runtime.network.closed_ports import ClosedPorts
+from runtime.network.dns import resolv_conf
+from runtime.network.dns.addresses import is_resolver
+from runtime.network.dns.server import Resolver
+from runtime.network.dns.service import NameService
+from runtime.network.dns.standby_keeper import StandbyKeeper, socket_path
+from runtime.network.dns.upstream import Upstream
+from runtime.network.mesh import Mesh, MeshConfig
+from runtime.network.nft.compiler import local_overlay
+from runtime.network.nft.driver import PacketRules, PacketRulesConfig
+from runtime.network.overlay import keys, rule_store
+from runtime.network.overlay.driver import Overlay
+from runtime.network.overlay.kernel import HostKernel
+from runtime.network.overlay.plan import BRIDGE
+from runtime.network.overlay.prober import Prober
+from runtime.network.overlay.reporter import overlay_reporter
+from runtime.network.port_reporter import PortReporter, ports_in_use
+from runtime.node.conditions import NodeConditions
+from runtime.supervision.supervisor import Part
+
+
+class NetworkParts:
+    """`container_network` and `overlay` are None on a node that takes no part in the overlay.
+
+    `unreported` returns the statuses of this node's tasks that the cluster does not have yet.
+    """
+
+    def __init__(
+        self,
+        core: NodeCore,
+        membership: Membership,
+        conditions: NodeConditions,
+        caught_up: Callable[[], Awaitable[None]],
+        *,
+        unreported: Callable[[], Mapping[str, TaskReport]],
+    ) -> None:
+        config, node_id, machine, channel = core.config, core.node_id, core.machine, core.channel
+        self.traffic = traffic = TrafficReplica(
+            machine,
+            node_id,
+            unreported=unreported,
+            heard=lambda: {name for name, member in membership.members.items() if member.state is MemberState.ALIVE},
+            caught_up=caught_up,
+            alone_after_s=config.offline_start_after_s,
+        )
+        self.mesh = Mesh(
+            node_id=node_id,
+            machine=traffic,
+            peers=channel,
+            rng=core.rng,
+            config=MeshConfig(bind_address=config.bind),
+            local_overlay=local_overlay,
+            closed=ClosedPorts(conditions, lambda port: machine.state.publisher_of(port)),
+        )
+        self.port_reporter = PortReporter(
+            node_id, core.boot_id, machine, core.proposer, self.mesh, scan=partial(ports_in_use, config.bind)
+        )
+        self.packet_rules = packet_rules = PacketRules(
+            node_id=node_id,
+            machine=traffic,
+            mesh=self.mesh,
+            bridge=BRIDGE,
+            conditions=conditions,
+            caught_up=caught_up,
+            unreported=unreported,
+            config=PacketRulesConfig(longest_adoption_s=config.offline_start_after_s),
+        )
+        dead = DeadNodes(membership)
+        self.resolver = resolver = _resolver(traffic, dead, packet_rules)
+        names = NameService(resolver, _standby_keeper(core, traffic, dead), caught_up)
+        targets = ProbeTargets(machine, membership)
+        prober = Prober(targets.must_answer, containers_of=targets.containers_of)
+        self.overlay = overlay = _overlay(core, names, prober)
+        self.container_network = (
+            None
+            if overlay is None
+            else ContainerNetwork(
+                overlay,
+                names=names,
+                dead=dead,
+                prober=prober,
+                reporter=overlay_reporter(node_id, core.boot_id, machine, core.proposer, overlay),
+                packet_rules=packet_rules,
+                data_dir=config.data_dir,
+            )
+        )
+        self.mesh.serve(channel)
+
+    def list_early_parts(self) -> list[Part]:
+        """Return the parts that start before the agent, which attaches containers to the network."""
+        overlay = () if self.container_network is None else self.container_network.list_parts()
+        return [Part("traffic-replica", self.traffic.run), *overlay]
+
+    def list_parts(self) -> list[Part]:
+        return [Part("published-ports", self.mesh.run), Part("port-reports", self.port_reporter.run)]
+
+
+def _resolver(machine: Machine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:
+    upstream = Upstream(lambda: resolv_conf.read(partial(is_resolver, machine.state)))
+    return Resolver(machine, dead=lambda: dead.ids, upstream=upstream, filter_=packet_rules)
+
+
+def _standby_keeper(core: NodeCore, machine: Machine, dead: DeadNodes) -> StandbyKeeper:
+    return StandbyKeeper(
+        machine,
+        cluster_id=core.identity.cluster_id,
+        node_id=core.node_id,
+        dead=lambda: dead.ids,
+        identity=core.config.data_dir / IDENTITY_FOLDER,
+        path=socket_path(),
+    )
+
+
+def _overlay(core: NodeCore, names: NameService, prober: Prober) -> Overlay | None:
+    """None where this node takes no part in the overlay."""
+    if core.facts.overlay is OverlayMode.OFF or not isinstance(core.engine, DockerEngine):
+        return None
+    return Overlay(
+        node_id=core.node_id,
+        machine=core.machine,
+        networks=core.engine.networks,
+        kernel=HostKernel(keys.load_or_create(core.config.data_dir)),
+        labels=labels.own_labels(core.identity.cluster_id, core.node_id),
+        names=names,
+        probes=prober,
+        rule_store=rule_store.FileRuleStore(core.config.data_dir),
+    )

@@ -1,0 +1,93 @@
+"""The one way to call an operation of a node, be it this node or another.
+
+A module declares its `Service` beside the code that does the work, and registers that code with `Nodes.serve`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+from typing import Any, Generic, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from runtime.peers.channel import PeerChannel, StreamHandler
+from runtime.peers.responses import GATEWAY_ERRORS, ErrorFamily, Response
+
+Q = TypeVar("Q")
+R = TypeVar("R")
+NOTHING: type[None] = type(None)
+"""The type of a request or response without content."""
+
+
+class Service(Struct, Generic[Q, R], frozen=True, eq=False):
+    """An operation of a node. Other versions call it, too, so the name and the encoding must never change.
+
+    Attributes:
+        timeout_s: how long a caller waits for another node.
+        envelope: the key of the value in a `Response`. Some released services have "": they send the bare value, and
+            so no errors.
+    """
+
+    name: str
+    request: type[Q]
+    response: type[R]
+    timeout_s: float = 10.0
+    errors: ErrorFamily = GATEWAY_ERRORS
+    envelope: str = "value"
+
+
+class Nodes:
+    """Calls and serves services.
+
+    Args:
+        node_id: this node.
+        get_index: returns the log index that this node has applied. The called node waits until it has, too.
+    """
+
+    def __init__(self, node_id: str, channel: PeerChannel, get_index: Callable[[], int]) -> None:
+        self.node_id = node_id
+        self._channel = channel
+        self._get_index = get_index
+        self._handlers: dict[str, Callable[[Any], Awaitable[Any]]] = {}
+
+    def serve(self, service: Service[Q, R], handler: Callable[[Q], Awaitable[R]]) -> None:
+        """Handle the calls of all nodes, including this one."""
+        self._channel.serve(service.name, partial(_respond, service, handler))
+        self._handlers[service.name] = handler
+
+    async def call(self, node_id: str, service: Service[Q, R], request: Q) -> R:
+        """Run a service at a node. Raises the errors of `service.errors`."""
+        if node_id == self.node_id:
+            response: R = await self._handlers[service.name](request)
+            return response
+        body, index = msgspec.to_builtins(request), self._get_index()
+        with service.errors.translate(node_id):
+            body = await self._channel.call(node_id, service.name, body, timeout_s=service.timeout_s, index=index)
+            if service.envelope:
+                outcome = msgspec.convert(body, Response)
+                service.errors.check(outcome.error, outcome.message)
+                body = body.get(service.envelope)
+            return msgspec.convert(body, service.response)
+
+    def serve_stream(self, service: str, handler: StreamHandler) -> None:
+        self._channel.serve_stream(service, handler)
+
+    def open_stream(self, node_id: str, service: str, request: Any) -> AbstractAsyncContextManager[Any]:
+        """Open a PeerStream to another node. Raises PeerError."""
+        return self._channel.open_stream(node_id, service, msgspec.to_builtins(request), index=self._get_index())
+
+
+async def _respond(service: Service[Q, R], handler: Callable[[Q], Awaitable[R]], peer: str, body: Any) -> Any:
+    if not service.envelope:
+        return msgspec.to_builtins(await handler(msgspec.convert(body, service.request)))
+    try:
+        try:
+            request = msgspec.convert(body, service.request)
+        except msgspec.ValidationError as error:
+            raise service.errors.base(f"invalid request: {error}") from error
+        return {service.envelope: msgspec.to_builtins(await handler(request))}
+    except service.errors.base as error:
+        return msgspec.to_builtins(service.errors.encode(error))

@@ -1,0 +1,87 @@
+"""What a node sends back: a value or an error.
+
+Errors cross the network as codes, and are raised again as exceptions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from consensus.model.container_access import (
+    ContainerGone,
+    EngineRefusal,
+    EngineTrouble,
+    FileMissing,
+    GatewayError,
+    NodeUnreachable,
+)
+from consensus.model.image_scan import ImageNotScanned, ScannerMissing
+from runtime.peers.errors import PeerError
+from runtime.peers.framing import FrameError, FrameReader
+
+
+class Response(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A value, or if `error` is not empty, the code and message of an error."""
+
+    value: Any = None
+    error: str = ""
+    message: str = ""
+
+
+class ErrorFamily(Struct, frozen=True):
+    """The errors of a group of services.
+
+    Attributes:
+        base: the errors that a node sends to its caller. Raised for an unknown code, and for an invalid response.
+        unreachable: raised if the node does not respond.
+        by_code: the subclasses that the caller tells apart, each before its own base.
+    """
+
+    base: type[Exception]
+    unreachable: type[Exception]
+    by_code: Mapping[str, type[Exception]]
+
+    def encode(self, error: Exception) -> Response:
+        code = next((code for code, kind in self.by_code.items() if isinstance(error, kind)), "error")
+        return Response(error=code, message=str(error))
+
+    def check(self, code: str, message: str) -> None:
+        """Raise the error that another node has sent, unless `code` is empty."""
+        if code:
+            raise self.by_code.get(code, self.base)(message)
+
+    @contextmanager
+    def translate(self, node_id: str, *, decodes: bool = True) -> Iterator[None]:
+        """Turn errors of the channel into those of the family; with `decodes` also errors of frames and their types."""
+        try:
+            yield
+        except PeerError as error:
+            raise self.unreachable(f"node {node_id} does not answer: {error}") from error
+        except (FrameError, msgspec.MsgspecError) as error:
+            if not decodes:
+                raise
+            raise self.base(f"invalid answer from node {node_id}: {error}") from error
+
+    async def read(self, frames: FrameReader, node_id: str) -> Response | None:
+        """Read the next frame of a stream, and raise the error in it. Return None at the end of the stream."""
+        with self.translate(node_id):
+            data = await frames.next()
+            response = None if data is None else msgspec.msgpack.decode(data, type=Response)
+        if response is not None:
+            self.check(response.error, response.message)
+        return response
+
+    async def require(self, frames: FrameReader, node_id: str) -> Response:
+        """Read the next frame as `read` does, but raise `unreachable` at the end of the stream."""
+        if (response := await self.read(frames, node_id)) is None:
+            raise self.unreachable(f"node {node_id} closed the connection without an answer")
+        return response
+
+
+_KINDS = (ContainerGone, EngineTrouble, FileMissing, EngineRefusal, ScannerMissing, ImageNotScanned)
+GATEWAY_ERRORS = ErrorFamily(GatewayError, NodeUnreachable, {kind.code: kind for kind in _KINDS})
