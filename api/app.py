@@ -17,6 +17,7 @@ from api.answer import JSON, Reply, encode_error, error_reply
 from api.auth.authenticator import Authenticator
 from api.background import Background
 from api.call import Call, Services
+from api.catalog import all_routes, all_sockets
 from api.catch_up import CatchUp
 from api.deps import Deps
 from api.dispatch import Caller, Dispatcher
@@ -31,7 +32,6 @@ from api.memo import Memo
 from api.proxies import client_address, travels_in_clear
 from api.request import Request
 from api.route import Route, RouteTable
-from api.routes import all_routes, all_sockets
 from api.sockets import SocketRoute
 from consensus.challenges import PREFIX, Challenges
 from consensus.model.registry import RegistryAnswer, RegistryRequest

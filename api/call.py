@@ -88,6 +88,13 @@ class Services(Struct, frozen=True):
     items: Memo[Task, ContainerItem]
     order: Memo[object, list[Task]]
     answers: Memo[State, Raw]
+    shared: dict[object, Any] = {}
+
+    def get_shared(self, make: Callable[[Deps], T]) -> T:
+        """Return this API's only object of a class that belongs to higher modules. The first call makes it."""
+        if make not in self.shared:
+            self.shared[make] = make(self.deps)
+        return cast("T", self.shared[make])
 
 
 Propose = Callable[[AnyCommand, Origin], Awaitable[AnyOutcome]]

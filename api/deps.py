@@ -13,10 +13,7 @@ from msgspec import Struct, field
 
 from api.cloud_gateway import CloudGateway
 from api.export_gateway import ExportGateway
-from api.helm.charts import Charts
 from api.install_gateway import Installer
-from api.proxies import Network
-from api.stacks.files import ReadComposeFile
 from api.tracing import NoTracer, Tracer
 from api.upkeep import ClusterUpkeep
 from consensus.machine import Machine
@@ -30,9 +27,11 @@ from consensus.outcomes import Refusal
 from consensus.proposer import UserProposer
 from consensus.state import State
 from runtime.builds.gateway import BuildGateway
+from runtime.engine.registry_login import RegistryLogins
 from runtime.gateway.client import ContainerGateway
 from runtime.peers.nodes import Nodes
 from runtime.scanning.gateway import ScanGateway
+from runtime.user_urls import Network, UserUrls
 from runtime.volumes.gateway import VolumeGateway
 
 # -- the cluster as this node sees it
@@ -296,8 +295,8 @@ class Deps(Struct, frozen=True, kw_only=True):
         plan_deploy: `(spec, namespaces, updates)` → the plan of a deploy, without executing it. It mentions only apps
             in these namespaces (None: all). `updates`: whether the app may exist.
         resolve_image: resolves an image's name to a digest.
-        read_compose_file: reads a compose file.
-        charts: fetches and renders Helm charts.
+        logins: the logins to image registries, which serve Helm charts, too.
+        urls: checks where the URLs of users lead.
         registry: answers the requests of clients that push and pull images.
         builder: builds images.
         scans: scans images.
@@ -334,8 +333,8 @@ class Deps(Struct, frozen=True, kw_only=True):
     plan_deploy: Callable[[AppSpec, frozenset[str] | None, bool], Awaitable[DeployPlan | Refusal]]
     resolve_image: ResolveImage
     image_volumes: ImageVolumes
-    read_compose_file: ReadComposeFile
-    charts: Charts
+    logins: RegistryLogins
+    urls: UserUrls
     registry: AnswerRegistry
     builder: BuildGateway
     scans: ScanGateway

@@ -11,8 +11,9 @@ from collections.abc import Sequence
 from api.answer import Reply, whole
 from api.errors import InvalidRequest, MethodNotAllowed
 from api.install_gateway import Installer
-from api.proxies import Network, came_by_domain, client_scheme
+from api.proxies import came_by_domain, client_scheme
 from api.request import Request
+from runtime.user_urls import Network
 
 SCRIPT = "/install"
 PROGRAM = "/install/program"

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any
 
+from runtime.user_urls import Network
+
 Address = IPv4Address | IPv6Address
-Network = IPv4Network | IPv6Network
 NO_ADDRESS = "<local>"
 
 _FORWARDED, _X_FORWARDED_FOR = b"forwarded", b"x-forwarded-for"

@@ -10,10 +10,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.proxies import Network
 from consensus.model.network import Encryption, OverlayMode, range_problem
 from consensus.model.quantity import memory_bytes
 from runtime.engine.registry_login import place_of
+from runtime.user_urls import Network
 
 NODE_ID = re.compile(r"[a-z0-9][a-z0-9.-]{0,62}")
 LABEL_KEY = re.compile(r"[A-Za-z0-9]([A-Za-z0-9./_-]{0,61}[A-Za-z0-9])?")

@@ -31,26 +31,15 @@ from api.errors import (
 )
 from api.helm.hooks import Hook, is_hook, steps
 from api.helm.keeping import belongs_to, marking, objects_to_keep, own_part, succeeding
-from api.helm.releases import (
-    OWNER,
-    Progress,
-    Revision,
-    driver,
-    is_under_way,
-    opened,
-    progress_of,
-    release_secret,
-    storing,
-)
+from api.helm.releases import Progress, Revision, driver, is_under_way, opened, progress_of, release_secret, storing
 from api.helm.secrets import deleting
 from api.helm.waiting import HookFailed, until_ready, until_succeeded
 from api.kubernetes.contents import existing_contents
 from api.kubernetes.manifests import Document, metadata_of, wanted_of
 from api.stacks.changes import deletions
-from api.stacks.compose import ComposeContent
 from api.stacks.deploying import Deployed, DeployedObject, delete, deploy
 from api.stacks.notes import Note
-from api.stacks.wanted import HOOK, Owner, Wanted
+from api.stacks.wanted import HOOK, OWNER, ComposeContent, Owner, Wanted
 from consensus import data_uses
 from consensus.digest import digest
 from consensus.model.namespace import short

@@ -1,9 +1,9 @@
-"""What the API needs to find and render charts. `hivemind/helm` implements it."""
+"""Repositories, requests for charts and their results, as values."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any
 from urllib.parse import unquote
 
 from msgspec import Struct
@@ -112,27 +112,6 @@ class ChartSearch(Struct, frozen=True, kw_only=True):
 
 RepositoryAt = Callable[[str], ChartRepository | None]
 """The repository that a chart's dependency names: by its URL, or by its name as ``@name`` or ``alias:name``."""
-
-
-class Charts(Protocol):
-    """All methods raise ChartError."""
-
-    async def fetch(self, repository: ChartRepository, chart: str, version: str = "", *, devel: bool = False) -> bytes:
-        """The archive of the newest version of `chart` that meets `version`, such as ``^1.2``.
-
-        `chart` "" is the archive at the URL of `repository` itself.
-        """
-        ...
-
-    async def complete(self, archive: bytes, repository_at: RepositoryAt) -> bytes:
-        """The chart with the subcharts that Chart.yaml lists, but `charts/` has not."""
-        ...
-
-    async def search(self, repository: ChartRepository, search: ChartSearch) -> list[ChartVersion]:
-        """The charts of a repository by name, each with its newest version first."""
-        ...
-
-    async def render(self, request: ChartRequest) -> RenderedChart: ...
 
 
 def overlaid(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:

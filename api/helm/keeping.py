@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from api.batch import Operation
 from api.call import Call
-from api.helm.releases import OWNER, SEE_VALUES, Revision, release_name
+from api.helm.releases import SEE_VALUES, Revision, release_name
 from api.helm.secrets import secret_of, writing
 from api.kubernetes.contents import KEY, OBJECT
 from api.kubernetes.manifests import Document, metadata_of
-from api.stacks.wanted import Wanted
+from api.stacks.wanted import OWNER, Wanted
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.model.versions import Versioned

@@ -23,8 +23,6 @@ from consensus.state import State
 SEE_VALUES = Need(Access.OPERATE, "secrets:read")
 """To see the values and objects of a release."""
 _PREFIX = "helm-release."
-OWNER = "hivemind.release"
-"""Label of the objects that a release created; its value is the release's name."""
 
 
 class Revision(Struct, frozen=True, kw_only=True):

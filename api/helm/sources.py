@@ -13,6 +13,7 @@ from api.errors import InvalidRequest
 from api.helm.charts import ChartError, ChartRepository, ChartRequest, RenderedChart
 from api.helm.repositories import repositories, repository_of
 from consensus.model.urls import url_problems, without_login
+from hivemind.helm.service import HelmCharts
 
 T = TypeVar("T")
 
@@ -61,7 +62,9 @@ async def archive_of(call: Call, source: ChartSource, namespace: str) -> bytes:
         return source.archive
     repository, chart = _place(call, source)
     repository = replace(repository, namespace=namespace)
-    return await attempt(call.deps.charts.fetch(repository, chart, source.version, devel=source.devel))
+    return await attempt(
+        call.services.get_shared(HelmCharts).fetch(repository, chart, source.version, devel=source.devel)
+    )
 
 
 def _place(call: Call, source: ChartSource) -> tuple[ChartRepository, str]:
@@ -103,7 +106,7 @@ async def rendered(
     known: list[dict[str, Any]],
 ) -> RenderedChart:
     """Raises ApiError."""
-    charts = call.deps.charts
+    charts = call.services.get_shared(HelmCharts)
     archive = await archive_of(call, source, namespace)
     if source.archive is not None:
         added = repositories(call)

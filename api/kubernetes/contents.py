@@ -9,7 +9,7 @@ from typing import Literal
 from msgspec import Struct
 
 from api.kubernetes.objects import Keys
-from api.stacks.compose import ComposeContent
+from api.stacks.wanted import ComposeContent
 from consensus.model.namespace import name_from, short
 from consensus.model.versions import Versioned, version_id, written
 from consensus.state import State

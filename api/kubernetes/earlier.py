@@ -12,11 +12,11 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.helm.releases import OWNER
 from api.kubernetes.ingress import ingress_routes
 from api.kubernetes.objects import Budget, IngressSettings, Scaling
 from api.stacks.changes import coming_spec
-from api.stacks.wanted import LABEL
+from api.stacks.wanted import OWNER
+from api.views.stack import LABEL
 from consensus.apply.naming import as_written
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.namespace import short

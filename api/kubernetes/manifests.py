@@ -35,9 +35,8 @@ from api.kubernetes.other_fields import notes_on_fields
 from api.kubernetes.pod import PodMapping
 from api.kubernetes.policies import NotCarried, policy_fields
 from api.kubernetes.storage import claimed_volumes, share_volume
-from api.stacks.compose import ComposeContent
 from api.stacks.notes import Note
-from api.stacks.wanted import Wanted, converted
+from api.stacks.wanted import ComposeContent, Wanted, converted
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import PemBundle
 from consensus.model.expansion import Allowance

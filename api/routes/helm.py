@@ -19,7 +19,6 @@ from api.helm.charts import RenderedChart, overlaid
 from api.helm.hooks import Hook, hooks_of
 from api.helm.keeping import left_behind
 from api.helm.releases import (
-    OWNER,
     SEE_VALUES,
     Revision,
     deployed_number,
@@ -41,6 +40,7 @@ from api.parameter import Kind, Parameter
 from api.route import Route
 from api.routes.helm_charts import NAMESPACE
 from api.stacks.deploying import DeployedObject
+from api.stacks.wanted import OWNER
 from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.secret import Secret

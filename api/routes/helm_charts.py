@@ -20,6 +20,7 @@ from api.helm.sources import ChartSource, archive_of, attempt, rendered
 from api.parameter import Kind, Parameter
 from api.route import Route
 from consensus.model.namespace import DEFAULT, Name
+from hivemind.helm.service import HelmCharts
 
 NAMESPACE = Parameter("namespace", description="the namespace of the release; by default `default`")
 
@@ -99,7 +100,7 @@ async def search_charts(call: Call) -> Answer:
     chosen = call.query.text("repository")
     found: dict[str, list[HelmChartItem]] = {}
     warnings: list[str] = []
-    charts = call.deps.charts
+    charts = call.services.get_shared(HelmCharts)
 
     async def look(repository: ChartRepository) -> None:
         try:

@@ -29,13 +29,14 @@ from api.stacks.files import ComposeAnswer, ComposeFiles
 from api.stacks.networks import notes_on_isolation
 from api.stacks.project import wanted
 from api.stacks.stored_files import own_volumes, stored, storing
-from api.stacks.wanted import LABEL, Owner, Wanted
-from api.views.stack import StackDetail, StackItem, apps_by_stack, stack_detail, stack_item
+from api.stacks.wanted import Owner, Wanted
+from api.views.stack import LABEL, StackDetail, StackItem, apps_by_stack, stack_detail, stack_item
 from consensus.model.app import App
 from consensus.model.namespace import Name, short
 from consensus.model.published_port import PublishedPort
 from consensus.model.task import Task
 from consensus.state import State
+from hivemind.api_server.compose_files import read_project
 
 
 class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -157,7 +158,7 @@ def _name(text: str) -> str:
 
 async def read_compose_file(call: Call) -> Answer:
     """Read a compose file, without deploying it."""
-    body, read = await call.body(ComposeFiles), call.deps.read_compose_file
+    body = await call.body(ComposeFiles)
     name = _name(call.path["stack_name"])
     state, present = call.state, {}
     # Only those who may deploy the stack learn what it has.
@@ -167,7 +168,7 @@ async def read_compose_file(call: Call) -> Answer:
             "volumes": {short(row.name) for row in state.volumes.values() if row.namespace == name},
             "images": {row.name for row in state.cluster_images.values() if row.namespace == name and row.digest},
         }
-    return Answer(await trio.to_thread.run_sync(read, name, body, present))
+    return Answer(await trio.to_thread.run_sync(read_project, name, body, present))
 
 
 async def get_stack_file(call: Call) -> Answer:

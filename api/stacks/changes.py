@@ -10,9 +10,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.batch import Operation
-from api.stacks.compose import ComposeContent
 from api.stacks.notes import Note
-from api.stacks.wanted import HOOK, Owner, Wanted
+from api.stacks.wanted import HOOK, ComposeContent, Owner, Wanted
 from consensus import data_uses
 from consensus.apply.naming import as_written
 from consensus.apply.rollout import target_spec

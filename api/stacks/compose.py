@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any
 
 from msgspec import Struct, field
 
-Texts = dict[str, str | None]
+from api.stacks.wanted import ComposeContent, Texts
 
 
 class ComposePort(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -222,22 +222,6 @@ class ComposeVolume(Struct, frozen=True, kw_only=True):
     external: bool = False
     driver: str | None = None
     driver_opts: Texts = field(default_factory=dict)
-    labels: Texts = field(default_factory=dict)
-
-
-class ComposeContent(Struct, frozen=True, kw_only=True):
-    """A secret or a config. The command line replaces `file` and `environment` by `content`.
-
-    Attributes:
-        encoding: `base64` for contents that are not text.
-    """
-
-    name: str | None = None
-    external: bool = False
-    content: str | None = None
-    encoding: Literal["text", "base64"] = "text"
-    file: str | None = None
-    environment: str | None = None
     labels: Texts = field(default_factory=dict)
 
 

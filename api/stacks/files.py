@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Mapping
 from itertools import count
 from pathlib import PurePath
 from typing import Any
@@ -71,11 +71,3 @@ class ComposeAnswer(Struct, frozen=True):
     compose: dict[str, Any]
     source: ComposeFiles
     warnings: list[str]
-
-
-ReadComposeFile = Callable[[str, ComposeFiles, Mapping[str, Collection[str]]], ComposeAnswer]
-"""`(name, files, present)` → the project.
-
-`present`: the names of the `secrets`, `volumes` and `images` that the stack has. Files of these are not needed again.
-Called in a worker thread. Raises InvalidRequest.
-"""

@@ -8,14 +8,16 @@ import msgspec
 from msgspec.structs import replace
 
 from api.stacks.aliases import aliases
-from api.stacks.compose import ComposeContent, ComposeProject, ComposeService, ComposeVolume
+from api.stacks.compose import ComposeProject, ComposeService, ComposeVolume
 from api.stacks.networks import Networks, notes_on_addresses, notes_on_drivers
-from api.stacks.notes import Note, notes_on
+from api.stacks.notes import Note
+from api.stacks.other_keys import notes_on
 from api.stacks.routes import routed
 from api.stacks.service import ServiceMapping
 from api.stacks.shared_network import joined
 from api.stacks.traefik_static import is_traefik
-from api.stacks.wanted import LABEL, Wanted, converted
+from api.stacks.wanted import ComposeContent, Wanted, converted
+from api.views.stack import LABEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.expansion import Allowance
 from consensus.model.volume import Volume

@@ -9,12 +9,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.stacks import traefik
-from api.stacks.compose import ComposeContent, ComposeService
+from api.stacks.compose import ComposeService
 from api.stacks.notes import Note
 from api.stacks.traefik_labels import read_declared
 from api.stacks.traefik_overlaps import Claim, Translated, close_overlaps
 from api.stacks.traefik_static import Static, read_static
-from api.stacks.wanted import converted
+from api.stacks.wanted import ComposeContent, converted
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute, route_fields
 

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from api.stacks.compose import ComposeDeploy, ComposeFileMount, ComposeHook, ComposeRestartPolicy, ComposeService
-from api.stacks.notes import REFUSED, Note
+from api.stacks.notes import Note
+from api.stacks.other_keys import REFUSED
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.container_settings import LogRotation, Ulimit
 from consensus.model.dependency import Dependency

@@ -15,7 +15,7 @@ from api.call import Call
 from api.errors import Unavailable
 from api.secret_values import has_value
 from api.stacks.files import ComposeFiles
-from api.stacks.wanted import LABEL
+from api.views.stack import LABEL
 from consensus.model.namespace import short
 from consensus.model.secret import Secret, SecretUnavailable
 from consensus.model.versions import MAX_BYTES

@@ -16,7 +16,8 @@ from typing import Any
 import yaml
 from msgspec import Struct
 
-from api.stacks.compose import ComposeContent, ComposeService
+from api.stacks.compose import ComposeService
+from api.stacks.wanted import ComposeContent
 from consensus import bounded_yaml
 from consensus.model.quantity import is_count
 

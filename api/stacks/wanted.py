@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.stacks.compose import ComposeContent
 from api.stacks.notes import Note
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import PemBundle
@@ -18,12 +17,29 @@ from consensus.model.network_policy import NetworkPolicy
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 
-LABEL = "hivemind.stack"
-"""Label of the apps of a stack; its value is the stack's name."""
+OWNER = "hivemind.release"
+"""Label of the objects that a release created; its value is the release's name."""
 HOOK = "hivemind.hook"
 """Label of the apps and jobs that a hook of a Helm release created, which its deploys leave alone."""
+Texts = dict[str, str | None]
 T = TypeVar("T")
 W = TypeVar("W", bound=WorkloadSpec | NetworkPolicy)
+
+
+class ComposeContent(Struct, frozen=True, kw_only=True):
+    """A secret or a config. The command line replaces `file` and `environment` by `content`.
+
+    Attributes:
+        encoding: `base64` for contents that are not text.
+    """
+
+    name: str | None = None
+    external: bool = False
+    content: str | None = None
+    encoding: Literal["text", "base64"] = "text"
+    file: str | None = None
+    environment: str | None = None
+    labels: Texts = field(default_factory=dict)
 
 
 class Owner(Struct, frozen=True):

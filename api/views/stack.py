@@ -6,11 +6,13 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from api.stacks.wanted import LABEL
 from api.views.app import AppItem, app_item
 from consensus.model.app import App
 from consensus.state import State
 from consensus.timestamp import iso_utc
+
+LABEL = "hivemind.stack"
+"""Label of the apps of a stack; its value is the stack's name."""
 
 
 class StackItem(Struct, frozen=True, kw_only=True):

@@ -21,7 +21,7 @@ from hivemind.compose.sources import write
 _WAY_OUT = "`hivemind stack deploy` sends the files of its folder, too"
 
 
-def read_compose_file(name: str, files: ComposeFiles, present: Mapping[str, Collection[str]] = {}) -> ComposeAnswer:
+def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collection[str]] = {}) -> ComposeAnswer:
     """See `api.stacks.files.ReadComposeFile`."""
     # A folder of its own, so that no path of the file leads to files of this node.
     with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:

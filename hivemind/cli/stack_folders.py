@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import trio
 
-from api.stacks.wanted import LABEL
+from api.views.stack import LABEL
 from hivemind.client.address import path_part
 from hivemind.exception_groups import first_error
 

@@ -40,7 +40,7 @@ async def fetch(
 
 
 async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearch) -> list[ChartVersion]:
-    """See `Charts.search`."""
+    """See `HelmCharts.search`."""
     if repository.is_oci:
         raise ChartError(
             "registries cannot be searched; name the chart, as in `hivemind helm show chart REPOSITORY/CHART`"

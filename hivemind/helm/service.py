@@ -1,10 +1,11 @@
-"""Implements `api.helm.charts.Charts`."""
+"""Fetches, searches and renders charts for the API."""
 
 from __future__ import annotations
 
 import trio
 from msgspec.structs import replace
 
+from api.deps import Deps
 from api.helm.charts import (
     ChartError,
     ChartRepository,
@@ -17,23 +18,25 @@ from api.helm.charts import (
 from hivemind.helm import dependencies, repository
 from hivemind.helm.child import render_apart
 from runtime.engine.errors import LoginUnavailable
-from runtime.engine.registry_login import RegistryLogins
-from runtime.user_urls import UserUrls
 
 _MOST_AT_ONCE = 2
 """Each rendering may take up to 2 GiB."""
 
 
 class HelmCharts:
-    """`logins`: those to image registries, which serve charts, too."""
+    """One for each node, which limits the work at once. All methods raise ChartError."""
 
-    def __init__(self, logins: RegistryLogins, urls: UserUrls) -> None:
-        self._logins = logins
-        self._urls = urls
+    def __init__(self, deps: Deps) -> None:
+        self._logins = deps.logins
+        self._urls = deps.urls
         self._slots = trio.CapacityLimiter(_MOST_AT_ONCE)
         self._searches = trio.CapacityLimiter(_MOST_AT_ONCE)
 
     async def fetch(self, source: ChartRepository, chart: str, version: str = "", *, devel: bool = False) -> bytes:
+        """Return the archive of the newest version of `chart` that meets `version`, such as ``^1.2``.
+
+        `chart` "" is the archive at the URL of `source` itself.
+        """
         source = await self._with_login(source, chart)
         return await repository.fetch(self._urls, source, chart, version, devel=devel)
 
@@ -47,9 +50,11 @@ class HelmCharts:
         return source if login is None else replace(source, username=login.username, password=login.password)
 
     async def complete(self, archive: bytes, repository_at: RepositoryAt) -> bytes:
+        """Return the chart with the subcharts that Chart.yaml lists and `charts/` lacks."""
         return await dependencies.complete(archive, repository_at, self.fetch)
 
     async def search(self, source: ChartRepository, search: ChartSearch) -> list[ChartVersion]:
+        """Return the charts of a repository by name, each with its newest version first."""
         async with self._searches:
             return await repository.search(self._urls, source, search)
 

@@ -7,7 +7,6 @@ from functools import partial
 import trio
 
 from api import deps as api_deps
-from hivemind.api_server.compose_files import read_compose_file
 from hivemind.api_server.image_resolver import ImageResolver, image_volumes
 from hivemind.api_server.installer import Installer
 from hivemind.api_server.planning import Planner
@@ -18,7 +17,6 @@ from hivemind.credentials.token_keys import TokenKeys
 from hivemind.dashboard import static_files
 from hivemind.exports.gateway import Exports
 from hivemind.exports.tracer import RequestTracer
-from hivemind.helm.service import HelmCharts
 from hivemind.lifecycle import founding
 from hivemind.manual.site import site
 from hivemind.node.cluster_parts import ClusterParts
@@ -81,8 +79,8 @@ def make_api_deps(
         plan_deploy=Planner(core.machine, membership),
         resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.machine.state, now_s=trio.current_time),
         image_volumes=partial(image_volumes, core.engine, images.pulls),
-        read_compose_file=read_compose_file,
-        charts=HelmCharts(keys.logins, urls),
+        logins=keys.logins,
+        urls=urls,
         registry=images.distribution.answer,
         builder=images.builds,
         static=static_files(),

@@ -29,7 +29,7 @@ _ROOT = Path(__file__).parents[2]
 
 def generated() -> dict[Path, str]:
     """The text of each generated file; Python is not formatted yet."""
-    from api.routes import all_routes
+    from api.catalog import all_routes
     from scripts.clients.cli_nouns import cli_files
     from scripts.clients.go_operations import go_operation_files
     from scripts.clients.go_types import go_type_files

@@ -54,17 +54,18 @@ from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.usage import Usage, UsageQuery, UsageSeries
 from consensus.model.user import Role, User
 from consensus.proposer import LocalProposer
-from hivemind.api_server.compose_files import read_compose_file
 from hivemind.certificates.uploads import Uploads
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
+from hivemind.helm.service import HelmCharts
 from runtime.gateway.local import FORMER, NODE_HISTORY
 from runtime.history.sampler import READ_USAGE
 from runtime.images import node as images
 from runtime.peers.nodes import Service
 from runtime.pipelines.logs import READ_LOG
 from runtime.proxy.access_log import READ_REQUESTS
+from runtime.user_urls import UserUrls
 from runtime.volumes import gateway as volumes
 from tests.api.fake_charts import FakeCharts
 from tests.api.fake_scans import FakeScans
@@ -593,14 +594,14 @@ class World:
             containers=self.containers,
             nodes=self.nodes,
             volumes=self.volumes,
-            charts=FakeCharts(),
+            logins=None,
+            urls=UserUrls(),
             scans=self.scans,
             check_login=self.images.check_login,
             builder=FakeBuilds(),
             registry=self._serve_registry,
             installer=None,
             image_volumes=self._find_image_volumes,
-            read_compose_file=read_compose_file,
             exports=self.exports,
             cloud=self.cloud,
             gossip_keys=self.keys,
@@ -619,7 +620,9 @@ class World:
             settings=Settings(version="1.2.3", **(unlimited | settings)),
             now_s=self.clock,
         )
+        self.charts = FakeCharts()
         self.app: Api = create_app(self.deps)
+        self.app.dispatcher.services.shared[HelmCharts] = self.charts
 
     async def _plan(self, spec: AppSpec, reach: frozenset[str] | None, updates: bool) -> DeployPlan:
         return DeployPlan([], [])

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from api.access import NAMESPACED, Access
 from api.auth import api_keys, tokens
+from api.catalog import all_routes
 from api.route import Route, RouteTableError, check
-from api.routes import all_routes
 from consensus import commands
 from consensus.model.access import OwnRole, Permission
 from consensus.model.user import ApiKey, Role

@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from api.app import create_app
-from api.helm.releases import OWNER
-from api.stacks.wanted import LABEL
+from api.stacks.wanted import OWNER
+from api.views.stack import LABEL
 from consensus import commands as c
 from consensus.features import ANONYMOUS_VOLUMES, LEVEL
 from consensus.model.anonymous_volume import STACK_LABEL, anonymous_paths

@@ -12,9 +12,9 @@ import trio.testing
 from msgspec import convert
 
 from api import catch_up
+from api.catalog import all_routes
 from api.catch_up import CatchUp
 from api.deps import KeyUnknown
-from api.routes import all_routes
 from consensus import commands
 from consensus.features import LEVEL
 from consensus.model.job import JobSpec

@@ -14,7 +14,7 @@ import trio.testing
 from msgspec.structs import replace
 
 from api.auth import tokens
-from api.routes import all_routes
+from api.catalog import all_routes
 from consensus import commands
 from consensus.features import LEVEL
 from consensus.model.origin import Origin

@@ -8,10 +8,10 @@ import pytest
 from graphql import GraphQLNonNull, GraphQLObjectType, get_named_type
 from msgspec import inspect
 
+from api.catalog import all_routes
 from api.graphql.schema import schema
 from api.plain_noun import PlainNoun
 from api.route import Route
-from api.routes import all_routes
 from api.routes.nouns import NOUNS
 
 BYTES = "the response is raw bytes or text"

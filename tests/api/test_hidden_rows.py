@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from quart.testing.connections import WebsocketResponseError
 
 from api.access import Access
+from api.catalog import all_routes
 from api.route import Route
-from api.routes import all_routes
 from consensus import commands
 from consensus.features import LEVEL
 from consensus.model.former_container import FormerContainer

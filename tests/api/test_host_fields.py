@@ -12,11 +12,11 @@ from quart.testing.connections import WebsocketResponseError
 
 from api.auth.identity import Identity
 from api.auth.reach import EVERYWHERE
+from api.catalog import all_routes
 from api.errors import Conflict
 from api.host_access.admission import CHECKS, admit
 from api.host_access.fields import RULES
 from api.host_access.programs import Author
-from api.routes import all_routes
 from consensus import commands
 from consensus.features import LEVEL, _fields, _structs_in
 from consensus.model.app_spec import AppSpec

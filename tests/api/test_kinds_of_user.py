@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from api.access import NAMESPACED, Access
-from api.routes import all_routes, all_sockets
+from api.catalog import all_routes, all_sockets
 from consensus.features import LEVEL
 from tests.api.conftest import Client, World
 from tests.api.test_access import concrete

@@ -15,8 +15,8 @@ import msgspec
 import pytest
 from graphql import get_named_type, is_object_type, is_required_argument
 
+from api.catalog import all_routes
 from api.graphql.schema import schema
-from api.routes import all_routes
 from api.routes.nouns import NOUNS
 from consensus import sealed
 from consensus.features import LEVEL, _structs_in
@@ -297,7 +297,7 @@ async def test_hidden_values_of_a_release_can_be_sent_back(admin: Client, plante
 async def test_a_login_in_the_url_of_a_repository_is_used_and_not_shown(world: World, admin: Client) -> None:
     await admin.send("POST", "/helm/repositories", {"name": "it", "url": "https://ann:a%2Fb@charts.test/x"})
     await admin.send("POST", "/helm/charts/fetch", {"chart": "it/nginx"})
-    ((repository, _, _),) = world.deps.charts.asked
+    ((repository, _, _),) = world.charts.asked
     assert (repository.url, repository.username, repository.password) == ("https://charts.test/x", "ann", "a/b")
     as_stored_earlier = {"labels": {"hivemind.helm": "repository", "url": URL}}
     assert (await admin.send("PUT", "/security/secrets/helm-repository.it", as_stored_earlier))[0] == 200

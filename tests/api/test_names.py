@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from api.catalog import all_routes
 from api.names import named_variables
 from api.route import Route
-from api.routes import all_routes
 from consensus.features import LEVEL
 from consensus.namespaces import NAMED_TABLES
 from consensus.tables import NAMESPACED_TABLES, namespace_of

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import api.routes
+from api.catalog import all_routes
 from api.plain_noun import PlainNoun
-from api.routes import all_routes
 from api.routes.nouns import NOUNS
 from api.views.app import AppDetail
 from consensus.commands import AnyCommand

@@ -11,10 +11,10 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from api.answer import JSON
+from api.catalog import all_routes
 from api.openapi.document import build
 from api.openapi.examples import example_of
 from api.route import Route
-from api.routes import all_routes
 
 ROUTES = all_routes()
 DOCUMENT = build(ROUTES, version="1")

@@ -9,8 +9,8 @@ import pytest
 from msgspec import inspect
 
 from api.body import decode
+from api.catalog import all_routes
 from api.errors import InvalidRequest
-from api.routes import all_routes
 from consensus.commands import DeployApp
 from consensus.model.app_spec import AppSpec
 

@@ -9,8 +9,8 @@ from msgspec import inspect
 
 from api import batch
 from api.body import decode
+from api.catalog import all_routes
 from api.errors import InvalidRequest
-from api.routes import all_routes
 from tests.api.conftest import Client, World
 
 DEEP = json.loads("[" * 300 + "]" * 300)

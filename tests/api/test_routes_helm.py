@@ -137,14 +137,14 @@ async def test_only_users_who_may_read_secrets_see_values(admin: Any, world: Any
 
 async def test_a_chart_is_rendered_only_for_those_who_may_deploy(world: Any, make_client: Any, admin: Any) -> None:
     await installed(admin)
-    before = len(world.deps.charts.asked)
+    before = len(world.charts.asked)
     vera = make_client(world, await world.login("vera"))
     for dry_run in (False, True):
         body = {**RELEASE, "name": "other", "namespace": "shop", "dry_run": dry_run}
         assert (await vera.send("POST", "/helm/releases", body))[0] == 403
     del body["dry_run"]
     assert (await vera.send("POST", "/helm/templates", body))[0] == 403
-    assert len(world.deps.charts.asked) == before
+    assert len(world.charts.asked) == before
 
 
 async def test_charts_are_found_and_fetched(admin: Any) -> None:
@@ -174,7 +174,7 @@ async def test_where_charts_are(admin: Any, world: Any, body: dict[str, Any], ur
     private = {**REPOSITORY, "name": "private", "url": "private.test/team", "is_oci": True}
     await admin.send("POST", "/helm/repositories", private)
     assert (await admin.send("POST", "/helm/charts/fetch", body))[0] == 200
-    ((repository, asked, _),) = world.deps.charts.asked
+    ((repository, asked, _),) = world.charts.asked
     login = body.get("username", "user" if "private" in url or "bitnami" in url else None)
     assert (repository.url, asked, repository.username) == (url, chart, login)
 

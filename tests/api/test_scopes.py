@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from quart.testing.connections import WebsocketResponseError
 
 from api.access import NAMESPACED
+from api.catalog import all_routes
 from api.route import Route, RouteTableError, check
-from api.routes import all_routes
 from api.routes.nouns import NOUNS
 from consensus import commands
 from consensus.tables import NAMESPACED_TABLES

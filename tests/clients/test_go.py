@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from api.routes import all_routes
+from api.catalog import all_routes
 from tests.support.cluster import Cluster, Node, clean_environment
 
 ROOT = Path(__file__).parents[2]

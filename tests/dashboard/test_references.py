@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import click
 
-from api.routes import all_routes
+from api.catalog import all_routes
 from consensus.model.alert import AlertKind
 from hivemind.cli.main import cli
 from hivemind.dashboard import static_files

@@ -27,7 +27,7 @@ from consensus.model import path_patterns
 from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.path_patterns import PathPatterns
 from hivemind import go_yaml
-from hivemind.api_server.compose_files import read_compose_file
+from hivemind.api_server.compose_files import read_project
 from hivemind.cli import apply, helm_chart, spec_file
 from hivemind.helm.chart import from_archive
 from hivemind.helm.child import render_apart
@@ -56,9 +56,7 @@ YAML = {
 
 def compose(file: str, variables: str = "", **files: str):
     beside = {name.replace("_", "."): {"content": text} for name, text in files.items()}
-    return read_compose_file(
-        "s", msgspec.convert({"file": file, "variables": variables, "files": beside}, ComposeFiles)
-    )
+    return read_project("s", msgspec.convert({"file": file, "variables": variables, "files": beside}, ComposeFiles))
 
 
 def archive(files: dict[str, str | bytes]) -> bytes:

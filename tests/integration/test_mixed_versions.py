@@ -90,7 +90,7 @@ def use_node(cluster: Cluster, caller: int, target: int) -> None:
         send("GET", f"/containers/{container}/files?path=/none", 404)
         for path in (f"/containers/{container}/stats", f"/health/container/{container}", f"/health/node/{node}"):
             get(path)
-        for path in ("/metrics/history", f"/apps/{app}/requests", "/observability"):
+        for path in ("/history", f"/apps/{app}/requests", "/observability"):
             assert get(path)["problems"] == [], path
 
         assert BUSYBOX_IMAGE in str(get(f"/images?node={node}")["images"])

@@ -136,8 +136,8 @@ if __name__ == "__main__":
     for module in _IMPORTED:
         import_module(module)
     from api.app import paths_of
+    from api.catalog import all_routes
     from api.route import RouteTable
-    from api.routes import all_routes
     from hivemind.dashboard import static_files
 
     paths_of(RouteTable(all_routes()).routes)

@@ -8,9 +8,9 @@ from msgspec import Struct
 
 from api.access import Access
 from api.answer import Message
+from api.catalog import all_routes
 from api.listing import Listing
 from api.route import Route
-from api.routes import all_routes
 from scripts.clients import COMMAND, generated, outdated
 from scripts.clients.go_operations import go_operation_files
 from scripts.clients.python_operations import python_operation_files

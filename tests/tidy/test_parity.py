@@ -21,11 +21,11 @@ from click.testing import CliRunner
 from graphql import GraphQLObjectType, get_named_type
 from msgspec import Struct
 
+from api.catalog import all_routes
 from api.events.feed import EventItem
 from api.graphql.schema import schema
 from api.openapi.document import build
 from api.route import Route
-from api.routes import all_routes
 from api.views.app import AppDetail
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
 from api.auth.weak_passwords import find_weakness
-from api.routes import all_routes
+from api.catalog import all_routes
 from consensus import commands
 from consensus.features import LEVEL
 from hivemind.lifecycle import obtain

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidRequest
 from api.stacks.files import ComposeFiles, LocalFile
-from hivemind.api_server.compose_files import read_compose_file
+from hivemind.api_server.compose_files import read_project
 from hivemind.compose.loading import load
 from hivemind.compose.local_files import with_local_files
 from hivemind.compose.sources import sources
@@ -25,7 +25,7 @@ services:
     volumes: ["./data:/var/lib/postgresql/data", "/etc/localtime:/etc/localtime:ro"]
     ports: ["5432:5432"]
 """
-    answer = read_compose_file("shop", ComposeFiles(file=file, variables="VERSION=16\n"))
+    answer = read_project("shop", ComposeFiles(file=file, variables="VERSION=16\n"))
     project, warnings = answer.compose, answer.warnings
     (service,) = project["services"].values()
     assert (project["name"], service["image"]) == ("shop", "postgres:16")
@@ -54,7 +54,7 @@ services:
 def test_files_that_the_node_does_not_have_are_refused(addition: str, place: str) -> None:
     """Files of the node itself are not read, either."""
     with pytest.raises(InvalidRequest) as refusal:
-        read_compose_file("shop", ComposeFiles(file=f"services:\n  web:\n    image: nginx\n{addition}\n"))
+        read_project("shop", ComposeFiles(file=f"services:\n  web:\n    image: nginx\n{addition}\n"))
     assert place in refusal.value.message
     assert "/tmp" not in refusal.value.message
 
@@ -102,7 +102,7 @@ secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
 
     present = {"secrets": {"key", "token"}, "volumes": {"data"}, "images": {"shop-web:latest"}}
     given = msgspec.convert(kept, ComposeFiles)
-    answer = read_compose_file("shop", given, present)
+    answer = read_project("shop", given, present)
     document, warnings = answer.compose, answer.warnings
     web = {**project.document["services"]["web"], "image": "shop-web"}
     del web["build"]
@@ -112,11 +112,11 @@ secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
     assert warnings == ["services.web.build: shop-web stays as it is; `hivemind stack deploy` builds it"]
 
     key = {"key.txt": LocalFile(content="hush")}
-    answer = read_compose_file("shop", replace(given, files={**given.files, **key}), present)
+    answer = read_project("shop", replace(given, files={**given.files, **key}), present)
     assert answer.compose["secrets"]["key"] == {"content": "hush"}
     assert answer.source == given
 
 
 def test_an_override_that_was_not_sent_is_named() -> None:
     with pytest.raises(InvalidRequest, match=r"overrides\[0\]: expected the name of one of `files`"):
-        read_compose_file("shop", ComposeFiles(file="services: {web: {image: x}}", overrides=[".."]))
+        read_project("shop", ComposeFiles(file="services: {web: {image: x}}", overrides=[".."]))

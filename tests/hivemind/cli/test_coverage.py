@@ -10,8 +10,8 @@ from pathlib import Path
 import click
 import pytest
 
+from api.catalog import all_routes
 from api.route import Route
-from api.routes import all_routes
 from api.routes.exec import SOCKETS
 from hivemind.cli.main import cli
 

@@ -15,7 +15,7 @@ import anyio
 import httpx2
 import pytest
 
-from api.routes import all_routes
+from api.catalog import all_routes
 from hivemind.client import (
     ApiError,
     Basic,

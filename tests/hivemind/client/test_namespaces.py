@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from api.routes import all_routes
+from api.catalog import all_routes
 from consensus.model.app_spec import AppSpec
 from hivemind.client.address import address
 from hivemind.client.specs import name_of

@@ -8,8 +8,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from api.catalog import all_routes, all_sockets
 from api.route import RouteTable
-from api.routes import all_routes, all_sockets
 from hivemind.dashboard import static_files
 
 FILES = static_files()

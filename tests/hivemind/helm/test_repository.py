@@ -6,6 +6,7 @@ import hashlib
 import json
 from ipaddress import ip_network
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import httpx2
@@ -90,7 +91,7 @@ async def test_charts_from_a_registry_with_tokens(tmp_path: Path) -> None:
         ):
             with pytest.raises(ChartError, match=message):
                 await fetch(URLS, source, chart, version)
-        charts = HelmCharts(Logins(registry.host), URLS)
+        charts = HelmCharts(SimpleNamespace(logins=Logins(registry.host), urls=URLS))
         assert await charts.fetch(repository(namespace="shop"), "web", devel=True) == b"2.0.0-rc.1"
         with pytest.raises(ChartError, match="refused the login"):
             await charts.fetch(repository(namespace="other"), "web")
