@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from api.answer import Reply, whole
+from api.answer import Reply, make_reply
 from api.errors import MethodNotAllowed, NotFound
 from api.request import Request
 from consensus.challenges import Challenges
 
 
-async def answer(challenges: Challenges, request: Request) -> Reply:
+async def respond(challenges: Challenges, request: Request) -> Reply:
     """Raises NotFound, MethodNotAllowed."""
     if request.method not in ("GET", "HEAD"):
         raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "GET, HEAD"})
-    text = await challenges.answer(request.path)
+    text = await challenges.find_response(request.path)
     if text is None:
         raise NotFound("no certificate is ordered with this token")
-    return whole(200, text.encode(), "application/octet-stream", {"Cache-Control": "no-store"})
+    return make_reply(200, text.encode(), "application/octet-stream", {"Cache-Control": "no-store"})

@@ -8,7 +8,7 @@ import trio
 
 from api.call import Call
 from api.deps import ImageVolumes
-from consensus.anonymous_volumes import loss_warning
+from consensus.anonymous_volumes import describe_loss
 from consensus.apply.rollout import must_roll, target_spec
 from consensus.features import ANONYMOUS_VOLUMES
 from consensus.model.anonymous_volume import containers_of, keeps_image_volumes
@@ -18,12 +18,12 @@ from consensus.model.image import pinned
 from consensus.model.namespace import short
 from consensus.model.strategy import Strategy
 from consensus.model.workload import WorkloadSpec
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.state import State
 
 
-async def loss_warnings(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
+async def warn_of_loss(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
     """A warning for each app that will have anonymous volumes, as far as that is known before it runs.
 
     The `VOLUME` paths of an image are known if this node has the image, or from the app's present replicas.
@@ -34,7 +34,7 @@ async def loss_warnings(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
         for spec in filter(keeps_image_volumes, apps)
         for container in containers_of(spec).values()
     }
-    found = await _image_volumes(call.deps.image_volumes, images)
+    found = await _find_image_volumes(call.deps.image_volumes, images)
     state, warnings = call.state, []
     for spec in apps:
         paths = {
@@ -42,12 +42,12 @@ async def loss_warnings(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
             for name, container in containers_of(spec).items()
             if (known := found.get((pinned(container.image, container.image_digest), spec.namespace))) is not None
         }
-        key = key_for(homes(state, "apps"), spec.namespace, short(spec.name))
-        warnings.append(loss_warning(state, key, spec, paths, is_kept=state.feature_level >= ANONYMOUS_VOLUMES))
+        key = find_or_make_key(map_homes(state, "apps"), spec.namespace, short(spec.name))
+        warnings.append(describe_loss(state, key, spec, paths, is_kept=state.feature_level >= ANONYMOUS_VOLUMES))
     return list(filter(None, warnings))
 
 
-async def _image_volumes(
+async def _find_image_volumes(
     look_up: ImageVolumes, images: Iterable[tuple[str, str]]
 ) -> Mapping[tuple[str, str], Sequence[str] | None]:
     found: dict[tuple[str, str], Sequence[str] | None] = {}
@@ -61,7 +61,7 @@ async def _image_volumes(
     return found
 
 
-def strategy_warnings(state: State, requested: Strategy, deployment: Deployment) -> list[str]:
+def warn_of_strategy(state: State, requested: Strategy, deployment: Deployment) -> list[str]:
     """A warning if the deployment is or will be a rolling update, because the replicas pass on anonymous volumes."""
     app = state.apps.get(deployment.app)
     if app is None or deployment.in_place or not must_roll(state, app, target_spec(app, deployment), requested):

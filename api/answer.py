@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from api.errors import ApiError, envelope_of
+from api.errors import ApiError, make_envelope
 
 JSON = "application/json"
 _encoder = msgspec.json.Encoder()
@@ -65,20 +65,20 @@ def encode_success(data: Any) -> bytes:
     return _encoder.encode(_Envelope(data=data))
 
 
-def encoded(answer: Answer) -> Raw:
+def encode_response(answer: Answer) -> Raw:
     return Raw(encode_success(answer.data), JSON, answer.status)
 
 
 def encode_error(error: ApiError) -> bytes:
-    return _encoder.encode(envelope_of(error))
+    return _encoder.encode(make_envelope(error))
 
 
-def whole(status: int, body: bytes, content_type: str, headers: Mapping[str, str]) -> Reply:
+def make_reply(status: int, body: bytes, content_type: str, headers: Mapping[str, str]) -> Reply:
     return Reply(status, {"Content-Type": content_type, "Content-Length": str(len(body)), **headers}, body)
 
 
-def error_reply(error: ApiError) -> Reply:
-    return whole(error.status, encode_error(error), JSON, error.headers)
+def make_error_reply(error: ApiError) -> Reply:
+    return make_reply(error.status, encode_error(error), JSON, error.headers)
 
 
 def encode(value: Any) -> bytes:

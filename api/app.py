@@ -13,7 +13,7 @@ from quart_trio import QuartTrio
 from werkzeug.routing import Map, MapAdapter, Rule
 
 from api import acme_challenges, cors, install, registry, sockets, static
-from api.answer import JSON, Reply, encode_error, error_reply
+from api.answer import JSON, Reply, encode_error, make_error_reply
 from api.auth.authenticator import Authenticator
 from api.background import Background
 from api.call import Call, Services
@@ -29,7 +29,7 @@ from api.hypercorn_fixes.websocket_messages import Websocket, WebsocketConnectio
 from api.journal import Journal
 from api.limits import RateLimits
 from api.memo import Memo
-from api.proxies import client_address, travels_in_clear
+from api.proxies import find_client_address, travels_in_clear
 from api.request import Request
 from api.route import Route, RouteTable
 from api.sockets import SocketRoute
@@ -80,19 +80,19 @@ class Api(QuartTrio):
         # A path with a double slash gets 404 instead of a redirect.
         self.url_map.merge_slashes = False
         self._by_name = {route.name: route for route in self.routes}
-        self._paths = paths_of(self.routes)
+        self._paths = bind_paths(self.routes)
         self._files = deps.static
         self._manual = deps.manual
         self._installer = deps.installer
         self._challenges = Challenges(deps.replica)
         for socket in socket_routes:
-            self.add_websocket(socket.rule, socket.name, sockets.view(self.dispatcher, socket))
+            self.add_websocket(socket.rule, socket.name, sockets.make_view(self.dispatcher, socket))
         self.before_websocket(self._admit_websocket)
         # Quart's annotation does not allow a None response, but it passes one for accepted WebSockets.
         self.after_websocket(self._complete_websocket)  # type: ignore[type-var]
-        self.register_error_handler(Exception, self._answer_websocket_error)
+        self.register_error_handler(Exception, self._handle_websocket_error)
 
-    def body_limit_bytes(self, method: str, path: str) -> int | None:
+    def find_body_limit_bytes(self, method: str, path: str) -> int | None:
         """The largest body that a request may have. None: unlimited, because uploads are not kept in memory."""
         if registry.is_registry(path):
             return None
@@ -102,12 +102,12 @@ class Api(QuartTrio):
         return None if match[0].upload else match[0].body_limit_bytes or self._settings.body_limit_bytes
 
     async def handle_request(self, request: Request) -> Reply:  # type: ignore[override]
-        caller = Caller(client_address(request.scope, self._settings.trusted_proxies))
+        caller = Caller(find_client_address(request.scope, self._settings.trusted_proxies))
         try:
-            reply = await self._answer(request, caller)
+            reply = await self._route_request(request, caller)
         except (Exception, BaseExceptionGroup) as error:
-            reply = error_reply(translate(error))
-        return self._completed(reply, request, caller)
+            reply = make_error_reply(translate(error))
+        return self._add_headers(reply, request, caller)
 
     async def handle_websocket(self, websocket: Websocket) -> Any:  # type: ignore[override]
         try:
@@ -118,18 +118,18 @@ class Api(QuartTrio):
             traceback.clear_frames(group.__traceback__)
             raise
 
-    async def answer_registry(self, request: RegistryRequest, address: str) -> RegistryAnswer:
+    async def serve_registry(self, request: RegistryRequest, address: str) -> RegistryAnswer:
         """The answer to a user who reached the node's registry by another server than this one."""
-        return await registry.answer(self.dispatcher, request, Caller(address))
+        return await registry.serve(self.dispatcher, request, Caller(address))
 
-    def _completed(self, reply: Reply, request: Request, caller: Caller | None) -> Reply:
-        for name, value in self.dispatcher.headers(caller).items():
+    def _add_headers(self, reply: Reply, request: Request, caller: Caller | None) -> Reply:
+        for name, value in self.dispatcher.make_headers(caller).items():
             reply.headers.setdefault(name, value)
         origin = request.headers.get("origin")
-        cors.allow(reply.headers, origin, self._origins(origin, request.scope))
+        cors.allow(reply.headers, origin, self._list_origins(origin, request.scope))
         return reply
 
-    def _origins(self, origin: str | None, scope: Mapping[str, Any]) -> Set[str]:
+    def _list_origins(self, origin: str | None, scope: Mapping[str, Any]) -> Set[str]:
         """The origins whose pages may use this API: those of the setting, and other nodes' dashboards.
 
         When a node ends, its open pages go on with another one. Without the setting, the result is empty for requests
@@ -138,78 +138,80 @@ class Api(QuartTrio):
         configured = self._settings.cors_origins
         if origin is None or origin in configured:
             return configured
-        return configured | {origin} if origin in self._members(scope) else configured
+        return configured | {origin} if origin in self._list_member_origins(scope) else configured
 
-    async def _answer(self, request: Request, caller: Caller) -> Reply:
+    async def _route_request(self, request: Request, caller: Caller) -> Reply:
         if request.path.startswith(PREFIX):
             # ACME servers ask by plain HTTP, and the answer is no secret.
-            return await acme_challenges.answer(self._challenges, request)
+            return await acme_challenges.respond(self._challenges, request)
         self._require_tls(request.scope)
         if request.path.startswith("/docs"):
             await self._load_manual()
-        file = static.answer(self._files, request, partial(self._members, request.scope))
+        file = static.respond(self._files, request, partial(self._list_member_origins, request.scope))
         if file is not None:
             return file
         if registry.is_registry(request.path):
-            return await registry.reply(self.dispatcher, request, caller)
-        origins = self._origins(request.headers.get("origin"), request.scope)
-        permission = cors.preflight(request.method, request.headers, origins)
+            return await registry.respond(self.dispatcher, request, caller)
+        origins = self._list_origins(request.headers.get("origin"), request.scope)
+        permission = cors.handle_preflight(request.method, request.headers, origins)
         if permission is not None:
             return permission
         is_probe = self._probes.find("GET", request.path.removeprefix("/api")) is not None
         self.dispatcher.admit(caller, cost=0 if is_probe else 1)
         if request.path in (install.SCRIPT, install.PROGRAM):
-            return await install.answer(self._installer, request, self._settings.trusted_proxies)
-        return await self.dispatcher.answer(request, caller, *self._found(request))
+            return await install.respond(self._installer, request, self._settings.trusted_proxies)
+        return await self.dispatcher.dispatch(request, caller, *self._match_route(request))
 
     def _require_tls(self, scope: Mapping[str, Any]) -> None:
         """Raises PermissionDenied for plain HTTP from another machine, if the settings refuse it."""
         if self._settings.requires_tls and travels_in_clear(scope, self._settings.trusted_proxies):
             raise PermissionDenied("this node refuses plain HTTP from other machines (`tls: required`): use https://")
 
-    def _members(self, scope: Mapping[str, Any]) -> Iterable[str]:
-        return sorted(cors.origins_of_members(self._deps.replica.state, scope))
+    def _list_member_origins(self, scope: Mapping[str, Any]) -> Iterable[str]:
+        return sorted(cors.list_member_origins(self._deps.replica.state, scope))
 
     async def _load_manual(self) -> None:
         """Adds the manual's pages to the files, once."""
         if "/docs" not in self._files:
             self._files = {**self._files, **await trio.to_thread.run_sync(self._manual)}
 
-    def _found(self, request: Request) -> tuple[Route[Call], Mapping[str, Any]]:
+    def _match_route(self, request: Request) -> tuple[Route[Call], Mapping[str, Any]]:
         """Raises werkzeug.exceptions.NotFound, MethodNotAllowed."""
         name, path = self._paths.match(request.path, request.method)
         return self._by_name[name], path
 
     async def _admit_websocket(self) -> None:
-        g.caller = Caller(client_address(websocket.scope, self._settings.trusted_proxies))
+        g.caller = Caller(find_client_address(websocket.scope, self._settings.trusted_proxies))
         self._require_tls(websocket.scope)
         self.dispatcher.admit(g.caller)
         origin, host = websocket.headers.get("Origin"), websocket.headers.get("Host")
-        if not cors.may_connect(origin, host, self._settings.cors_origins and self._origins(origin, websocket.scope)):
+        if not cors.may_connect(
+            origin, host, self._settings.cors_origins and self._list_origins(origin, websocket.scope)
+        ):
             raise PermissionDenied(f"web pages of {origin} may not connect: the origin is not in --cors-origins")
 
     async def _complete_websocket(self, response: Response | None) -> Response | None:
         if response is not None:
-            response.headers.update(self.dispatcher.headers(g.get("caller")))
+            response.headers.update(self.dispatcher.make_headers(g.get("caller")))
         return response
 
-    async def _answer_websocket_error(self, error: Exception) -> Response:
+    async def _handle_websocket_error(self, error: Exception) -> Response:
         api_error = translate(error)
         body = encode_error(api_error)
         return Response(body, status=api_error.status, content_type=JSON, headers=api_error.headers)
 
-    def error_reply(self, error: Exception, request: Request) -> Reply:
+    def reply_with_error(self, error: Exception, request: Request) -> Reply:
         """The reply for `error`, which occurred after the handler of `request` had returned."""
-        return self._completed(error_reply(translate(error)), request, None)
+        return self._add_headers(make_error_reply(translate(error)), request, None)
 
 
-def paths_of(routes: Iterable[Route[Call]]) -> MapAdapter:
+def bind_paths(routes: Iterable[Route[Call]]) -> MapAdapter:
     """Matches a path and a method to a route; the endpoints are the routes' names."""
-    return _map(tuple((route.rule, route.name, route.method) for route in routes)).bind("")
+    return _compile_paths(tuple((route.rule, route.name, route.method) for route in routes)).bind("")
 
 
 @cache
-def _map(rules: tuple[tuple[str, str, str], ...]) -> Map:
+def _compile_paths(rules: tuple[tuple[str, str, str], ...]) -> Map:
     """`rules`: path, name and method of each route. Cached, because compiling them takes 100 ms of CPU."""
     paths = [Rule(path, endpoint=name, methods=[method]) for path, name, method in rules]
     return Map(paths, strict_slashes=True, merge_slashes=False, redirect_defaults=False)

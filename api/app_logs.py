@@ -45,27 +45,27 @@ class LogSource(Struct, frozen=True):
     tasks: Callable[[State], list[Task]]
     over: Callable[[State], bool]
 
-    def readable(self, state: State) -> list[Task]:
+    def list_readable(self, state: State) -> list[Task]:
         """The tasks that have a log, because a node has started them."""
         return [
             task for task in self.tasks(state) if task.node_id is not None and task.status.state >= TaskState.STARTING
         ]
 
 
-def of_app(name: str) -> LogSource:
-    return LogSource(lambda state: state.tasks_of_app(name), lambda state: name not in state.apps)
+def make_app_source(name: str) -> LogSource:
+    return LogSource(lambda state: state.list_app_tasks(name), lambda state: name not in state.apps)
 
 
-def of_run(run: Run) -> LogSource:
+def make_run_source(run: Run) -> LogSource:
     def over(state: State) -> bool:
         present = state.runs.get(run.id)
         return present is None or present.status.finished
 
-    return LogSource(lambda state: state.tasks_of_run(run), over)
+    return LogSource(lambda state: state.list_run_tasks(run), over)
 
 
 @asynccontextmanager
-async def merged(
+async def merge_logs(
     machine: Machine,
     containers: ContainerGateway,
     source: LogSource,
@@ -118,7 +118,9 @@ class _Reader:
                 nursery.start_soon(self._read, task, replace(self._query, follow=False), send)
             while True:
                 index = self._machine.watch.index
-                readable = [task for task in self._source.readable(self._machine.state) if self._has_container(task)]
+                readable = [
+                    task for task in self._source.list_readable(self._machine.state) if self._has_container(task)
+                ]
                 over = self._source.over(self._machine.state)
                 for task in readable:
                     if task.id not in known:
@@ -128,10 +130,10 @@ class _Reader:
                 known |= {task.id for task in readable}
                 if not self._query.follow or over:
                     break
-                await self._machine.watch.changed(index)
+                await self._machine.watch.wait_past(index)
 
     def _has_container(self, task: Task) -> bool:
-        name, spec = self._query.container, self._machine.state.spec_of(task)
+        name, spec = self._query.container, self._machine.state.resolve_spec(task)
         return not name or any(side.name == name for side in spec.side_containers)
 
     async def _read(self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]]) -> None:
@@ -139,11 +141,11 @@ class _Reader:
         async with self._limiter:
             with suppress(trio.BrokenResourceError):  # The reader has gone.
                 last_s = await self._read_once(task, query, send)
-                while query.follow and (task_now := await self._written_after(task)) is not None:
+                while query.follow and (task_now := await self._wait_for_change(task)) is not None:
                     task = task_now
                     last_s = await self._read_once(task, query, send, after_s=last_s)
 
-    async def _written_after(self, seen: Task) -> Task | None:
+    async def _wait_for_change(self, seen: Task) -> Task | None:
         """Waits until the row of the task differs from `seen`, and returns it; None if no more lines can follow."""
         while True:
             index, state = self._machine.watch.index, self._machine.state
@@ -152,7 +154,7 @@ class _Reader:
                 return None
             if task is not seen:
                 return task
-            await self._machine.watch.changed(index)
+            await self._machine.watch.wait_past(index)
 
     async def _read_once(
         self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]], *, after_s: float | None = None

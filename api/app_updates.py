@@ -6,10 +6,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api import image_pins
-from api.anonymous_data import loss_warnings, strategy_warnings
+from api.anonymous_data import warn_of_loss, warn_of_strategy
 from api.call import Call
 from api.data_access import authorise_data_access
-from api.engine_warnings import engine_warnings
+from api.engine_warnings import list_engine_warnings
 from api.errors import InternalError
 from api.image_pins import Pins
 from consensus.commands import CreateDeployment
@@ -17,7 +17,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.strategy import Strategy
 from consensus.outcomes import Recorded
-from consensus.writers import broken_limit
+from consensus.writers import describe_broken_limit
 
 
 class Update(Struct, frozen=True):
@@ -30,13 +30,15 @@ class Update(Struct, frozen=True):
 async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None) -> Update:
     """Replaces the spec of the app with the key `name`. Raises ApiError."""
     authorise_data_access(call, spec)
-    spec = image_pins.without_stale_digest(replace(spec, name=name), before)
-    pins = await image_pins.resolve(call, image_pins.images_of(spec, spec.update_strategy), spec.namespace, before)
-    strategy = pins.strategy(None, spec.update_strategy)
-    command = CreateDeployment(app=name, change=Change(spec=pins.spec(spec)), strategy=strategy, execute=True)
+    spec = image_pins.drop_stale_digests(replace(spec, name=name), before)
+    pins = await image_pins.resolve(
+        call, image_pins.list_unresolved_images(spec, spec.update_strategy), spec.namespace, before
+    )
+    strategy = pins.pin_strategy(None, spec.update_strategy)
+    command = CreateDeployment(app=name, change=Change(spec=pins.pin_spec(spec)), strategy=strategy, execute=True)
     recorded = await record(call, command)
-    warnings = warnings_of(call, recorded, pins, spec.update_strategy)
-    warnings += [*engine_warnings(call, spec), *await loss_warnings(call, [pins.spec(spec)])]
+    warnings = list_update_warnings(call, recorded, pins, spec.update_strategy)
+    warnings += [*list_engine_warnings(call, spec), *await warn_of_loss(call, [pins.pin_spec(spec)])]
     return Update(recorded.deployment_id, warnings)
 
 
@@ -47,9 +49,9 @@ async def record(call: Call, command: CreateDeployment) -> Recorded:
     return outcome
 
 
-def warnings_of(call: Call, recorded: Recorded, pins: Pins, requested: Strategy | None = None) -> list[str]:
+def list_update_warnings(call: Call, recorded: Recorded, pins: Pins, requested: Strategy | None = None) -> list[str]:
     """Warnings about unresolved images, and about what the deployment cannot keep of the `requested` strategy."""
     deployment, app = call.state.deployments.get(recorded.deployment_id), call.state.apps.get(recorded.app)
-    broken = "" if deployment is None or app is None else broken_limit(call.state, app, deployment.strategy)
-    replaced = [] if deployment is None else strategy_warnings(call.state, requested or deployment.strategy, deployment)
+    broken = "" if deployment is None or app is None else describe_broken_limit(call.state, app, deployment.strategy)
+    replaced = [] if deployment is None else warn_of_strategy(call.state, requested or deployment.strategy, deployment)
     return [*pins.warnings, *call.image_warnings, *([broken] if broken else []), *replaced]

@@ -22,8 +22,8 @@ from api.access import Access
 from api.answer import JSON, Answer, encode
 from api.auth.reach import EVERYWHERE
 from api.call import Call, Propose
-from api.dispatch import about, authorise, read_query, take_namespace
-from api.errors import ApiError, ErrorBody, InvalidRequest, NotFound, refused, translate
+from api.dispatch import authorise, format_target, read_query, take_namespace
+from api.errors import ApiError, ErrorBody, InvalidRequest, NotFound, translate, translate_refusal
 from api.names import Names
 from api.parameter import NAMESPACE
 from api.query import Query
@@ -38,7 +38,7 @@ from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.outcomes import AnyOutcome, Batched, Refusal
 from consensus.state import State
-from consensus.steps import finished
+from consensus.steps import run_steps
 
 
 class Operation(Struct, frozen=True, forbid_unknown_fields=True):
@@ -62,7 +62,7 @@ class Result(Struct, frozen=True, kw_only=True):
     error: ErrorBody | UnsetType = UNSET
 
 
-def failure(error: ApiError) -> Result:
+def make_failure(error: ApiError) -> Result:
     return Result(success=False, status=error.status, error=ErrorBody(error.code, error.message))
 
 
@@ -83,7 +83,7 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
             results.append(await _finish(route, call))
             size += len(encode(results[-1]))
         except Exception as error:
-            results.append(failure(translate(error)))
+            results.append(make_failure(translate(error)))
     return results
 
 
@@ -97,9 +97,9 @@ async def run_atomically(batch: Call, operations: Sequence[Operation], *, titles
     async with trio.open_nursery() as nursery:
         prepared = await _prepare_all(batch, operations, titles, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
-        outcome = await batch.submit_batch([(one.call, one.proposed()) for one in prepared], target=target)
+        outcome = await batch.submit_batch([(one.call, one.require_command()) for one in prepared], target=target)
         if isinstance(outcome, Refusal):
-            raise _nothing_done(refused(outcome), titles[outcome.operation or 0])
+            raise _make_batch_error(translate_refusal(outcome), titles[outcome.operation or 0])
         if not isinstance(outcome, Batched):
             raise TypeError(f"expected Batched as the outcome of a batch, got {type(outcome).__name__}")
         for one, its_outcome in zip(prepared, outcome.outcomes, strict=True):
@@ -117,7 +117,7 @@ async def rehearse(batch: Call, operations: Sequence[Operation], titles: Sequenc
         nursery.cancel_scope.cancel()
     if not applied:
         return
-    command, reach = Batch(commands=[one.proposed() for one in prepared]), tuple(one.reach for one in prepared)
+    command, reach = Batch(commands=[one.require_command() for one in prepared]), tuple(one.reach for one in prepared)
     batch.image_warnings += await image_checks.check(batch.deps, batch.state, reach, command)
     origin = Origin(
         user_id=batch.identity.user_id,
@@ -128,9 +128,9 @@ async def rehearse(batch: Call, operations: Sequence[Operation], titles: Sequenc
     entry = Entry(id=CommandId("dry-run", 1), time_s=batch.now_s, command=command, origin=origin)
     steps = apply_entry(Draft(batch.state, index=0, time_s=entry.time_s, command_id=entry.id), entry)
     # In a thread, because hundreds of commands take longer than the event loop may be held.
-    _, outcome = await trio.to_thread.run_sync(finished, steps)
+    _, outcome = await trio.to_thread.run_sync(run_steps, steps)
     if isinstance(outcome, Refusal):
-        raise _nothing_done(refused(outcome), titles[outcome.operation or 0])
+        raise _make_batch_error(translate_refusal(outcome), titles[outcome.operation or 0])
 
 
 async def _prepare_all(
@@ -143,15 +143,15 @@ async def _prepare_all(
         prepared.append(one)
         nursery.start_soon(one.run)
         await one.stopped.wait()
-        after = _state_after(after, one.proposed(), number, batch.now_s)
+        after = _preview_command(after, one.require_command(), number, batch.now_s)
     return prepared
 
 
-def _nothing_done(error: ApiError, title: str) -> ApiError:
-    return type(error).with_message(f"{title}: {error.message}; nothing was done", error.headers)
+def _make_batch_error(error: ApiError, title: str) -> ApiError:
+    return type(error).from_message(f"{title}: {error.message}; nothing was done", error.headers)
 
 
-def _state_after(state: State, command: AnyCommand, number: int, now_s: float) -> State:
+def _preview_command(state: State, command: AnyCommand, number: int, now_s: float) -> State:
     """`state` after `command`, which is number `number` of a batch. If it is refused, `state` itself: the whole batch
     will be refused."""
     draft = Draft(state, index=0, time_s=now_s, command_id=CommandId("batch", number))
@@ -179,7 +179,7 @@ class _Prepared:
             if self._route.reads or not self._route.replicated:
                 raise InvalidRequest(f"{self._route.name} cannot be part of an atomic batch")
         except ApiError as error:
-            raise _nothing_done(error, title) from None
+            raise _make_batch_error(error, title) from None
 
     @property
     def reach(self) -> Reach | None:
@@ -188,7 +188,7 @@ class _Prepared:
     @property
     def result(self) -> Result:
         if self._result is None:
-            return failure(self._error or InvalidRequest("no answer"))
+            return make_failure(self._error or InvalidRequest("no answer"))
         return self._result
 
     async def run(self) -> None:
@@ -207,12 +207,12 @@ class _Prepared:
             raise RuntimeError("resumed without an outcome")
         return self._outcome
 
-    def proposed(self) -> AnyCommand:
+    def require_command(self) -> AnyCommand:
         """The command that the handler proposed. Raises ApiError if the handler ended without proposing one."""
         if self._error is not None:
-            raise _nothing_done(self._error, self._title)
+            raise _make_batch_error(self._error, self._title)
         if self.command is None:
-            raise _nothing_done(InvalidRequest("the operation changes nothing"), self._title)
+            raise _make_batch_error(InvalidRequest("the operation changes nothing"), self._title)
         return self.command
 
     def resume(self, outcome: AnyOutcome) -> None:
@@ -233,7 +233,7 @@ def _prepare(
         raise InvalidRequest(f"{route.name} cannot be part of a batch")
     query = Query(parse_qsl(parts.query, keep_blank_values=True))
     namespace = take_namespace(route, query)
-    target = about(parts.path, namespace)
+    target = format_target(parts.path, namespace)
     variables: Mapping[str, str] = {name: unquote(value) for name, value in path.items()}
     names, reach = None, EVERYWHERE
     if route.access is not Access.PUBLIC:

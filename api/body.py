@@ -9,7 +9,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 from msgspec import Struct, inspect, structs
 
-from api.body_values import Problems, near_json_problems, value_problems
+from api.body_values import Problems, find_near_json_problems, find_value_problems
 from api.errors import InvalidRequest
 from consensus.model.expansion import MAX_DEPTH, TooLarge, check_nesting
 from consensus.model.namespace import NAME_PATTERN, REFERENCE_PATTERN
@@ -41,11 +41,13 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
     try:
         value = msgspec.json.decode(data, type=kind)
     except msgspec.ValidationError as error:
-        if answer is not None and (body := _without_answered(data, kind, answer)) is not None:
+        if answer is not None and (body := _drop_response_fields(data, kind, answer)) is not None:
             return decode(body, kind)
         raise InvalidRequest(explain(str(error), kind)) from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise InvalidRequest(_first(near_json_problems(data)) or _not_json(data, error)) from None
+        raise InvalidRequest(
+            _describe_first(find_near_json_problems(data)) or _describe_bad_json(data, error)
+        ) from None
     except RecursionError:
         raise InvalidRequest("the body is nested too deeply") from None
     if data.count(b"[") + data.count(b"{") > MAX_DEPTH and _has_any(cast("Any", kind)):
@@ -53,7 +55,7 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
             check_nesting(value)
         except TooLarge as error:
             raise InvalidRequest(f"the body is {error}") from None
-    if problem := _first(value_problems(data, value, kind)):
+    if problem := _describe_first(find_value_problems(data, value, kind)):
         raise InvalidRequest(problem)
     return value
 
@@ -75,23 +77,23 @@ def _has_any(kind: Any) -> bool:
     return False
 
 
-def _first(problems: Problems) -> str:
+def _describe_first(problems: Problems) -> str:
     return next((f"{path}: {message}" if path else message for path, message in problems), "")
 
 
-def _without_answered(data: bytes, kind: Any, answer: type[Struct]) -> bytes | None:
+def _drop_response_fields(data: bytes, kind: Any, answer: type[Struct]) -> bytes | None:
     """`data` without the fields that `answer` has and `kind` lacks; None if `data` has no such field."""
     try:
         fields = msgspec.json.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return None  # The first error is reported.
-    only_answered = {field.encode_name for field in structs.fields(answer)} - set(fields_at(kind, ""))
+    only_answered = {field.encode_name for field in structs.fields(answer)} - set(list_fields_at(kind, ""))
     if not isinstance(fields, dict) or only_answered.isdisjoint(fields):
         return None
     return msgspec.json.encode({name: value for name, value in fields.items() if name not in only_answered})
 
 
-def _not_json(data: bytes, error: Exception) -> str:
+def _describe_bad_json(data: bytes, error: Exception) -> str:
     try:
         data.decode()
     except UnicodeDecodeError as bad_text:
@@ -109,11 +111,11 @@ def explain(complaint: str, kind: Any) -> str:
     path = path.removeprefix("key in ").removeprefix("$").removeprefix(".")
     about_field = _FIELD.fullmatch(what)
     if about_field:
-        known = fields_at(kind, path)
+        known = list_fields_at(kind, path)
         path = f"{path}.{about_field['field']}" if path else about_field["field"]
         unknown = f"unknown field; there are: {', '.join(known)}" if known else "unknown field"
         what = "required, but missing" if "missing" in what else unknown
-    elif (about_value := _VALUE.fullmatch(what)) and (possible := values_at(kind, path)):
+    elif (about_value := _VALUE.fullmatch(what)) and (possible := list_values_at(kind, path)):
         what = f"expected one of {', '.join(map(str, possible))}, got {about_value['given']}"
     elif words := _WORDS.fullmatch(what):
         what = f"expected one of {', '.join(words['words'].split('|'))}"
@@ -123,46 +125,46 @@ def explain(complaint: str, kind: Any) -> str:
     return f"{path}: {what}" if path else what
 
 
-def fields_at(kind: Any, path: str) -> list[str]:
+def list_fields_at(kind: Any, path: str) -> list[str]:
     """The field names of the Struct at a path such as ``ports[0]``; empty if the path allows several Structs."""
-    structs = [each for each in _types_at(kind, path) if isinstance(each, inspect.StructType)]
+    structs = [each for each in _find_types_at(kind, path) if isinstance(each, inspect.StructType)]
     return sorted(field.encode_name for field in structs[0].fields) if len(structs) == 1 else []
 
 
-def values_at(kind: Any, path: str) -> list[Any]:
+def list_values_at(kind: Any, path: str) -> list[Any]:
     """The values of the enum, literal or tag at a path; empty if the types at that path allow different values."""
     around, _, name = path.rpartition(".")
     tags = [
         each.tag
-        for each in _types_at(kind, around)
+        for each in _find_types_at(kind, around)
         if isinstance(each, inspect.StructType) and each.tag_field == name and each.tag is not None
     ]
     if tags:
         return tags
-    possible = [values for each in _types_at(kind, path) if (values := _values(each))]
+    possible = [values for each in _find_types_at(kind, path) if (values := _list_values(each))]
     return possible[0] if all(values == possible[0] for values in possible) and possible else []
 
 
-def _types_at(kind: Any, path: str) -> list[inspect.Type]:
-    types = _plain(inspect.type_info(kind))
+def _find_types_at(kind: Any, path: str) -> list[inspect.Type]:
+    types = _split_union(inspect.type_info(kind))
     for step in _STEP.findall(path):
-        types = [inner for each in types for inner in _inside(each, step)]
+        types = [inner for each in types for inner in _descend(each, step)]
     return types
 
 
-def _values(kind: inspect.Type) -> list[Any]:
+def _list_values(kind: inspect.Type) -> list[Any]:
     if isinstance(kind, inspect.LiteralType):
         return list(kind.values)
     return [member.value for member in kind.cls] if isinstance(kind, inspect.EnumType) else []
 
 
-def _inside(kind: inspect.Type, step: str) -> list[inspect.Type]:
+def _descend(kind: inspect.Type, step: str) -> list[inspect.Type]:
     if isinstance(kind, inspect.StructType):
-        return [inner for field in kind.fields if field.encode_name == step for inner in _plain(field.type)]
+        return [inner for field in kind.fields if field.encode_name == step for inner in _split_union(field.type)]
     if isinstance(kind, inspect.ListType | inspect.VarTupleType):
-        return _plain(kind.item_type)
-    return _plain(kind.value_type) if isinstance(kind, inspect.DictType) else []
+        return _split_union(kind.item_type)
+    return _split_union(kind.value_type) if isinstance(kind, inspect.DictType) else []
 
 
-def _plain(kind: inspect.Type) -> list[inspect.Type]:
+def _split_union(kind: inspect.Type) -> list[inspect.Type]:
     return list(kind.types) if isinstance(kind, inspect.UnionType) else [kind]

@@ -35,37 +35,37 @@ _WHOLE_NUMBERS = range(-(1 << 63), 1 << 63)
 """What the log can store, and what container engines and the Go client can read."""
 
 
-def value_problems(data: bytes, body: Any, kind: Any) -> Problems:
+def find_value_problems(data: bytes, body: Any, kind: Any) -> Problems:
     """The problems of `body`, which is the JSON `data` as a `kind`, as pairs of field path and message.
 
     Fields of any type, such as the values of a chart, are left out: they are checked in the objects made of them.
     """
     if _SUSPECT.search(data) or not data.isascii() or b"\\u" in data:
-        yield from _problems(body, _type_of(kind), "", _CONTROL)
+        yield from _find_problems(body, _inspect_type(kind), "", _CONTROL)
 
 
 @cache
-def _type_of(kind: Any) -> inspect.Type:
+def _inspect_type(kind: Any) -> inspect.Type:
     return inspect.type_info(kind)
 
 
-def _problems(value: Any, kind: inspect.Type, path: str, forbidden: re.Pattern[str]) -> Problems:
+def _find_problems(value: Any, kind: inspect.Type, path: str, forbidden: re.Pattern[str]) -> Problems:
     match kind:
         case inspect.Metadata():
-            yield from _problems(value, kind.type, path, forbidden)
+            yield from _find_problems(value, kind.type, path, forbidden)
         case inspect.UnionType():
             for each in kind.types:
-                yield from _problems(value, each, path, forbidden)
+                yield from _find_problems(value, each, path, forbidden)
         case inspect.StructType() if type(value) is kind.cls:
-            yield from _field_problems(value, kind, path)
+            yield from _find_field_problems(value, kind, path)
         case inspect.CollectionType() if isinstance(value, list | tuple | set | frozenset):
             for i, item in enumerate(value):
-                yield from _problems(item, kind.item_type, f"{path}[{i}]", forbidden)
+                yield from _find_problems(item, kind.item_type, f"{path}[{i}]", forbidden)
         case inspect.DictType() if isinstance(value, dict):
             # Null removes an entry, which must be possible for every key that was stored.
             for key, item in ((key, item) for key, item in value.items() if item is not None):
-                yield from _problems(key, kind.key_type, path, _CONTROL)
-                yield from _problems(item, kind.value_type, _below(path, key), forbidden)
+                yield from _find_problems(key, kind.key_type, path, _CONTROL)
+                yield from _find_problems(item, kind.value_type, _join_path(path, key), forbidden)
         case inspect.StrType() if isinstance(value, str):
             if found := forbidden.search(value):
                 yield path, f"expected text without control characters, got {found[0]!r} at position {found.start()}"
@@ -79,38 +79,40 @@ def _problems(value: Any, kind: inspect.Type, path: str, forbidden: re.Pattern[s
             yield path, f"expected a number from {_WHOLE_NUMBERS[0]} to {_WHOLE_NUMBERS[-1]}"
 
 
-def _field_problems(value: Struct, kind: inspect.StructType, path: str) -> Problems:
+def _find_field_problems(value: Struct, kind: inspect.StructType, path: str) -> Problems:
     for field in kind.fields:
         if field.name in _OPAQUE or (field.name in _DATA and hasattr(value, "encoding")):
             continue
         forbidden = _NUL if field.name in _FOR_PROGRAMS else _CONTROL
-        yield from _problems(getattr(value, field.name), field.type, _below(path, field.encode_name), forbidden)
+        yield from _find_problems(
+            getattr(value, field.name), field.type, _join_path(path, field.encode_name), forbidden
+        )
 
 
-def near_json_problems(data: bytes) -> Problems:
+def find_near_json_problems(data: bytes) -> Problems:
     """The fields by which `data` is no JSON, although many libraries write it. Empty if it has other errors."""
     try:
-        yield from unencodable(json.loads(data), "")
+        yield from find_unencodable(json.loads(data), "")
     except (ValueError, RecursionError):
         return
 
 
-def unencodable(value: Any, path: str) -> Problems:
+def find_unencodable(value: Any, path: str) -> Problems:
     """The values in a document of lists and dicts that JSON cannot have: NaN, infinity, and lone surrogates."""
     if isinstance(value, dict):
         for key, item in value.items():
-            yield from unencodable(key, path)
-            yield from unencodable(item, _below(path, key))
+            yield from find_unencodable(key, path)
+            yield from find_unencodable(item, _join_path(path, key))
     elif isinstance(value, list):
         for i, item in enumerate(value):
-            yield from unencodable(item, f"{path}[{i}]")
+            yield from find_unencodable(item, f"{path}[{i}]")
     elif isinstance(value, float) and not math.isfinite(value):
         yield path, f"expected a finite number, got {value}"
     elif isinstance(value, str) and (found := _SURROGATE.search(value)):
         yield path, f"expected Unicode text, got the lone surrogate {found[0]!a} at position {found.start()}"
 
 
-def _below(path: str, key: object) -> str:
+def _join_path(path: str, key: object) -> str:
     name = str(key)[:100]
     name = name if name.isprintable() else ascii(name)
     return f"{path}.{name}" if path else name

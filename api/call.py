@@ -23,7 +23,7 @@ from api.auth.reach import Reach
 from api.background import Background
 from api.catch_up import CatchUp
 from api.deps import Deps
-from api.errors import InvalidRequest, NotFound, UnsupportedMediaType, refused
+from api.errors import InvalidRequest, NotFound, UnsupportedMediaType, translate_refusal
 from api.events.closing import Closing
 from api.events.frames import Frames
 from api.host_access.admission import admit
@@ -180,7 +180,7 @@ class Call:
     def now_s(self) -> float:
         return self.deps.now_s()
 
-    async def body(self, kind: type[T], *, answer: type[Struct] | None = None) -> T:
+    async def decode_body(self, kind: type[T], *, answer: type[Struct] | None = None) -> T:
         """The JSON body. Fields that only `answer` has are ignored: see `api.body.decode`.
 
         Raises InvalidRequest, UnsupportedMediaType, PayloadTooLarge.
@@ -201,7 +201,7 @@ class Call:
         else:
             refuse_problems(problems)
 
-    async def new(self, body: N) -> N:
+    async def place_new_row(self, body: N) -> N:
         """`body`, the declaration of a new row, with the prefix of its `name` removed and its `namespace` set.
 
         The namespace comes from the name (``shop/web``), the body or the query, in this order. Without any, it is the
@@ -222,7 +222,7 @@ class Call:
         allowed = self.reach.namespaces
         return next(iter(allowed)) if allowed is not None and len(allowed) == 1 else DEFAULT
 
-    async def renewed(self, body: N, variable: str, before: N | None) -> N:
+    async def place_replacement(self, body: N, variable: str, before: N | None) -> N:
         """`body`, which replaces `before`, the row that the path's `variable` names, with key and namespace set.
 
         If neither name nor body gives a namespace, the row keeps its own. Raises InvalidRequest if the names differ.
@@ -236,13 +236,13 @@ class Call:
         namespace = (split(key)[0] if before is None else None) or given or (before or body).namespace
         return cast("N", replace(cast("Any", body), name=key, namespace=namespace))
 
-    def key(self, table: str, name: str) -> str:
+    def resolve_key(self, table: str, name: str) -> str:
         """The key of the row of `table` that the client means by `name`. Raises InvalidRequest, NotFound."""
         if self._names is None:
             raise RuntimeError(f"{self.route.name} is public, so it cannot resolve names")
         return self._names.key(self.deps.replica.state, table, name)
 
-    async def raw_body(self) -> bytes:
+    async def read_raw_body(self) -> bytes:
         """The body as it was sent, for signatures."""
         return await self._read_body()
 
@@ -258,10 +258,10 @@ class Call:
         """
         outcome = await self.submit(command, about=about)
         if isinstance(outcome, Refusal):
-            raise refused(outcome)
+            raise translate_refusal(outcome)
         return outcome
 
-    def under(self, guard: Guard, *, is_first: bool = False) -> Call:
+    def add_guard(self, guard: Guard, *, is_first: bool = False) -> Call:
         """The same request for a command that is refused unless `guard` holds. `is_first`: whether it is the first one,
         which the Idempotency-Key is for."""
         call = copy.copy(self)
@@ -300,8 +300,8 @@ class Call:
             address=self.address,
             action=self.route.name,
             target=target[:MAX_TARGET_LENGTH],
-            once=await self._once(),
-            guard=self._guard(about),
+            once=await self._make_once(),
+            guard=self._make_guard(about),
             reach=reach if any(reach) else (),
             trace=self.span if self.state.feature_level >= TRACES else "",
         )
@@ -335,7 +335,7 @@ class Call:
             raise InvalidRequest(f"header Idempotency-Key: expected 1 to {MAX_KEY_LENGTH} printable ASCII characters")
         return key
 
-    async def _once(self) -> Once | None:
+    async def _make_once(self) -> Once | None:
         key = self.idempotency_key
         if key is None:
             return None
@@ -344,7 +344,7 @@ class Call:
         secret = self.deps.fingerprint_key() if self.state.feature_level >= KEYED_FINGERPRINTS else b""
         return Once(key, hashlib.blake2b(request, digest_size=12, key=secret).hexdigest())
 
-    def _guard(self, about: tuple[str, str] | None) -> Guard | None:
+    def _make_guard(self, about: tuple[str, str] | None) -> Guard | None:
         if_match, subject = self.headers.get("if-match"), self.route.subject
         if if_match is None:
             return self._own_guard
@@ -352,22 +352,22 @@ class Call:
             if subject is None:
                 raise InvalidRequest("header If-Match: this operation does not change a single resource")
             about = (subject.table, self.path[subject.variable])
-        return etags.guard(if_match, *about)
+        return etags.parse_if_match(if_match, *about)
 
-    def named(self, rows: Mapping[str, T], variable: str, noun: str) -> T:
+    def require_row(self, rows: Mapping[str, T], variable: str, noun: str) -> T:
         """The row of `rows` that the path's `variable` names. Raises NotFound."""
         row = rows.get(self.path[variable])
         if row is None:
             raise NotFound(f"there is no {noun} {self.path[variable]!r}")
         return row
 
-    async def list_of(self, noun: Noun) -> Answer:
+    async def list_rows(self, noun: Noun) -> Answer:
         """The page of the noun's list that the query selects."""
         context = self.read_context
         keys = [key for key in noun.keys(context.state) if noun.shows(context, key)]
-        return await self.listed(keys, partial(noun.item, context))
+        return await self.paginate(keys, partial(noun.item, context))
 
-    def details_of(self, noun: Noun) -> Answer:
+    def show_details(self, noun: Noun) -> Answer:
         """The details of the row that the path names. Raises NotFound."""
         context, subject = self.read_context, self.route.subject
         if subject is None:
@@ -398,10 +398,10 @@ class Call:
             message=message,
         )
 
-    def _within(self, item: Any) -> bool:
+    def _is_within_reach(self, item: Any) -> bool:
         return self.reach.holds(item.namespace)
 
-    async def listed(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Answer:
+    async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Answer:
         """Converts `sources` with `show`, and returns the page that the query selects.
 
         The conversion runs in slices, so that other requests are not delayed. Without filters and sorting, only the
@@ -413,7 +413,7 @@ class Call:
         selector = Selector(self.state, self.reach, self.query.text(NAMESPACE.name))
         request = lists.read(self.query, listing, selector)
         if self.route.place is None and not self.reach.everywhere:
-            request = replace(request, filters=(self._within, *request.filters))
+            request = replace(request, filters=(self._is_within_reach, *request.filters))
         total = len(sources)
         if request.as_they_come:
             sources = sources[request.offset : request.offset + request.limit]
@@ -427,9 +427,9 @@ class Call:
                 deadline_s = time.perf_counter() + SLICE_S
         await trio.lowlevel.checkpoint()
         if request.as_they_come:
-            return Answer(lists.page_of(items, total, request, listing))
-        page = lists.in_order(items, request)[request.offset : request.offset + request.limit]
-        return Answer(lists.page_of(page, len(items), request, listing))
+            return Answer(lists.make_page(items, total, request, listing))
+        page = lists.sort_items(items, request)[request.offset : request.offset + request.limit]
+        return Answer(lists.make_page(page, len(items), request, listing))
 
 
 def refuse_problems(problems: Iterable[tuple[str, str]]) -> None:

@@ -20,13 +20,13 @@ def choose(accept_encoding: str | None) -> str | None:
     weights: dict[str, float] = {}
     for part in accept_encoding.lower().split(","):
         name, _, parameters = part.partition(";")
-        weights[name.strip()] = _weight(parameters)
+        weights[name.strip()] = _parse_weight(parameters)
     offered = [(weights.get(name, weights.get("*", 0.0)), name) for name in _PREFERRED]
     weight, name = max(offered, key=lambda pair: (pair[0], pair[1] == "zstd"))
     return name if weight > 0 else None
 
 
-def _weight(parameters: str) -> float:
+def _parse_weight(parameters: str) -> float:
     name, _, value = parameters.partition("=")
     if name.strip() != "q":
         return 1.0
@@ -38,11 +38,11 @@ def _weight(parameters: str) -> float:
 
 async def compress(body: bytes, coding: str) -> bytes:
     if len(body) < THREAD_BYTES:
-        return compressed(body, coding)
-    return await trio.to_thread.run_sync(compressed, body, coding)
+        return compress_now(body, coding)
+    return await trio.to_thread.run_sync(compress_now, body, coding)
 
 
-def compressed(body: bytes, coding: str) -> bytes:
+def compress_now(body: bytes, coding: str) -> bytes:
     if coding == "zstd":
         return zstandard.ZstdCompressor(level=1).compress(body)
     return gzip.compress(body, compresslevel=1, mtime=0)

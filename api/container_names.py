@@ -12,7 +12,7 @@ from consensus.state import State
 _NUMBERED = re.compile(r"(?P<name>.+)[.-](?P<slot>[0-9]{1,9})")
 
 
-def container_id(state: State, reference: str, find: Callable[[str, str], str | None]) -> str:
+def resolve_container_id(state: State, reference: str, find: Callable[[str, str], str | None]) -> str:
     """The id of the container that `reference` means; `reference` itself where there is none.
 
     The name of an app or a job means its first container, and NAME.N or NAME-N the one in slot N. Running containers
@@ -26,17 +26,17 @@ def container_id(state: State, reference: str, find: Callable[[str, str], str | 
         return reference
     for table in WORKLOADS:
         if (name := find(table, reference)) is not None:
-            return _first(state.tasks_of_app(name)) or reference
+            return _pick_first(state.list_app_tasks(name)) or reference
     numbered = _NUMBERED.fullmatch(reference)
     if numbered is not None:
         for table in WORKLOADS:
             if (name := find(table, numbered["name"])) is not None:
                 slot = int(numbered["slot"])
-                return _first([task for task in state.tasks_of_app(name) if task.slot == slot]) or reference
+                return _pick_first([task for task in state.list_app_tasks(name) if task.slot == slot]) or reference
     return reference
 
 
-def _first(tasks: list[Task]) -> str | None:
+def _pick_first(tasks: list[Task]) -> str | None:
     if not tasks:
         return None
     return min(

@@ -22,7 +22,7 @@ _REMEMBER_S = 7200
 """The longest time for which browsers cache the answer to a preflight request."""
 
 
-def origins_of_members(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
+def list_member_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
     """The origins of all nodes' APIs, where the dashboard comes from.
 
     They have the scheme of the request in the ASGI `scope`, so that a page that came by TLS never goes on without it.
@@ -31,14 +31,16 @@ def origins_of_members(state: State, scope: Mapping[str, Any]) -> frozenset[str]
     if came_by_domain(scope):
         return frozenset()
     scheme = "https" if scope["scheme"] in ("https", "wss") else "http"
-    return frozenset(f"{scheme}://{_host(node.facts.address)}:{node.facts.api_port}" for node in state.nodes.values())
+    return frozenset(
+        f"{scheme}://{_format_host(node.facts.address)}:{node.facts.api_port}" for node in state.nodes.values()
+    )
 
 
-def _host(address: str) -> str:
+def _format_host(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
-def preflight(method: str, headers: Mapping[str, str], origins: Set[str]) -> Reply | None:
+def handle_preflight(method: str, headers: Mapping[str, str], origins: Set[str]) -> Reply | None:
     """The answer to a preflight request; None if the request is not one. `headers` are by lowercase name."""
     if method != "OPTIONS" or headers.get("origin") not in origins or "access-control-request-method" not in headers:
         return None

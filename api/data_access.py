@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from api.access import Access
 from api.call import Call
-from api.names import need_to_read
+from api.names import get_read_need
 from consensus import data_uses
 from consensus.model.workload import WorkloadSpec
 
@@ -16,5 +16,7 @@ def authorise_data_access(call: Call, spec: WorkloadSpec) -> None:
     if call.identity.access >= Access.VIEW:
         return
     for table in data_uses.FIELDS:
-        if any(data_uses.mounts(spec, table)) or (table == "secrets" and any(data_uses.logins(spec))):
-            call.identity.authorise_in(need_to_read(table), spec.namespace)
+        if any(data_uses.list_data_mounts(spec, table)) or (
+            table == "secrets" and any(data_uses.list_route_logins(spec))
+        ):
+            call.identity.authorise_in(get_read_need(table), spec.namespace)

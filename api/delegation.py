@@ -13,7 +13,7 @@ from api.auth.grants import Grant
 from api.auth.identity import Identity
 from api.call import Call
 from api.errors import PermissionDenied
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 def find_excess(needs: Iterable[Need], identity: Identity, grant: Grant, *limits: Grant) -> Need | None:
@@ -43,7 +43,7 @@ def require_lasting(call: Call, what: str) -> None:
     end_s = call.identity.key_expires_at_s
     if end_s is not None:
         raise PermissionDenied(
-            f"{what} would outlast this API key, which expires at {iso_utc(end_s)}: log in, or use a key without expiry"
+            f"{what} would outlast this API key, which expires at {format_utc(end_s)}: log in, or use a key without expiry"
         )
 
 

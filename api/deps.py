@@ -235,7 +235,8 @@ class DeployPlan(Struct, frozen=True):
 
 
 class StaticFile(Struct, frozen=True):
-    """
+    """A file of the dashboard or the manual.
+
     Attributes:
         app: whether it is also the page of all paths below its own, and may connect to other nodes.
         framed: whether pages of this server may embed it. It may then contain inline styles.

@@ -35,29 +35,29 @@ class Target(Struct, frozen=True):
     labels: dict[str, str]
 
 
-def targets(state: State, scheme: str) -> Iterator[Target]:
+def find_targets(state: State, scheme: str) -> Iterator[Target]:
     """`scheme`: that of the nodes' API."""
     nodes = [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT]
     for node in sorted(nodes, key=lambda node: node.id):
-        yield _target(node, scheme, "/api/metrics", {"job": "hivemind", "instance": node.id})
+        yield _make_target(node, scheme, "/api/metrics", {"job": "hivemind", "instance": node.id})
     for name in sorted(state.apps):
         if not wants_scraping(state.apps[name].spec):
             continue
-        for task in state.tasks_of_app(name):
+        for task in state.list_app_tasks(name):
             node_id = task.node_id
             if node_id is None or node_id not in state.nodes or task.status.state is not TaskState.RUNNING:
                 continue
-            spec = state.spec_of(task)
+            spec = state.resolve_spec(task)
             own = {"job": short(name), "instance": task.id, "namespace": spec.namespace, "node": node_id}
-            given = {f"__meta_hivemind_label_{_label_name(key)}": value for key, value in spec.labels.items()}
-            yield _target(state.nodes[node_id], scheme, f"/api/containers/{task.id}/metrics", {**own, **given})
+            given = {f"__meta_hivemind_label_{_sanitise_label(key)}": value for key, value in spec.labels.items()}
+            yield _make_target(state.nodes[node_id], scheme, f"/api/containers/{task.id}/metrics", {**own, **given})
 
 
 def wants_scraping(spec: AppSpec) -> bool:
     return spec.labels.get(SCRAPE, "").lower() == "true"
 
 
-def place_of_metrics(spec: AppSpec) -> tuple[int, str]:
+def locate_metrics(spec: AppSpec) -> tuple[int, str]:
     """The port and path of the metrics in a replica. Raises ValueError if its labels do not say them."""
     ports = [port.container_port for port in spec.ports]
     text = spec.labels.get(PORT) or (str(ports[0]) if ports else "")
@@ -69,11 +69,11 @@ def place_of_metrics(spec: AppSpec) -> tuple[int, str]:
     return int(text), path
 
 
-def _target(node: Node, scheme: str, path: str, labels: dict[str, str]) -> Target:
+def _make_target(node: Node, scheme: str, path: str, labels: dict[str, str]) -> Target:
     address = node.facts.address
     host = f"[{address}]" if ":" in address else address
     return Target([f"{host}:{node.facts.api_port}"], {**labels, "__scheme__": scheme, "__metrics_path__": path})
 
 
-def _label_name(key: str) -> str:
+def _sanitise_label(key: str) -> str:
     return re.sub(r"[^A-Za-z0-9_]", "_", key)

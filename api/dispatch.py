@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from api import compression, etags, versions
 from api.access import SEE_ENV, Access, Need
-from api.answer import Answer, Raw, Reply, Stream, encoded, whole
+from api.answer import Answer, Raw, Reply, Stream, encode_response, make_reply
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity
 from api.auth.reach import EVERYWHERE, Reach
@@ -22,7 +22,7 @@ from api.auth.revocable import RevocableBody, RevocablePieces
 from api.byte_body import ByteBody
 from api.call import Call, Services
 from api.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
-from api.limits import enforce, headers, tighter
+from api.limits import enforce, make_limit_headers, pick_tighter
 from api.longpoll import LongPoll
 from api.names import Names
 from api.parameter import NAMESPACE
@@ -34,7 +34,7 @@ from api.subject import Subject
 from consensus.errors import Unavailable
 from consensus.model.namespace import NAME_PATTERN
 from consensus.state import State
-from consensus.tables import TABLES, namespace_of
+from consensus.tables import TABLES, find_namespace
 
 INDEX = "X-Hivemind-Index"
 BARRIER_PAUSE_S = 0.1
@@ -59,7 +59,7 @@ class Dispatcher(Struct, frozen=True):
 
     def admit(self, caller: Caller, *, cost: int = 1) -> None:
         """Counts a request against the address's rate limit, before any other check. Raises RateLimited."""
-        caller.budget = self.services.limits.of_ip(caller.address, self.services.deps.now_s(), cost=cost)
+        caller.budget = self.services.limits.charge_address(caller.address, self.services.deps.now_s(), cost=cost)
         enforce(caller.budget)
 
     def require_fit(self) -> None:
@@ -70,11 +70,11 @@ class Dispatcher(Struct, frozen=True):
 
     def charge(self, caller: Caller, identity: Identity, *, cost: int = 1) -> None:
         """Counts a request against the rate limit of its user or API key. Raises RateLimited."""
-        budget = self.services.limits.of_identity(identity, self.services.deps.now_s(), cost=cost)
-        caller.budget = tighter(caller.budget, budget)
+        budget = self.services.limits.charge_identity(identity, self.services.deps.now_s(), cost=cost)
+        caller.budget = pick_tighter(caller.budget, budget)
         enforce(budget)
 
-    async def answer(
+    async def dispatch(
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool = False
     ) -> Reply:
         """`free`: whether the request counts for no rate limit of its user."""
@@ -84,16 +84,16 @@ class Dispatcher(Struct, frozen=True):
             await self.services.catch_up.prepare_read()
         while True:
             with suppress(_AccessChanged):
-                return await self._answer(request, caller, route, path, free=free)
+                return await self._dispatch_once(request, caller, route, path, free=free)
 
-    async def _answer(
+    async def _dispatch_once(
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool
     ) -> Reply:
         address = caller.address
         versions.check(request.headers.get("accept"))
-        query = request.query()
+        query = request.parse_query()
         namespace = take_namespace(route, query)
-        target = about(request.path.removeprefix("/api"), namespace)
+        target = format_target(request.path.removeprefix("/api"), namespace)
         identity, names, reach, still_allowed = None, None, EVERYWHERE, lambda: True
         pieces: AsyncIterator[bytes] | None = None
         if route.access is not Access.PUBLIC:
@@ -120,7 +120,7 @@ class Dispatcher(Struct, frozen=True):
             reach=reach,
             still_allowed=still_allowed,
             read_body=partial(
-                request.body.whole, route.body_limit_bytes or self.services.deps.settings.body_limit_bytes
+                request.body.read_all, route.body_limit_bytes or self.services.deps.settings.body_limit_bytes
             ),
             is_head=request.method == "HEAD",
             pieces=pieces,
@@ -143,7 +143,7 @@ class Dispatcher(Struct, frozen=True):
         if route.reads:
             state = self.services.deps.replica.state
             with suppress(InvalidRequest, NotFound, PermissionDenied):
-                keys, reach = _permitted(state, names, route, path)
+                keys, reach = _check_permission(state, names, route, path)
                 if not _lacks(state, route.place, keys):
                     return keys, reach
             await self.services.catch_up.find_newer(state)
@@ -156,17 +156,17 @@ class Dispatcher(Struct, frozen=True):
         if call.query.boolean("consistent"):
             await self._confirm()
         poll = LongPoll(call.query, call.deps.replica, self.services.closing)
-        await poll.first()
+        await poll.wait_for_index()
         while True:
             if poll.waits and not call.still_allowed():
                 raise _AccessChanged
-            reply = await render(await self._made(call), call)
-            if reply.status != 304 or not await poll.again():
+            reply = await render(await self._run_read(call), call)
+            if reply.status != 304 or not await poll.wait_for_change():
                 # With a later index, a client that waits for the next one would miss a change.
                 reply.headers[INDEX] = str(poll.index)
                 return reply
 
-    async def _made(self, call: Call) -> Answer | Raw | Stream:
+    async def _run_read(self, call: Call) -> Answer | Raw | Stream:
         """The result of a read. If it depends on the State alone (`Route.of_state`), it is cached for that State."""
         if not call.route.of_state:
             return await call.route.handler(call)
@@ -177,8 +177,8 @@ class Dispatcher(Struct, frozen=True):
             made = await call.route.handler(call)
             if not isinstance(made, Answer):
                 return made
-            raw = encoded(made)
-            known = answers.keep(key, state, replace(raw, digest=etags.digest_of(raw.body)))
+            raw = encode_response(made)
+            known = answers.keep(key, state, replace(raw, digest=etags.digest_body(raw.body)))
         return known
 
     async def _confirm(self) -> None:
@@ -194,7 +194,7 @@ class Dispatcher(Struct, frozen=True):
                     raise
             await trio.sleep(BARRIER_PAUSE_S)
 
-    def headers(self, caller: Caller | None) -> dict[str, str]:
+    def make_headers(self, caller: Caller | None) -> dict[str, str]:
         """The headers of every reply: the leader, this node's log index, and the rest of the caller's rate limit."""
         deps = self.services.deps
         cluster = deps.cluster
@@ -203,7 +203,7 @@ class Dispatcher(Struct, frozen=True):
         if contact_s is not None:
             common["X-Hivemind-Last-Contact-Ms"] = str(round(contact_s * 1000))
         if caller is not None and caller.budget is not None:
-            common |= headers(caller.budget, deps.now_s())
+            common |= make_limit_headers(caller.budget, deps.now_s())
         return common
 
 
@@ -234,7 +234,7 @@ def take_namespace(route: Route[Call], query: Query) -> str | None:
     return namespace
 
 
-def about(path: str, namespace: str | None) -> str:
+def format_target(path: str, namespace: str | None) -> str:
     """The target of a request in the audit log: the `path` below ``/api`` and the namespace that the client gave."""
     return path if namespace is None else f"{path}?{NAMESPACE.name}={namespace}"
 
@@ -257,11 +257,11 @@ def authorise(
         NotFound: the client may not see the row that the path names, or the row that an id names is not in the
             namespace that the client gave.
     """
-    with _refusals_noted(services, names, route, target=target, address=address):
-        return _permitted(services.deps.replica.state, names, route, path)
+    with _audit_refusals(services, names, route, target=target, address=address):
+        return _check_permission(services.deps.replica.state, names, route, path)
 
 
-def _permitted(
+def _check_permission(
     state: State, names: Names, route: _Operation, path: Mapping[str, str]
 ) -> tuple[Mapping[str, str], Reach]:
     """`authorise` without the audit log."""
@@ -273,7 +273,7 @@ def _permitted(
     key = keys[place.variable]
     if key not in getattr(state, place.table):
         return keys, reach
-    namespace = namespace_of(state, place.table, key)
+    namespace = find_namespace(state, place.table, key)
     if not reach.everywhere:
         identity.authorise_in(route.need, namespace)
     if names.namespace not in (None, namespace):
@@ -282,7 +282,7 @@ def _permitted(
 
 
 @contextmanager
-def _refusals_noted(
+def _audit_refusals(
     services: Services, names: Names, route: _Operation, *, target: str, address: str
 ) -> Iterator[None]:
     """The audit log gets a record of refusals, but none of reads that find nothing: whether it grows must not depend on
@@ -321,12 +321,12 @@ async def render(answer: Answer | Raw | Stream, call: Call) -> Reply:
         if isinstance(stream, ByteBody):
             stream = RevocableBody(stream, call.identity, call.deps.replica)
         return Reply(200, headers, b"" if call.is_head else stream)
-    raw = encoded(answer) if isinstance(answer, Answer) else answer
+    raw = encode_response(answer) if isinstance(answer, Answer) else answer
     body, status = raw.body, raw.status
     added: dict[str, str] = {}
     if call.route.reads and status == 200:
-        row = etags.row_of(call.route, call.path, call.state)
-        tag = etags.of_answer(raw.digest or etags.digest_of(body), row)
+        row = etags.digest_subject(call.route, call.path, call.state)
+        tag = etags.make_etag(raw.digest or etags.digest_body(body), row)
         if etags.matches(call.headers.get("if-none-match"), tag):
             return Reply(304, {"ETag": tag}, b"")
         added["ETag"] = tag
@@ -338,4 +338,4 @@ async def render(answer: Answer | Raw | Stream, call: Call) -> Reply:
             added["Content-Encoding"] = coding
             if "ETag" in added:
                 added["ETag"] = "W/" + added["ETag"]
-    return whole(status, body, raw.content_type, added)
+    return make_reply(status, body, raw.content_type, added)

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from api.call import Call
 from api.guard_warnings import warn_of_placement
 from consensus import data_uses
-from consensus.domains import answered_ports
+from consensus.domains import get_domain_ports
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import PROCESS, process_ignores
 from consensus.model.namespace import short
@@ -16,28 +16,28 @@ from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
 
 
-def engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
+def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
     """The warnings about `spec` on the present nodes."""
-    ignored = [*without_effect(call, [spec]), *warn_of_placement(call.state, [spec])]
-    return [*_stored_variables(call, spec), *ignored, *closed_to_domains(call, [spec])]
+    ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_placement(call.state, [spec])]
+    return [*_warn_of_stored_variables(call, spec), *ignored, *warn_of_domain_ports(call, [spec])]
 
 
-def closed_to_domains(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
+def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
     """Warnings about apps that publish the ports of domains, if one of `specs` has a domain."""
     if not any(isinstance(spec, AppSpec) and spec.routes for spec in specs):
         return []
     return [
         f"routes: the nodes cannot answer domains at port {port}, because {noun} publishes it"
-        for port in answered_ports(call.state)
+        for port in get_domain_ports(call.state)
         for noun, publisher in (
-            ("an app", call.state.publisher_of(PublishedPort(port, "tcp"))),
+            ("an app", call.state.find_publisher(PublishedPort(port, "tcp"))),
             ("a service", call.state.service_by_host_port.get((port, "tcp"))),
         )
         if publisher is not None
     ]
 
 
-def without_effect(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
+def warn_of_ignored_settings(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
     """Warnings about settings that the process engine ignores, if there are nodes with it."""
     if not any(
         node.facts.engine == PROCESS for node in call.state.nodes.values() if node.status is not NodeStatus.LEFT
@@ -47,9 +47,11 @@ def without_effect(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
     return [f"{name} has no effect on nodes with the process engine" for name in names]
 
 
-def _stored_variables(call: Call, spec: WorkloadSpec) -> list[str]:
+def _warn_of_stored_variables(call: Call, spec: WorkloadSpec) -> list[str]:
     """Warnings about secrets that are environment variables, where a container engine stores them."""
-    variables = sorted({short(mount.name) for mount in data_uses.mounts(spec, "secrets") if mount.env is not None})
+    variables = sorted(
+        {short(mount.name) for mount in data_uses.list_data_mounts(spec, "secrets") if mount.env is not None}
+    )
     if not variables or all(node.facts.engine == PROCESS for node in call.state.nodes.values()):
         return []
     return [

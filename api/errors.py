@@ -71,7 +71,7 @@ class ApiError(Exception):
         self.headers = dict(headers or {})
 
     @classmethod
-    def with_message(cls, message: str, headers: Mapping[str, str]) -> ApiError:
+    def from_message(cls, message: str, headers: Mapping[str, str]) -> ApiError:
         """An error of this class with exactly this message and these headers, whatever its constructor takes."""
         error = cls.__new__(cls)
         ApiError.__init__(error, message, headers=headers)
@@ -173,19 +173,19 @@ _BY_REFUSAL = {
 }
 
 
-def refused(refusal: Refusal) -> ApiError:
+def translate_refusal(refusal: Refusal) -> ApiError:
     """The error for a command that the cluster refused."""
     return _BY_REFUSAL[refusal.code](refusal.message)
 
 
-def _unavailable(error: Exception) -> ApiError:
+def _make_unavailable(error: Exception) -> ApiError:
     retry_after_s = error.retry_after_s if isinstance(error, consensus_errors.Unavailable) else 1.0
     return Unavailable(str(error), retry_after_s=retry_after_s)
 
 
 _TRANSLATIONS: tuple[tuple[type[Exception], Callable[[Exception], ApiError]], ...] = (
     (consensus_errors.StorageFull, lambda error: StorageFull(str(error), retry_after_s=STORAGE_RETRY_S)),
-    (consensus_errors.Unavailable, _unavailable),
+    (consensus_errors.Unavailable, _make_unavailable),
     (consensus_errors.OutcomeUnknown, lambda error: Timeout(str(error))),
     (ScannerMissing, lambda error: Unavailable(str(error), retry_after_s=SCANNER_RETRY_S)),
     (TooLarge, lambda error: InvalidRequest(str(error))),
@@ -193,14 +193,14 @@ _TRANSLATIONS: tuple[tuple[type[Exception], Callable[[Exception], ApiError]], ..
     (ContainerGone, lambda error: NotFound(str(error) or "the container is no longer on its node")),
     (FileMissing, lambda error: NotFound(str(error))),
     (EngineRefusal, lambda error: Conflict(str(error))),
-    (GatewayError, _unavailable),
+    (GatewayError, _make_unavailable),
     (CloudMissing, lambda error: NotFound(str(error))),
     (CloudRefusal, lambda error: Conflict(str(error))),
-    (CloudAway, _unavailable),
+    (CloudAway, _make_unavailable),
     (LoginRefused, lambda error: InvalidRequest(str(error))),
     (LeaveRefused, lambda error: Conflict(str(error))),
-    (VolumeUnreachable, _unavailable),
-    (BackupStoreFailed, _unavailable),
+    (VolumeUnreachable, _make_unavailable),
+    (BackupStoreFailed, _make_unavailable),
     (VolumeNotHere, lambda error: NotFound(str(error))),
     (BackupMissing, lambda error: NotFound(str(error))),
     (ArchiveRefused, lambda error: InvalidRequest(str(error))),
@@ -209,7 +209,7 @@ _TRANSLATIONS: tuple[tuple[type[Exception], Callable[[Exception], ApiError]], ..
     (LeadershipKept, lambda error: Conflict(str(error))),
     (KeyUnknown, lambda error: NotFound(str(error))),
     (KeyRoundRefused, lambda error: Conflict(str(error))),
-    (KeyRoundIncomplete, _unavailable),
+    (KeyRoundIncomplete, _make_unavailable),
 )
 
 _HTTP_MESSAGES: dict[int, tuple[type[ApiError], str]] = {
@@ -224,7 +224,7 @@ _HTTP_MESSAGES: dict[int, tuple[type[ApiError], str]] = {
 }
 
 
-def of_status(status: int) -> ApiError:
+def translate_status(status: int) -> ApiError:
     """The error for a status code that the HTTP server or werkzeug chose."""
     kind, message = _HTTP_MESSAGES.get(status, (InvalidRequest, "the request was refused"))
     return kind(message)
@@ -237,7 +237,7 @@ def translate(error: BaseException) -> ApiError:
     if isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         return translate(error.exceptions[0])
     if isinstance(error, HTTPException):
-        answer = of_status(error.code or 500)
+        answer = translate_status(error.code or 500)
         valid_methods = getattr(error, "valid_methods", None)
         if valid_methods:
             answer.headers["Allow"] = ", ".join(sorted(valid_methods))
@@ -260,5 +260,5 @@ class ErrorEnvelope(Struct, frozen=True, kw_only=True):
     error: ErrorBody
 
 
-def envelope_of(error: ApiError) -> ErrorEnvelope:
+def make_envelope(error: ApiError) -> ErrorEnvelope:
     return ErrorEnvelope(error=ErrorBody(error.code, error.message))

@@ -15,28 +15,28 @@ from typing import Any
 
 from api.errors import InvalidRequest
 from api.route import Route
-from consensus.digest import digest
+from consensus.digest import digest_row
 from consensus.model.origin import Guard
 from consensus.state import State
 
 _TAG = re.compile(r'(?:W/)?"([^"]*)"')
 
 
-def digest_of(body: bytes) -> str:
+def digest_body(body: bytes) -> str:
     return hashlib.blake2b(body, digest_size=8).hexdigest()
 
 
-def of_answer(content: str, row: str) -> str:
+def make_etag(content: str, row: str) -> str:
     """The ETag of a response. `content`: the digest of the body; `row`: the version of the row, or ""."""
     return f'"{row}.{content}"' if row else f'"{content}"'
 
 
-def row_of(route: Route[Any], path: Mapping[str, str], state: State) -> str:
+def digest_subject(route: Route[Any], path: Mapping[str, str], state: State) -> str:
     """The version of the row that `route` is about; "" if there is none."""
     if route.subject is None:
         return ""
     row = getattr(state, route.subject.table).get(path[route.subject.variable])
-    return "" if row is None else digest(row)
+    return "" if row is None else digest_row(row)
 
 
 def matches(if_none_match: str | None, tag: str) -> bool:
@@ -46,7 +46,7 @@ def matches(if_none_match: str | None, tag: str) -> bool:
     return if_none_match.strip() == "*" or tag.strip('"') in _TAG.findall(if_none_match)
 
 
-def guard(if_match: str | None, table: str, key: str) -> Guard | None:
+def parse_if_match(if_match: str | None, table: str, key: str) -> Guard | None:
     """The condition of an If-Match header, which is checked when the command is applied.
 
     Raises:

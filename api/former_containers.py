@@ -13,7 +13,7 @@ from consensus.model.task import Task
 from runtime.gateway.local import FORMER, FormerRequest
 
 
-async def of_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:
+async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:
     """The removed containers of `apps`, pairs of a namespace and a bare name, and lines about nodes that are silent."""
     tasks: list[Task] = []
     silent: dict[str, str] = {}
@@ -32,7 +32,7 @@ async def of_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Tas
     return sorted(tasks, key=lambda task: (task.created_at_s, task.id)), notices
 
 
-async def with_id(call: Call, container_id: str) -> Task | None:
+async def find_by_id(call: Call, container_id: str) -> Task | None:
     """The removed container; None if no node has its log any more, or the client may not read it."""
 
     async def ask(node_id: str) -> list[FormerContainer]:

@@ -34,7 +34,7 @@ def warn_of_placement(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[s
 def warn_of_replicas(state: State, app: App) -> list[str]:
     """A warning if replicas of the app run without their guard."""
     bare = {node.id for node in state.nodes.values() if not node.filters_packets}
-    tasks = [task for task in state.tasks_of_app(app.name) if task.wanted and task.node_id in bare] if bare else []
+    tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and task.node_id in bare] if bare else []
     if not tasks or not (guard := name_guard(state, app.name, app.spec)):
         return []
     return [f"{guard} is not enforced on {name_nodes(str(task.node_id) for task in tasks)}: the overlay is off there"]

@@ -44,25 +44,25 @@ async def check(
     parts = [
         part
         for each, allowed in zip(commands, reaches, strict=True)
-        for part in image_policy.brought(state, each)
+        for part in image_policy.list_brought_images(state, each)
         if allowed is None or part.namespace in allowed.namespaces
     ]
-    scans = await _missing_scans(deps.scans, state, parts) if may_wait else {}
+    scans = await _scan_missing(deps.scans, state, parts) if may_wait else {}
     return [
-        image_policy.worded(image, objection)
+        image_policy.describe_objection(image, objection)
         for part in parts
-        for image, objection in image_policy.judged(state, part.images, part.namespace, deps.now_s(), scans=scans)
+        for image, objection in image_policy.judge_images(state, part.images, part.namespace, deps.now_s(), scans=scans)
         if not objection.blocks
     ]
 
 
-async def _missing_scans(gateway: ScanGateway, state: State, parts: Iterable[Brought]) -> dict[str, ImageScan]:
+async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[Brought]) -> dict[str, ImageScan]:
     """Scans the images without a result where a policy is enforced. Returns the results by `scan_key`."""
     scans: dict[str, ImageScan] = {}
     problems: dict[str, GatewayError] = {}
     wanted: dict[tuple[str, str], SecurityPolicy | None] = {}
     for part in parts:
-        enforced = [policy for policy in image_policy.policies_for(state, part.namespace) if policy.enforce]
+        enforced = [policy for policy in image_policy.list_policies(state, part.namespace) if policy.enforce]
         strict = next((policy for policy in enforced if policy.unscanned == "block"), None)
         missing = [image for image in part.images if enforced and scan_key(image) not in state.image_scans]
         wanted |= {(image, part.namespace): strict for image in missing}
@@ -81,11 +81,11 @@ async def _missing_scans(gateway: ScanGateway, state: State, parts: Iterable[Bro
                 nursery.start_soon(scan, image, namespace)
     for (image, _), policy in wanted.items():
         if policy is not None and scan_key(image) not in scans:
-            raise _unscanned(policy, image.partition("@")[0], problems.get(image))
+            raise _make_unscanned_error(policy, image.partition("@")[0], problems.get(image))
     return scans
 
 
-def _unscanned(policy: SecurityPolicy, image: str, problem: GatewayError | None) -> ApiError:
+def _make_unscanned_error(policy: SecurityPolicy, image: str, problem: GatewayError | None) -> ApiError:
     """`problem`: why there is no result; None while the scan goes on."""
     text = f"security policy {policy.id!r} requires a scan of image {image}"
     if problem is None:

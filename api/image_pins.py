@@ -39,11 +39,11 @@ class Pins(Struct, frozen=True):
     resolved: dict[str, ImageFound]
     warnings: list[str]
 
-    def spec(self, spec: W) -> W:
+    def pin_spec(self, spec: W) -> W:
         """`spec` with the digests of the images of all its containers."""
         return with_digest(spec, self.resolved).with_sides(lambda side: with_digest(side, self.resolved))
 
-    def strategy(self, given: Strategy | None, default: Strategy | None = None) -> Strategy | None:
+    def pin_strategy(self, given: Strategy | None, default: Strategy | None = None) -> Strategy | None:
         """`given`, or else `default`, with the digests of its images; `given` unchanged if none was resolved."""
         wanted = given or default
         if wanted is None or self.resolved.keys().isdisjoint(images_without_digest(wanted)):
@@ -51,20 +51,20 @@ class Pins(Struct, frozen=True):
         return with_digests(wanted, self.resolved)
 
 
-def without_stale_digest(spec: W, before: WorkloadSpec | None) -> W:
+def drop_stale_digests(spec: W, before: WorkloadSpec | None) -> W:
     """`spec` without the digests of previous images, which stay in the spec if a client edits only `image`."""
     if before is None:
         return spec
     sides = {side.name: side for side in before.side_containers}
-    return _without_stale(spec, before).with_sides(lambda side: _without_stale(side, sides.get(side.name)))
+    return _drop_stale_digest(spec, before).with_sides(lambda side: _drop_stale_digest(side, sides.get(side.name)))
 
 
-def _without_stale(one: C, before: WorkloadSpec | SideContainer | None) -> C:
+def _drop_stale_digest(one: C, before: WorkloadSpec | SideContainer | None) -> C:
     stale = before is not None and one.image != before.image and one.image_digest == before.image_digest
     return replace(one, image_digest="", image_architectures=[]) if one.image_digest and stale else one
 
 
-def images_of(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
+def list_unresolved_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
     """The images to resolve before `spec` is deployed with `strategy`.
 
     With `pull_policy: never`, the name means the image on each node, whatever the registry has.
@@ -76,11 +76,11 @@ def images_of(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]
     return images if spec.pull_policy == "never" else [*images, *images_without_digest(strategy)]
 
 
-def held(state: State, specs: Iterable[WorkloadSpec], namespace: str) -> Pins:
+def pin_held_images(state: State, specs: Iterable[WorkloadSpec], namespace: str) -> Pins:
     """The images of `specs` that the cluster itself holds."""
     resolved = {}
-    for image in {image for spec in specs for image in images_of(spec)} if state.cluster_images else ():
-        version = state.held_image(image, namespace)
+    for image in {image for spec in specs for image in list_unresolved_images(spec)} if state.cluster_images else ():
+        version = state.find_held_image(image, namespace)
         if version is not None:
             resolved[image] = ImageFound(version.digest, version.architectures)
     return Pins(resolved, [])
@@ -112,10 +112,10 @@ async def resolve(call: Call, images: Iterable[str], namespace: str, before: Wor
     if resolved and call.state.feature_level < FIELDS_SINCE[AppSpec, "image_digest"]:
         failures |= dict.fromkeys(resolved, "not all nodes are upgraded")
         resolved = {}
-    return _with_failures(resolved, failures, before)
+    return _make_pins(resolved, failures, before)
 
 
-def _with_failures(resolved: dict[str, ImageFound], failures: dict[str, str], before: WorkloadSpec | None) -> Pins:
+def _make_pins(resolved: dict[str, ImageFound], failures: dict[str, str], before: WorkloadSpec | None) -> Pins:
     warnings = []
     containers: list[WorkloadSpec | SideContainer] = [] if before is None else [*before.side_containers, before]
     known = {one.image: one for one in containers if one.image_digest}

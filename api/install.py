@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from api.answer import Reply, whole
+from api.answer import Reply, make_reply
 from api.errors import InvalidRequest, MethodNotAllowed
 from api.install_gateway import Installer
-from api.proxies import came_by_domain, client_scheme
+from api.proxies import came_by_domain, find_client_scheme
 from api.request import Request
 from runtime.user_urls import Network
 
@@ -22,7 +22,7 @@ _HOST = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?")
 _NONCE = re.compile(r"[0-9a-f]{32,64}")
 
 
-async def answer(installer: Installer, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
+async def respond(installer: Installer, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
     """The reply to a request for one of the two paths.
 
     Raises:
@@ -38,9 +38,9 @@ async def answer(installer: Installer, request: Request, trusted_proxies: Sequen
             # The script pins the cluster's CA and joins at the peer port, and the domain may lead to neither.
             script = installer.script_for_own_address()
         else:
-            script = installer.script(client_scheme(request.scope, trusted_proxies), host)
-        return whole(200, script, "text/x-shellscript; charset=utf-8", {"Cache-Control": "no-store"})
-    nonce = request.query().text("nonce") or ""
+            script = installer.script(find_client_scheme(request.scope, trusted_proxies), host)
+        return make_reply(200, script, "text/x-shellscript; charset=utf-8", {"Cache-Control": "no-store"})
+    nonce = request.parse_query().text("nonce") or ""
     if nonce and _NONCE.fullmatch(nonce) is None:
         raise InvalidRequest("nonce: expected 32 to 64 hexadecimal digits")
     program = await installer.program(nonce)

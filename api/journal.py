@@ -66,7 +66,7 @@ class Journal:
         self._notes.append(note)
         self._news.set()
 
-    def key_used(self, key_id: str) -> None:
+    def note_key_use(self, key_id: str) -> None:
         key, now_s = self._deps.replica.state.api_keys.get(key_id), self._deps.now_s()
         if key is None or now_s - max(key.last_used_s or 0, self._key_uses.get(key_id, 0)) < KEY_USE_PRECISION_S:
             return

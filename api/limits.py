@@ -13,7 +13,7 @@ KEY_BUDGETS_PER_USER = 10
 """All API keys of a user together get this many budgets, so that making keys is no way around the limit."""
 
 
-def _window(limit: int | None, window_s: float) -> SlidingWindow | None:
+def _make_window(limit: int | None, window_s: float) -> SlidingWindow | None:
     return None if limit is None else SlidingWindow(limit, window_s)
 
 
@@ -21,16 +21,16 @@ class RateLimits:
     """Counts requests. A limit that is None in the settings is not enforced."""
 
     def __init__(self, settings: Settings) -> None:
-        self._per_ip = _window(settings.requests_per_ip_per_minute, MINUTE_S)
+        self._per_ip = _make_window(settings.requests_per_ip_per_minute, MINUTE_S)
         per_hour = settings.requests_per_user_per_hour
-        self._per_user = _window(per_hour, HOUR_S)
-        self._per_key = _window(per_hour, HOUR_S)
-        self._per_key_owner = _window(None if per_hour is None else per_hour * KEY_BUDGETS_PER_USER, HOUR_S)
+        self._per_user = _make_window(per_hour, HOUR_S)
+        self._per_key = _make_window(per_hour, HOUR_S)
+        self._per_key_owner = _make_window(None if per_hour is None else per_hour * KEY_BUDGETS_PER_USER, HOUR_S)
 
-    def of_ip(self, address: str, now_s: float, *, cost: int = 1) -> Budget | None:
+    def charge_address(self, address: str, now_s: float, *, cost: int = 1) -> Budget | None:
         return None if self._per_ip is None else self._per_ip.spend(address, now_s, cost=cost)
 
-    def of_identity(self, identity: Identity, now_s: float, *, cost: int = 1) -> Budget | None:
+    def charge_identity(self, identity: Identity, now_s: float, *, cost: int = 1) -> Budget | None:
         """Counts a request against the budget of its API key or, without one, against the budget of its user."""
         if self._per_user is None or self._per_key is None or self._per_key_owner is None:
             return None
@@ -43,17 +43,17 @@ class RateLimits:
         if not own.allowed:
             # A key that keeps trying must not use up the budget of the other keys.
             self._per_key_owner.refund(identity.user_id, cost)
-        return tighter(own, shared)
+        return pick_tighter(own, shared)
 
 
-def tighter(one: Budget | None, other: Budget | None) -> Budget | None:
+def pick_tighter(one: Budget | None, other: Budget | None) -> Budget | None:
     """The budget that refuses the request, or has less left."""
     if one is None or other is None:
         return one or other
     return min(one, other, key=lambda budget: (budget.allowed, budget.remaining))
 
 
-def headers(budget: Budget, now_s: float) -> dict[str, str]:
+def make_limit_headers(budget: Budget, now_s: float) -> dict[str, str]:
     """`X-RateLimit-Reset` is unix time in seconds."""
     return {
         "X-RateLimit-Limit": str(budget.limit),

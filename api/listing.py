@@ -58,7 +58,7 @@ class _Field(Struct, frozen=True):
     open: bool = False
 
 
-def _unwrapped(annotation: Any) -> Any:
+def _unwrap(annotation: Any) -> Any:
     if typing.get_origin(annotation) in (Union, types.UnionType):
         inner = [arg for arg in typing.get_args(annotation) if arg is not type(None)]
         scalars = [arg for arg in inner if arg in _SCALARS]
@@ -67,12 +67,12 @@ def _unwrapped(annotation: Any) -> Any:
 
 
 @cache
-def fields_of(item: type[Struct]) -> Mapping[str, _Field]:
+def map_fields(item: type[Struct]) -> Mapping[str, _Field]:
     """The scalar fields of `item` by dotted name."""
 
     def walk(struct: type[Struct], prefix: tuple[str, ...]) -> Iterator[tuple[str, _Field]]:
         for info in msgspec.structs.fields(struct):
-            annotation = _unwrapped(info.type)
+            annotation = _unwrap(info.type)
             path = (*prefix, info.encode_name)
             name = ".".join(path)
             if annotation in _SCALARS:
@@ -88,7 +88,7 @@ def fields_of(item: type[Struct]) -> Mapping[str, _Field]:
 
 
 def _find(item: type[Struct], name: str) -> _Field | None:
-    fields = fields_of(item)
+    fields = map_fields(item)
     if name in fields and not fields[name].open:
         return fields[name]
     for prefix, mapping in fields.items():
@@ -98,7 +98,7 @@ def _find(item: type[Struct], name: str) -> _Field | None:
     return None
 
 
-def _value(item: Any, path: Sequence[str]) -> Any:
+def _get_value(item: Any, path: Sequence[str]) -> Any:
     for step in path:
         if item is None:
             return None
@@ -106,7 +106,7 @@ def _value(item: Any, path: Sequence[str]) -> Any:
     return item.value if isinstance(item, enum.Enum) else item
 
 
-def _parsed(name: str, text: str, kind: type) -> Any:
+def _parse_value(name: str, text: str, kind: type) -> Any:
     try:
         if kind is bool:
             return {"true": True, "false": False}[text.lower()]
@@ -155,7 +155,7 @@ def read(query: Query, listing: Listing, selector: Selector | None = None) -> Re
     if fields is not None:
         _check_fields(fields, listing.item)
     return Request(
-        filters=tuple(_filters(query, listing, selector)),
+        filters=tuple(_parse_filters(query, listing, selector)),
         sort_path=None if sort is None else sort.path,
         numeric=sort is not None and sort.kind in (int, float, bool),
         descending=order == "desc",
@@ -165,11 +165,11 @@ def read(query: Query, listing: Listing, selector: Selector | None = None) -> Re
     )
 
 
-def page_of(page: list[Any], total: int, request: Request, listing: Listing) -> dict[str, Any]:
+def make_page(page: list[Any], total: int, request: Request, listing: Listing) -> dict[str, Any]:
     """The response data for `page`, the items from `request.offset` on, of `total` items."""
     limit, offset = request.limit, request.offset
     if request.fields is not None:
-        page = _selected(page, request.fields, listing.item)
+        page = _select_fields(page, request.fields, listing.item)
     return {
         listing.key: page,
         "total": total,
@@ -183,19 +183,19 @@ def page_of(page: list[Any], total: int, request: Request, listing: Listing) -> 
     }
 
 
-def in_order(items: list[Any], request: Request) -> list[Any]:
+def sort_items(items: list[Any], request: Request) -> list[Any]:
     """The items in the requested order. Items without the field come last."""
     path = request.sort_path
     if path is None:
         return items[::-1] if request.descending else items
-    keyed = [(_value(item, path), item) for item in items]
+    keyed = [(_get_value(item, path), item) for item in items]
     having = [(value if request.numeric else str(value), item) for value, item in keyed if value is not None]
     having.sort(key=lambda pair: pair[0], reverse=request.descending)
     return [item for _, item in having] + [item for value, item in keyed if value is None]
 
 
-def _filters(query: Query, listing: Listing, selector: Selector | None) -> Iterator[Predicate]:
-    namespaced = "namespace" in fields_of(listing.item)
+def _parse_filters(query: Query, listing: Listing, selector: Selector | None) -> Iterator[Predicate]:
+    namespaced = "namespace" in map_fields(listing.item)
     for name, text in query.values.items():
         if name in _OWN:
             continue
@@ -203,13 +203,13 @@ def _filters(query: Query, listing: Listing, selector: Selector | None) -> Itera
         if target is None:
             raise InvalidRequest(f"unknown parameter {name!r}; filters are: {', '.join(_filter_names(listing))}")
         if namespaced:
-            namespace, text = _placed(target.path, text, selector)
+            namespace, text = _split_namespace(target.path, text, selector)
             if namespace is not None:
-                yield _equals(("namespace",), namespace)
-        yield _equals(target.path, _parsed(name, text, target.kind))
+                yield _make_equality(("namespace",), namespace)
+        yield _make_equality(target.path, _parse_value(name, text, target.kind))
 
 
-def _placed(path: tuple[str, ...], text: str, selector: Selector | None) -> tuple[str | None, str]:
+def _split_namespace(path: tuple[str, ...], text: str, selector: Selector | None) -> tuple[str | None, str]:
     """The namespace that a filter's `text` chooses, None where it chooses none, and the value of the field."""
     if path == ("name",):
         return split(text)
@@ -217,8 +217,8 @@ def _placed(path: tuple[str, ...], text: str, selector: Selector | None) -> tupl
     return (None, text) if tables is None or selector is None else selector.select(tables, text)
 
 
-def _equals(path: tuple[str, ...], expected: Any) -> Predicate:
-    return lambda item: bool(_value(item, path) == expected)
+def _make_equality(path: tuple[str, ...], expected: Any) -> Predicate:
+    return lambda item: bool(_get_value(item, path) == expected)
 
 
 def _sort_field(query: Query, listing: Listing) -> _Field | None:
@@ -233,32 +233,32 @@ def _sort_field(query: Query, listing: Listing) -> _Field | None:
 
 
 def _filter_names(listing: Listing) -> list[str]:
-    fields = fields_of(listing.item)
+    fields = map_fields(listing.item)
     return sorted({*listing.aliases, *(f"{name}.<key>" if each.open else name for name, each in fields.items())})
 
 
 def _check_fields(wanted: Sequence[str], item: type[Struct]) -> None:
     if not wanted:
         raise InvalidRequest("parameter 'fields': expected names, separated by commas")
-    known = _all_names(item)
+    known = _list_field_names(item)
     for name in wanted:
         if name not in known and _find(item, name) is None:
             raise InvalidRequest(f"parameter 'fields': unknown field {name!r}; there are: {', '.join(sorted(known))}")
 
 
-def _selected(page: list[Any], wanted: Sequence[str], item: type[Struct]) -> list[dict[str, Any]]:
-    steps = [_steps(name, item) for name in wanted]
-    return [_picked(msgspec.to_builtins(entry), steps) for entry in page]
+def _select_fields(page: list[Any], wanted: Sequence[str], item: type[Struct]) -> list[dict[str, Any]]:
+    steps = [_split_field(name, item) for name in wanted]
+    return [_pick_fields(msgspec.to_builtins(entry), steps) for entry in page]
 
 
 @cache
-def _all_names(item: type[Struct]) -> frozenset[str]:
+def _list_field_names(item: type[Struct]) -> frozenset[str]:
     """Every name that the parameter `fields` accepts, including Structs, lists, and fields of Structs in lists."""
 
     def walk(annotation: Any, prefix: str) -> Iterator[str]:
-        annotation = _unwrapped(annotation)
+        annotation = _unwrap(annotation)
         if typing.get_origin(annotation) in (list, tuple):
-            annotation = _unwrapped(typing.get_args(annotation)[0])
+            annotation = _unwrap(typing.get_args(annotation)[0])
         if isinstance(annotation, type) and issubclass(annotation, Struct):
             for info in msgspec.structs.fields(annotation):
                 yield prefix + info.encode_name
@@ -267,12 +267,12 @@ def _all_names(item: type[Struct]) -> frozenset[str]:
     return frozenset(walk(item, ""))
 
 
-def _steps(name: str, item: type[Struct]) -> tuple[str, ...]:
-    key = None if name in _all_names(item) else _find(item, name)
+def _split_field(name: str, item: type[Struct]) -> tuple[str, ...]:
+    key = None if name in _list_field_names(item) else _find(item, name)
     return key.path if key else tuple(name.split("."))
 
 
-def _picked(entry: dict[str, Any], steps: Sequence[tuple[str, ...]]) -> dict[str, Any]:
+def _pick_fields(entry: dict[str, Any], steps: Sequence[tuple[str, ...]]) -> dict[str, Any]:
     picked: dict[str, Any] = {}
     for path in steps:
         _pick(entry, path, picked)

@@ -39,7 +39,7 @@ async def lock_out(call: Call, node_id: str) -> None:
     if failures:
         reasons = "; ".join(f"{name} was not replaced: {error.message}" for name, error in failures.items())
         first = next(iter(failures.values()))
-        raise type(first).with_message(f"node {node_id} is removed, but {reasons}. Repeat the command", first.headers)
+        raise type(first).from_message(f"node {node_id} is removed, but {reasons}. Repeat the command", first.headers)
 
 
 async def _replace_join_tokens(call: Call, node_id: str) -> None:

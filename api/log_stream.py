@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from api.answer import encode
 from api.events.closing import Closing
 from consensus.model.container_access import LogLine
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 MULTIPLEXED = "application/vnd.docker.multiplexed-stream"
 """stdout and stderr in one stream of frames: Docker Engine API, "Attach to a container", stream format."""
@@ -29,47 +29,49 @@ class _LogEvent(Struct, frozen=True, omit_defaults=True):
     container: str = ""
 
 
-def as_text(lines: Iterable[LogLine]) -> str:
+def format_text(lines: Iterable[LogLine]) -> str:
     """The lines, each with its source as a prefix if it has one. Bytes that are not UTF-8 become U+FFFD."""
     rows = [b"%b | %b\n" % (line.source.encode(), line.text) if line.source else line.text + b"\n" for line in lines]
     return b"".join(rows).decode(errors="replace")
 
 
-def stamped(lines: Iterable[LogLine]) -> list[LogLine]:
+def prefix_times(lines: Iterable[LogLine]) -> list[LogLine]:
     """The lines with their times as prefixes of their texts."""
-    return [replace(line, text=b"%b %b" % (iso_utc(line.timestamp_s).encode(), line.text)) for line in lines]
+    return [replace(line, text=b"%b %b" % (format_utc(line.timestamp_s).encode(), line.text)) for line in lines]
 
 
-def with_times(form: LogForm) -> LogForm:
+def add_times(form: LogForm) -> LogForm:
     """The format with the time of each line, which Server-Sent Events have anyway."""
     if form is EVENTS:
         return form
-    return replace(form, render=lambda lines: form.render(stamped(lines)))
+    return replace(form, render=lambda lines: form.render(prefix_times(lines)))
 
 
-def _as_plain(lines: Iterable[LogLine]) -> bytes:
-    return as_text(lines).encode()
+def _encode_plain(lines: Iterable[LogLine]) -> bytes:
+    return format_text(lines).encode()
 
 
-def as_sse(lines: Iterable[LogLine]) -> bytes:
+def encode_sse(lines: Iterable[LogLine]) -> bytes:
     return b"".join(
         b"event: log\ndata: %b\n\n"
-        % encode(_LogEvent(line.stream, iso_utc(line.timestamp_s), line.text.decode(errors="replace"), line.source))
+        % encode(_LogEvent(line.stream, format_utc(line.timestamp_s), line.text.decode(errors="replace"), line.source))
         for line in lines
     )
 
 
-def as_frames(lines: Iterable[LogLine]) -> bytes:
+def encode_frames(lines: Iterable[LogLine]) -> bytes:
     """One frame for each sequence of lines from the same stream."""
     return b"".join(
-        itertools.starmap(_frame, ((stream, _as_plain(run)) for stream, run in itertools.groupby(lines, _STREAM)))
+        itertools.starmap(
+            _encode_frame, ((stream, _encode_plain(run)) for stream, run in itertools.groupby(lines, _STREAM))
+        )
     )
 
 
 _STREAM = attrgetter("stream")
 
 
-def _frame(stream: str, payload: bytes) -> bytes:
+def _encode_frame(stream: str, payload: bytes) -> bytes:
     return _STREAM_NUMBERS[stream] + len(payload).to_bytes(4, "big") + payload
 
 
@@ -81,9 +83,9 @@ class LogForm(Struct, frozen=True):
     heartbeat: bytes = b""
 
 
-TEXT = LogForm("text/plain; charset=utf-8", _as_plain)
-EVENTS = LogForm("text/event-stream; charset=utf-8", as_sse, b": heartbeat\n\n")
-FRAMES = LogForm(MULTIPLEXED, as_frames, _frame("stdout", b""))
+TEXT = LogForm("text/plain; charset=utf-8", _encode_plain)
+EVENTS = LogForm("text/event-stream; charset=utf-8", encode_sse, b": heartbeat\n\n")
+FRAMES = LogForm(MULTIPLEXED, encode_frames, _encode_frame("stdout", b""))
 
 
 class LogBody:

@@ -32,35 +32,35 @@ class LongPoll:
         self._machine = machine
         self._closing = closing
         self.index = machine.index
-        self._deadline_s = trio.current_time() + _timeout_s(query)
+        self._deadline_s = trio.current_time() + _parse_timeout_s(query)
 
     @property
     def waits(self) -> bool:
         """Whether the client asked to wait."""
         return self._after is not None
 
-    async def first(self) -> None:
+    async def wait_for_index(self) -> None:
         """Returns when the replica is past the requested index, or the time is up."""
         if self._after is not None:
-            await self._past(self._after)
+            await self._wait_past(self._after)
         self.index = self._machine.index
 
-    async def again(self) -> bool:
+    async def wait_for_change(self) -> bool:
         """Whether the answer may have changed; False if the time is up, or the client did not ask to wait."""
-        if self._after is None or not await self._past(self.index):
+        if self._after is None or not await self._wait_past(self.index):
             return False
         with self._closing.wait_scope(SETTLE_S):
             await trio.sleep_forever()
         self.index = self._machine.index
         return True
 
-    async def _past(self, index: int) -> bool:
+    async def _wait_past(self, index: int) -> bool:
         with self._closing.wait_scope(self._deadline_s - trio.current_time()):
-            await self._machine.watch.changed(index)
+            await self._machine.watch.wait_past(index)
         return self._machine.index > index and not self._closing.closed
 
 
-def _timeout_s(query: Query) -> float:
+def _parse_timeout_s(query: Query) -> float:
     text = query.text("timeout")
     if text is None:
         return DEFAULT_S

@@ -20,14 +20,14 @@ from msgspec import Struct
 from api.access import Access, Need
 from api.auth.identity import Identity
 from api.auth.reach import Reach
-from api.container_names import container_id
+from api.container_names import resolve_container_id
 from api.errors import InvalidRequest, NotFound
 from api.subject import Subject
 from consensus.model.namespace import DEFAULT, qualified, short, split
-from consensus.names import AmbiguousName, key_typed, selected
-from consensus.namespaces import NAMED_TABLES, WORKLOADS, homes
+from consensus.names import AmbiguousName, parse_name_filter, resolve_typed_name
+from consensus.namespaces import NAMED_TABLES, WORKLOADS, map_homes
 from consensus.state import State
-from consensus.tables import TABLES, namespace_of
+from consensus.tables import TABLES, find_namespace
 
 _RESOURCES = {
     "backup_schedules": "volumes",
@@ -48,13 +48,13 @@ REFERENCES: Mapping[str, tuple[str, ...]] = {
 """Fields of list items that hold the name of a row of these tables, which is in the item's own namespace."""
 
 
-def need_to_read(table: str) -> Need:
+def get_read_need(table: str) -> Need:
     """The permission to read the rows of `table`, one of NAMESPACED_TABLES."""
     return Need(Access.VIEW, f"{_RESOURCES.get(table, table)}:read")
 
 
 @cache
-def named_variables(path: str) -> Mapping[str, str]:
+def map_named_variables(path: str) -> Mapping[str, str]:
     """Variable → table, for the variables in a route's `path` that hold names: {"name": "jobs"} for
     ``/jobs/{name}/runs/{run_id}``."""
     pairs = re.findall(r"([\w-]+)/\{(\w+)\}", path)
@@ -78,7 +78,7 @@ class Names(Struct, frozen=True):
 
     def sees(self, table: str) -> Reach:
         """The namespaces where the client may read the rows of `table`, or perform the operation."""
-        return self.identity.reach(self.need) | self.identity.reach(need_to_read(table))
+        return self.identity.reach(self.need) | self.identity.reach(get_read_need(table))
 
     def find(self, state: State, table: str, reference: str) -> str | None:
         """The key of the row that `reference` names; None if there is none that the client may see.
@@ -86,7 +86,7 @@ class Names(Struct, frozen=True):
         Raises:
             InvalidRequest: the name exists in several namespaces.
         """
-        key = self._meant(state, table, reference)
+        key = self._resolve_any(state, table, reference)
         return key if self._exists(state, table, key) and not self._hides(state, table, key) else None
 
     def key(self, state: State, table: str, reference: str) -> str:
@@ -96,13 +96,13 @@ class Names(Struct, frozen=True):
             InvalidRequest: the name exists in several namespaces.
             NotFound: the client may see no rows of the namespace that it names.
         """
-        key, visible = self._meant(state, table, reference), self.sees(table)
+        key, visible = self._resolve_any(state, table, reference), self.sees(table)
         if visible.everywhere or (self._exists(state, table, key) and not self._hides(state, table, key)):
             return key
         given, name = split(reference)
         namespace = given or self.namespace
         if namespace is not None and not visible.holds(namespace):
-            raise _missing(table, qualified(namespace, name))
+            raise _make_not_found(table, qualified(namespace, name))
         return qualified(namespace or self._usual, name)
 
     def keys(self, state: State, path: str, variables: Mapping[str, str], place: Subject | None) -> dict[str, str]:
@@ -111,13 +111,13 @@ class Names(Struct, frozen=True):
         Raises:
             InvalidRequest, NotFound: as `key`. NotFound also if the client sees no row with the id of `place`.
         """
-        tables = named_variables(path)
+        tables = map_named_variables(path)
 
         def key(variable: str, value: str) -> str:
             if variable in tables:
                 return self.key(state, tables[variable], value)
             if variable == "container_id":
-                value = container_id(state, value, partial(self.find, state))
+                value = resolve_container_id(state, value, partial(self.find, state))
             if place is not None and place.variable == variable:
                 self._require_id(state, place.table, value)
             return value
@@ -130,22 +130,22 @@ class Names(Struct, frozen=True):
         is_missing = not self._exists(state, table, row_id) and not self.sees(table).everywhere
         # Logs are kept longer than their containers, whose ids are random.
         if (is_missing and self.need.resource != "logs") or self._hides(state, table, row_id):
-            raise _missing(table, row_id)
+            raise _make_not_found(table, row_id)
 
-    def _meant(self, state: State, table: str, reference: str) -> str:
+    def _resolve_any(self, state: State, table: str, reference: str) -> str:
         """The key that `reference` means, also if the client may not see the row. Raises InvalidRequest."""
         # Search also the namespaces that the client may only read. Otherwise `delete web` could delete another `web`
         # than the one that the client sees.
         visible = self.sees(table)
         states = [state] if self.after is None else [state, self.after]
-        known = [homes(one, table) for one in states]
-        rows = _candidates(visible, reference, (getattr(one, table) for one in states))
+        known = [map_homes(one, table) for one in states]
+        rows = _list_candidates(visible, reference, (getattr(one, table) for one in states))
 
         def home(key: str) -> str | None:
             return next((namespace for find in known if (namespace := find(key)) is not None), None)
 
-        with _refused_where_ambiguous():
-            return key_typed(home, rows, reference, namespace=self.namespace, sees=visible.holds)
+        with _refuse_ambiguity():
+            return resolve_typed_name(home, rows, reference, namespace=self.namespace, sees=visible.holds)
 
     def _exists(self, state: State, table: str, key: str) -> bool:
         return key in getattr(state, table) or (self.after is not None and key in getattr(self.after, table))
@@ -156,7 +156,7 @@ class Names(Struct, frozen=True):
         return (
             not visible.everywhere
             and key in getattr(state, table)
-            and not visible.holds(namespace_of(state, table, key))
+            and not visible.holds(find_namespace(state, table, key))
         )
 
     @property
@@ -166,7 +166,7 @@ class Names(Struct, frozen=True):
         return DEFAULT if DEFAULT in allowed else min(allowed)
 
 
-def _missing(table: str, name: str) -> NotFound:
+def _make_not_found(table: str, name: str) -> NotFound:
     """The answer of the handlers, too."""
     return NotFound(f"there is no {TABLES[table].kind.replace('-', ' ')} {name!r}")
 
@@ -191,13 +191,13 @@ class Selector(Struct, frozen=True):
         Raises:
             InvalidRequest: rows of several namespaces have this name.
         """
-        home = homes(self.state, *tables)
-        keys = _candidates(self.reach, reference, (getattr(self.state, table) for table in tables))
-        with _refused_where_ambiguous():
-            return selected(home, keys, reference, namespace=self.namespace, sees=self.reach.holds)
+        home = map_homes(self.state, *tables)
+        keys = _list_candidates(self.reach, reference, (getattr(self.state, table) for table in tables))
+        with _refuse_ambiguity():
+            return parse_name_filter(home, keys, reference, namespace=self.namespace, sees=self.reach.holds)
 
 
-def _candidates(visible: Reach, reference: str, tables: Iterable[Iterable[str]]) -> Iterable[str]:
+def _list_candidates(visible: Reach, reference: str, tables: Iterable[Iterable[str]]) -> Iterable[str]:
     """Keys among which are those of all visible rows that `reference` may name."""
     if visible.namespaces is None:
         return chain.from_iterable(tables)
@@ -206,7 +206,7 @@ def _candidates(visible: Reach, reference: str, tables: Iterable[Iterable[str]])
 
 
 @contextmanager
-def _refused_where_ambiguous() -> Iterator[None]:
+def _refuse_ambiguity() -> Iterator[None]:
     """Raises an AmbiguousName as InvalidRequest."""
     try:
         yield

@@ -14,7 +14,7 @@ from api.access import Access, Need
 from api.auth.identity import Identity
 from api.deps import ClusterView, Deps, MemberView
 from api.listing import Listing
-from api.names import need_to_read
+from api.names import get_read_need
 from api.views.domain import Routed, routes_by_domain
 from api.views.env import without_env_values
 from api.views.namespace import NamespaceItem, namespace_items
@@ -26,7 +26,7 @@ from consensus.model.app import App
 from consensus.model.pipeline_run import PipelineRun
 from consensus.namespaces import NAMED_TABLES
 from consensus.state import State
-from consensus.tables import namespace_of
+from consensus.tables import find_namespace
 
 T = TypeVar("T")
 
@@ -62,7 +62,7 @@ class ReadContext:
     @cached_property
     def domains(self) -> Mapping[str, Routed]:
         """The routes of each domain that the client may see, by domain."""
-        return routes_by_domain(self.state, self.identity.reach(need_to_read("apps")))
+        return routes_by_domain(self.state, self.identity.reach(get_read_need("apps")))
 
     @cached_property
     def certificate_choice(self) -> CertificateChoice:
@@ -71,7 +71,7 @@ class ReadContext:
     @cached_property
     def namespaces(self) -> Mapping[str, NamespaceItem]:
         """The namespaces that the client may see, by name."""
-        readable = {table: self.identity.reach(need_to_read(table)) for table in NAMED_TABLES}
+        readable = {table: self.identity.reach(get_read_need(table)) for table in NAMED_TABLES}
         return namespace_items(self.state, readable)
 
 
@@ -138,24 +138,24 @@ class Noun(Struct, frozen=True, kw_only=True):
 
     def details(self, context: ReadContext, key: str) -> Any:
         """The details of a row, without what the client may not see."""
-        return self.sifted(context, key, (self.detail or self.item)(context, key))
+        return self.hide_values(context, key, (self.detail or self.item)(context, key))
 
-    def sifted(self, context: ReadContext, key: str, details: T) -> T:
+    def hide_values(self, context: ReadContext, key: str, details: T) -> T:
         """`details` of the row `key`, without values of environment variables if the client may not see them."""
         need = self.env_need
-        if need is None or context.identity.reach(need).holds(namespace_of(context.state, self.table, key)):
+        if need is None or context.identity.reach(need).holds(find_namespace(context.state, self.table, key)):
             return details
         return without_env_values(details)
 
     def exists(self, state: State, key: str) -> bool:
         return self.has(state, key) if self.has is not None else key in getattr(state, self.table)
 
-    def within(self, context: ReadContext, keys: Iterable[str]) -> list[str]:
+    def filter_visible(self, context: ReadContext, keys: Iterable[str]) -> list[str]:
         """Those of `keys` that the client may see. Raises PermissionDenied if it may not see any row of this noun."""
         reach = context.identity.authorise(self.need)
         if reach.everywhere:
             return [key for key in keys if self.shows(context, key)]
-        return [key for key in keys if reach.holds(namespace_of(context.state, self.table, key))]
+        return [key for key in keys if reach.holds(find_namespace(context.state, self.table, key))]
 
     def shows(self, context: ReadContext, key: str) -> bool:
         return self.visible is None or self.visible(context, key)

@@ -17,13 +17,13 @@ from api.noun import Noun, ReadContext
 from api.route import Route
 from api.subject import Subject
 from consensus.commands import AnyCommand
-from consensus.tables import table_of_row
+from consensus.tables import get_row_table
 
 R = TypeVar("R", bound=Struct)
 
 
 class PlainNoun(Noun, frozen=True, kw_only=True):
-    """A noun with the routes of `plain_routes`, and with a CLI command group that calls them.
+    """A noun with the routes of `make_plain_routes`, and with a CLI command group that calls them.
 
     Attributes:
         row: the type of the rows, and of the body that creates a row.
@@ -44,7 +44,7 @@ class PlainNoun(Noun, frozen=True, kw_only=True):
     @property
     def key(self) -> str:
         """The field of a row that is its key: `name` or `id`."""
-        return table_of_row(self.row).key
+        return get_row_table(self.row).key
 
     @property
     def variable(self) -> str:
@@ -66,7 +66,7 @@ class PlainNoun(Noun, frozen=True, kw_only=True):
         return f"{'an' if self.words[0] in 'aeiou' else 'a'} {self.words}"
 
 
-def plain_noun(
+def declare_plain_noun(
     row: type[R],
     *,
     about: str,
@@ -80,7 +80,7 @@ def plain_noun(
 
     `plural`: by default the name of the table.
     """
-    table = table_of_row(row).name
+    table = get_row_table(row).name
     plural = plural or table
     resource = plural.replace("_", "-")
     return PlainNoun(
@@ -93,7 +93,7 @@ def plain_noun(
         row=row,
         replacement=msgspec.defstruct(
             f"{row.__name__}Body",
-            [(table_of_row(row).key, str, "")],
+            [(get_row_table(row).key, str, "")],
             bases=(row,),
             module=row.__module__,
             namespace={"__doc__": "Replaces all fields: those that are left out get their defaults."},
@@ -106,7 +106,7 @@ def plain_noun(
     )
 
 
-def plain_routes(
+def make_plain_routes(
     noun: PlainNoun,
     creation: Callable[[Any], AnyCommand],
     replacement: Callable[[Any], AnyCommand],
@@ -124,13 +124,13 @@ def plain_routes(
     resource, variable, key = noun.permission.partition(":")[0], noun.variable, noun.key
 
     async def list_rows(call: Call) -> Answer:
-        return await call.list_of(noun)
+        return await call.list_rows(noun)
 
     async def get_row(call: Call) -> Answer:
-        return call.details_of(noun)
+        return call.show_details(noun)
 
     async def create(call: Call) -> Answer:
-        row: Any = await call.body(noun.row)
+        row: Any = await call.decode_body(noun.row)
         _refuse_problems(row)
         if check is not None:
             await check(call, row)
@@ -138,7 +138,7 @@ def plain_routes(
         return done(getattr(row, key), "created", status=201)
 
     async def update(call: Call) -> Answer:
-        name, body = call.path[variable], await call.body(noun.replacement, answer=noun.detail_type)
+        name, body = call.path[variable], await call.decode_body(noun.replacement, answer=noun.detail_type)
         fields = msgspec.structs.asdict(body)
         if fields[key] not in ("", name):
             raise InvalidRequest(f"{key}: expected {name!r}, as in the path, or none; got {fields[key]!r}")

@@ -34,7 +34,7 @@ def unwrap_proxied(scope: Mapping[str, Any]) -> dict[str, Any]:
     before it, so they are dropped.
     """
     headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
-    client = _read(",".join(_lines(headers, _X_REAL_IP)))
+    client = _read(",".join(_read_header(headers, _X_REAL_IP)))
     return {
         **scope,
         "client": None if client is None else (str(client), 0),
@@ -51,7 +51,7 @@ def came_by_domain(scope: Mapping[str, Any]) -> bool:
     return _BY_DOMAIN in scope
 
 
-def client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
+def find_client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
     """The client's IP address for the request or WebSocket of the ASGI `scope`.
 
     The address of the connection is used unless it belongs to a trusted proxy. If the two headers name different
@@ -63,17 +63,17 @@ def client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
     if not trusted or not _is_trusted(peer, trusted):
         return str(peer)
     headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
-    lists = [list(_forwarded(headers, "for")), list(_listed(headers, _X_FORWARDED_FOR))]
-    named = {_client(peer, hops, trusted) for hops in lists if hops}
+    lists = [list(_parse_forwarded(headers, "for")), list(_split_header(headers, _X_FORWARDED_FOR))]
+    named = {_find_client(peer, hops, trusted) for hops in lists if hops}
     return str(named.pop() if len(named) == 1 else peer)
 
 
-def client_scheme(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
+def find_client_scheme(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
     """``https`` if the client has used TLS, else ``http``. A trusted proxy says so in its headers."""
     peer = _read(str(scope["client"][0])) if scope.get("client") else None
     if peer is not None and _is_trusted(peer, trusted):
         headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
-        lists = [list(_forwarded(headers, "proto")), list(_listed(headers, _X_FORWARDED_PROTO))]
+        lists = [list(_parse_forwarded(headers, "proto")), list(_split_header(headers, _X_FORWARDED_PROTO))]
         if named := {hops[-1].lower() for hops in lists if hops and hops[-1]}:
             return "https" if named <= _SECURE else "http"
     return "https" if scope["scheme"] in _SECURE else "http"
@@ -85,7 +85,9 @@ def travels_in_clear(scope: Mapping[str, Any], trusted: Sequence[Network]) -> bo
         return False
     if scope["scheme"] not in _SECURE and not _is_this_machine(str(scope["client"][0]), scope):
         return True
-    return client_scheme(scope, trusted) == "http" and not _is_this_machine(client_address(scope, trusted), scope)
+    return find_client_scheme(scope, trusted) == "http" and not _is_this_machine(
+        find_client_address(scope, trusted), scope
+    )
 
 
 def _is_this_machine(text: str, scope: Mapping[str, Any]) -> bool:
@@ -94,7 +96,7 @@ def _is_this_machine(text: str, scope: Mapping[str, Any]) -> bool:
     return address is not None and (address.is_loopback or address == own)
 
 
-def _client(peer: Address, hops: Sequence[str], trusted: Sequence[Network]) -> Address:
+def _find_client(peer: Address, hops: Sequence[str], trusted: Sequence[Network]) -> Address:
     """The last untrusted address in `hops`. If a hop is hidden or malformed, the address of the proxy that wrote it."""
     for hop in reversed(hops):
         if not _is_trusted(peer, trusted) or (before := _read(hop)) is None:
@@ -119,13 +121,13 @@ def _read(text: str) -> Address | None:
     return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
 
 
-def _listed(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:
-    for text in _lines(headers, name):
+def _split_header(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:
+    for text in _read_header(headers, name):
         yield from (part.strip() for part in text.split(","))
 
 
-def _forwarded(headers: Iterable[tuple[bytes, bytes]], parameter: str) -> Iterator[str]:
-    for text in _lines(headers, _FORWARDED):
+def _parse_forwarded(headers: Iterable[tuple[bytes, bytes]], parameter: str) -> Iterator[str]:
+    for text in _read_header(headers, _FORWARDED):
         # Quoted strings may contain separators, for example in the Host that the client sent.
         plain = _QUOTED.sub(lambda quoted: quoted[1].translate(_SEPARATORS), text)
         for element in plain.split(","):
@@ -133,6 +135,6 @@ def _forwarded(headers: Iterable[tuple[bytes, bytes]], parameter: str) -> Iterat
             yield next((value.strip() for name, _, value in pairs if name.strip().lower() == parameter), "")
 
 
-def _lines(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:
+def _read_header(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:
     """The values of all headers called `name`, because a list may be split over several headers."""
     return (value.decode("latin1") for key, value in headers if key.lower() == name)

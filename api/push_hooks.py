@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit, is_commit_id
-from consensus.signature import hex_signature, standard_signature
+from consensus.signature import sign_hex, sign_standard
 
 _HEX_SIGNATURES = ("x-forgejo-signature", "x-gitea-signature")
 _DELIVERIES = (
@@ -72,7 +72,7 @@ class _Payload(Struct, frozen=True):
     total_commits_count: int | None = None
     forced: bool = False
 
-    def changed_paths(self) -> list[str] | None:
+    def list_changed_paths(self) -> list[str] | None:
         """The files that the pushed commits change; None if the payload does not have them all."""
         commits = self.commits or []
         total = self.total_commits or self.total_commits_count or len(commits)
@@ -95,7 +95,7 @@ class Push(Struct, frozen=True):
     commit: Commit
     paths: list[str] | None = None
 
-    def obstacle(self, spec: PipelineSpec) -> str:
+    def find_obstacle(self, spec: PipelineSpec) -> str:
         """Why it begins no run; "" if it does. It may take long for thousands of files."""
         triggers, tag = spec.trigger_config, self.commit.tag
         if triggers.tags:
@@ -107,7 +107,7 @@ class Push(Struct, frozen=True):
         return ""
 
 
-def signing_token(secret: str) -> str:
+def make_signing_token(secret: str) -> str:
     """`secret`, which is hexadecimal, in the form of the Standard Webhooks specification."""
     return f"whsec_{base64.b64encode(bytes.fromhex(secret)).decode()}"
 
@@ -116,34 +116,34 @@ def is_genuine(headers: Mapping[str, str], body: bytes, secret: str, now_s: floa
     """Whether the sender knows `secret`. The first header that proves it decides. `now_s` is Unix time."""
     if "webhook-signature" in headers:
         return _has_standard_signature(headers, body, bytes.fromhex(secret), now_s)
-    digest = hex_signature(secret, body)
+    digest = sign_hex(secret, body)
     if "x-hub-signature-256" in headers:
-        return _same(headers["x-hub-signature-256"], f"sha256={digest}")
+        return _is_same(headers["x-hub-signature-256"], f"sha256={digest}")
     for name in _HEX_SIGNATURES:
         if name in headers:
-            return _same(headers[name], digest)
-    return _same(headers.get("x-gitlab-token", ""), secret)
+            return _is_same(headers[name], digest)
+    return _is_same(headers.get("x-gitlab-token", ""), secret)
 
 
 def _has_standard_signature(headers: Mapping[str, str], body: bytes, key: bytes, now_s: float) -> bool:
     sent_at = headers.get("webhook-timestamp", "")
     if not sent_at.isdecimal() or len(sent_at) > _LONGEST_TIME or abs(now_s - int(sent_at)) > _TOLERANCE_S:
         return False
-    expected = standard_signature(key, headers.get("webhook-id", ""), sent_at, body)
+    expected = sign_standard(key, headers.get("webhook-id", ""), sent_at, body)
     # There are several while a token is replaced.
-    return any(_same(given, expected) for given in headers["webhook-signature"].split())
+    return any(_is_same(given, expected) for given in headers["webhook-signature"].split())
 
 
-def _same(given: str, expected: str) -> bool:
+def _is_same(given: str, expected: str) -> bool:
     return hmac.compare_digest(given.encode(errors="replace"), expected.encode())
 
 
-def delivery_id(headers: Mapping[str, str]) -> str:
+def get_delivery_id(headers: Mapping[str, str]) -> str:
     """The id that repetitions of a delivery have, too; "" if the sender gives none."""
     return next((headers[name][:_LONGEST_ID] for name in _DELIVERIES if name in headers), "")
 
 
-def push_of(headers: Mapping[str, str], body: bytes) -> Push | None:
+def parse_push(headers: Mapping[str, str], body: bytes) -> Push | None:
     """The push of a commit or a tag; None for any other event, and for what was deleted. Raises ValueError."""
     if headers.get("content-type", "").startswith("application/x-www-form-urlencoded"):
         body = parse_qs(body.decode(errors="replace")).get("payload", [""])[0].encode()
@@ -158,4 +158,4 @@ def push_of(headers: Mapping[str, str], body: bytes) -> Push | None:
         raise ValueError(f"after: expected the id of a commit, got {commit_id[:80]!r}")
     commit = next((each for each in known if each.id == commit_id), _Commit())
     about = Commit(commit_id, commit.message.partition("\n")[0][:200], commit.author.name[:200], tag=tag)
-    return Push("" if tag else payload.ref.removeprefix(_BRANCH), about, None if tag else payload.changed_paths())
+    return Push("" if tag else payload.ref.removeprefix(_BRANCH), about, None if tag else payload.list_changed_paths())

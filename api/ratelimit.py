@@ -51,12 +51,12 @@ class SlidingWindow:
 
     def spend(self, key: str, now_s: float, *, cost: int = 1) -> Budget:
         """Counts a request of `key` as `cost` requests. A refused one is not counted; `cost` 0 is always allowed."""
-        counter = self._counter(key, now_s)
+        counter = self._get_counter(key, now_s)
         passed = now_s / self._window_s - counter.window
         used = counter.count + counter.before * (1 - passed)
         reset_s = (1 - passed) * self._window_s
         if cost and used + cost > self.limit + _ROUNDING:
-            return Budget(self.limit, 0, reset_s, self._retry_after_s(counter, passed, cost))
+            return Budget(self.limit, 0, reset_s, self._compute_retry_after_s(counter, passed, cost))
         counter.count += cost
         return Budget(self.limit, max(0, math.floor(self.limit - used - cost)), reset_s, 0.0)
 
@@ -64,7 +64,7 @@ class SlidingWindow:
         """Takes back the request of `key` that `spend` has just counted."""
         self._counters[key].count -= cost
 
-    def _counter(self, key: str, now_s: float) -> _Counter:
+    def _get_counter(self, key: str, now_s: float) -> _Counter:
         window = math.floor(now_s / self._window_s)
         counter = self._counters.get(key)
         if counter is None:
@@ -77,7 +77,7 @@ class SlidingWindow:
         self._counters.move_to_end(key)
         return counter
 
-    def _retry_after_s(self, counter: _Counter, passed: float, cost: int) -> float:
+    def _compute_retry_after_s(self, counter: _Counter, passed: float, cost: int) -> float:
         if counter.count + cost > self.limit:
             # Wait for the next window, and there until the sliding window has left enough of this one behind.
             expired = 1 - (self.limit - cost) / max(counter.count, 1)

@@ -32,17 +32,17 @@ def is_registry(path: str) -> bool:
     return path == "/v2" or path.startswith("/v2/")
 
 
-async def reply(dispatcher: Dispatcher, request: Request, caller: Caller) -> Reply:
+async def respond(dispatcher: Dispatcher, request: Request, caller: Caller) -> Reply:
     """The reply to an HTTP request of a registry's client, also for errors."""
     try:
-        query = request.query().values
+        query = request.parse_query().values
     except ApiError as error:
-        found = _refusal(error)
+        found = _make_refusal(error)
     else:
         asked = RegistryRequest(
             method=request.method, path=request.path, query=query, headers=request.headers, body=_Body(request.body)
         )
-        found = await answer(dispatcher, asked, caller)
+        found = await serve(dispatcher, asked, caller)
     return Reply(found.status, found.headers, found.body)
 
 
@@ -58,36 +58,38 @@ class _Body(AsyncIterator[bytes]):
         raise RequestTimeout(f"the request's body did not continue for {BODY_IDLE_S:g} s")
 
 
-async def answer(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
+async def serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
     """The answer to a user's request, also for errors."""
     try:
-        return await _answer(dispatcher, request, caller)
+        return await _authenticate_and_serve(dispatcher, request, caller)
     except (ApiError, Exception) as error:
-        return _refusal(translate(error))
+        return _make_refusal(translate(error))
 
 
-async def _answer(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
+async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
     registry = dispatcher.services.deps.registry
     dispatcher.require_fit()
     if request.method != "PATCH":
         # Reads too: a pull that fails is not tried again, and one more round trip is little beside an image.
         await dispatcher.services.catch_up.prepare_write()
-    authorization = _with_token(request.headers.get("authorization"))
+    authorization = _convert_token_login(request.headers.get("authorization"))
     identity = await dispatcher.services.authenticator.identify(authorization, caller.address)
     # A push sends several requests for each layer, so that only the last one, with the manifest, counts.
     cost = int(request.method == "PUT" and "/manifests/" in request.path)
     dispatcher.admit(caller, cost=cost)
     dispatcher.charge(caller, identity, cost=cost)
-    return await registry(request, _caller(identity, caller.address, request, dispatcher.services.deps.replica.state))
+    return await registry(
+        request, _make_caller(identity, caller.address, request, dispatcher.services.deps.replica.state)
+    )
 
 
-def _with_token(authorization: str | None) -> str | None:
+def _convert_token_login(authorization: str | None) -> str | None:
     """The header with a token that was sent as a password. Raises AuthenticationFailed."""
     given = basic(authorization)
     return f"Bearer {given[1]}" if given is not None and given[0] == TOKEN_USER else authorization
 
 
-def _caller(identity: Identity, address: str, request: RegistryRequest, state: State) -> RegistryCaller:
+def _make_caller(identity: Identity, address: str, request: RegistryRequest, state: State) -> RegistryCaller:
     def origin(image: str) -> Origin:
         namespaces = identity.reach(PUSH).namespaces
         reach = () if namespaces is None else (Reach(PUSH.permission, tuple(sorted(namespaces))),)
@@ -99,7 +101,7 @@ def _caller(identity: Identity, address: str, request: RegistryRequest, state: S
     return RegistryCaller(identity.reach(PULL).holds, identity.reach(PUSH).holds, origin)
 
 
-def _refusal(error: ApiError) -> RegistryAnswer:
+def _make_refusal(error: ApiError) -> RegistryAnswer:
     answer = refusal(error.status, "UNAUTHORIZED" if error.status == 401 else "DENIED", error.message)
     challenge = {"WWW-Authenticate": 'Basic realm="hivemind"'} if error.status == 401 else {}
     return RegistryAnswer(

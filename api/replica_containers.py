@@ -10,7 +10,7 @@ from consensus.model.workload import WorkloadSpec
 CONTAINER = Parameter("container", description="the name of an init container or a sidecar; by default the main one")
 
 
-def chosen(spec: WorkloadSpec, name: str | None) -> str:
+def choose_container(spec: WorkloadSpec, name: str | None) -> str:
     """The init container or sidecar that `name` means, or "" for the main container. Raises InvalidRequest.
 
     The main container has the name of its app or job.

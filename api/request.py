@@ -37,7 +37,7 @@ class Request:
         self.body = IncomingBody(receive, self.headers.get("content-length"))
         self._query_string: bytes = scope["query_string"]
 
-    def query(self) -> Query:
+    def parse_query(self) -> Query:
         """Raises InvalidRequest if a parameter is given twice."""
         return Query(parse_qsl(self._query_string.decode("latin1"), keep_blank_values=True))
 
@@ -67,7 +67,7 @@ class IncomingBody:
                 return bytes(piece)
         raise StopAsyncIteration
 
-    async def whole(self, most_bytes: int) -> bytes:
+    async def read_all(self, most_bytes: int) -> bytes:
         """The complete body, which is kept for further calls. Raises PayloadTooLarge, RequestTimeout."""
         if self._whole is None:
             too_large = PayloadTooLarge(f"the request's body is too large: expected at most {most_bytes} bytes")

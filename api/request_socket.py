@@ -24,9 +24,9 @@ import msgspec
 import trio
 from msgspec import Struct, field
 
-from api.answer import JSON, Reply, encode, error_reply
+from api.answer import JSON, Reply, encode, make_error_reply
 from api.auth.identity import Identity
-from api.cors import origins_of_members
+from api.cors import list_member_origins
 from api.dispatch import INDEX, Caller, Dispatcher
 from api.errors import ApiError, InvalidRequest, NotFound, RateLimited, translate
 from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason
@@ -88,7 +88,8 @@ class Conversation:
         authorization: str,
         address: str,
     ) -> None:
-        """
+        """Prepare the conversation of an authorised WebSocket.
+
         Args:
             sockets: the routes of WebSockets that the greeting names beside those of requests.
             scope: the ASGI scope of the WebSocket.
@@ -130,7 +131,7 @@ class Conversation:
         while True:
             try:
                 identity = await self._services.authenticator.identify(self._authorization, self._address)
-                greeting = encode(self._greeting(identity))
+                greeting = encode(self._make_greeting(identity))
             except ApiError:
                 return UNAUTHENTICATED
             if greeting != self._greeted:
@@ -142,7 +143,7 @@ class Conversation:
             if closing.closed:
                 return GOING_AWAY
 
-    def _greeting(self, identity: Identity) -> Greeting:
+    def _make_greeting(self, identity: Identity) -> Greeting:
         deps = self._services.deps
         needs = {route.name: route.need for route in self._services.table.routes}
         needs |= {route.name: route.need for route in self._sockets}
@@ -158,7 +159,7 @@ class Conversation:
             },
             node=deps.cluster.node_id,
             version=deps.settings.version,
-            servers=sorted(origins_of_members(deps.replica.state, self._scope)),
+            servers=sorted(list_member_origins(deps.replica.state, self._scope)),
         )
 
     def _take(self, data: str | bytes, nursery: trio.Nursery) -> None:
@@ -172,21 +173,21 @@ class Conversation:
         if message.id in self._running:
             raise InvalidRequest(f"request {message.id} is still running")
         self._running[message.id] = trio.CancelScope()
-        nursery.start_soon(self._answer, message)
+        nursery.start_soon(self._respond, message)
 
-    async def _answer(self, message: _Message) -> None:
+    async def _respond(self, message: _Message) -> None:
         with self._running[message.id] as scope:
             try:
                 if len(self._running) > MAX_REQUESTS:
                     raise RateLimited(1)
-                await self._send_reply(message.id, await self._reply(message))
+                await self._send_reply(message.id, await self._dispatch(message))
             except (Exception, BaseExceptionGroup) as error:
-                await self._send_reply(message.id, error_reply(translate(error)))
+                await self._send_reply(message.id, make_error_reply(translate(error)))
         del self._running[message.id]
         if scope.cancelled_caught:
             await self._send(encode({"id": message.id, "status": 0}))
 
-    async def _reply(self, message: _Message) -> Reply:
+    async def _dispatch(self, message: _Message) -> Reply:
         """Raises ApiError."""
         parts = urlsplit(message.path)
         match = self._services.table.find(message.method, parts.path)
@@ -200,7 +201,7 @@ class Conversation:
             self._dispatcher.admit(caller)
         request = self._request(message, parts.path, parts.query)
         path = {name: unquote(value) for name, value in variables.items()}
-        return await self._dispatcher.answer(request, caller, route, path, free=route.reads)
+        return await self._dispatcher.dispatch(request, caller, route, path, free=route.reads)
 
     def _request(self, message: _Message, path: str, query: str) -> Request:
         body = b"" if message.body is None else encode(message.body)

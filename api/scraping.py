@@ -15,7 +15,7 @@ MOST_BYTES = 64 * 1024 * 1024
 TIMEOUT_S = 30.0
 
 
-async def page(connection: AbstractAsyncContextManager[ExecStream], path: str, accept: str) -> Raw:
+async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: str, accept: str) -> Raw:
     """The successful answer to a GET request. Raises Unavailable, GatewayErrors.
 
     Args:

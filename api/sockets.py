@@ -84,7 +84,7 @@ class SocketRoute(Struct, frozen=True, kw_only=True):
         return "/api" + re.sub(r"\{(\w+)\}", r"<\1>", self.path)
 
 
-def view(dispatcher: Dispatcher, route: SocketRoute) -> Callable[..., Awaitable[None]]:
+def make_view(dispatcher: Dispatcher, route: SocketRoute) -> Callable[..., Awaitable[None]]:
     """The function that Quart calls for a WebSocket on `route`."""
 
     async def run(**path: str) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 
 from api import compression, etags
-from api.answer import Reply, whole
+from api.answer import Reply, make_reply
 from api.deps import StaticFile
 from api.errors import MethodNotAllowed
 from api.request import Request
@@ -19,11 +19,11 @@ _POLICY = (
 _BASE = b'<base href="./">'
 
 
-_compressed = lru_cache(512)(compression.compressed)
+_compressed = lru_cache(512)(compression.compress_now)
 """The same files are sent again and again."""
 
 
-def _policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
+def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
     """`members`: returns the origins of all nodes, with which an app goes on when its own node ends."""
     if not (file.app or file.framed):
         return _POLICY
@@ -46,7 +46,7 @@ def _find(files: Mapping[str, StaticFile], path: str) -> StaticFile | None:
     return file
 
 
-def answer(
+def respond(
     files: Mapping[str, StaticFile], request: Request, members: Callable[[], Iterable[str]] = tuple
 ) -> Reply | None:
     """The reply with the file that `request` names; None if there is no such file.
@@ -62,12 +62,12 @@ def answer(
         return None
     if request.method not in ("GET", "HEAD"):
         raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "GET, HEAD"})
-    body, policy = file.body, _policy(file, members)
+    body, policy = file.body, _make_policy(file, members)
     if file.app:
         # Relative links work at any depth, also behind a proxy that adds a prefix.
         body = body.replace(_BASE, b'<base href="%s">' % (b"../" * (request.path.count("/") - 1) or b"./"))
     # Browsers keep the old headers of an unchanged file.
-    tag = etags.of_answer(etags.digest_of(body + policy.encode()), "")
+    tag = etags.make_etag(etags.digest_body(body + policy.encode()), "")
     headers = {
         "ETag": tag,
         "Cache-Control": "public, max-age=31536000, immutable" if file.lasting else "no-cache",
@@ -83,4 +83,4 @@ def answer(
         if coding is not None:
             body = _compressed(body, coding)
             headers |= {"Content-Encoding": coding, "ETag": f"W/{tag}"}
-    return whole(200, body, file.content_type, headers)
+    return make_reply(200, body, file.content_type, headers)

@@ -46,7 +46,7 @@ class UsageSum(Struct, frozen=True, kw_only=True):
     response_time: Figures
 
 
-def summed(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
+def sum_usage(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
     """The series of all nodes, added up where they have the same name. `answers`: node → its series.
 
     Nodes also have the requests that they led to containers on others. If those did not answer, they are left out.
@@ -59,9 +59,9 @@ def summed(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
             if before is None:
                 found[key] = node_id, row
             else:
-                found[key] = before[0] if _has_memory(before[1]) else node_id, _plus(before[1], row)
+                found[key] = before[0] if _has_memory(before[1]) else node_id, _add_series(before[1], row)
     known = (found[key] for key in sorted(found))
-    return [_sum(node_id, row) for node_id, row in known if row.name in (row.app, node_id) or _has_memory(row)]
+    return [_make_sum(node_id, row) for node_id, row in known if row.name in (row.app, node_id) or _has_memory(row)]
 
 
 def _has_memory(row: UsageSeries) -> bool:
@@ -69,13 +69,13 @@ def _has_memory(row: UsageSeries) -> bool:
     return any(value is not None for value in row.usage.memory)
 
 
-def _plus(first: UsageSeries, second: UsageSeries) -> UsageSeries:
+def _add_series(first: UsageSeries, second: UsageSeries) -> UsageSeries:
     one, other = first.usage, second.usage
-    added = {name: _added(getattr(one, name), getattr(other, name)) for name in one.__struct_fields__}
+    added = {name: _add_figures(getattr(one, name), getattr(other, name)) for name in one.__struct_fields__}
     return replace(first, usage=Usage(**added))
 
 
-def _sum(node_id: str, row: UsageSeries) -> UsageSum:
+def _make_sum(node_id: str, row: UsageSeries) -> UsageSum:
     of_app, usage = row.name == row.app, row.usage
     return UsageSum(
         name=short(row.name) if of_app else row.name,
@@ -96,7 +96,7 @@ def _sum(node_id: str, row: UsageSeries) -> UsageSum:
     )
 
 
-def _added(first: Figures, second: Figures) -> Figures:
+def _add_figures(first: Figures, second: Figures) -> Figures:
     if not first or not second:
         return first or second  # a node of an earlier version has no such figures
     return [

@@ -18,14 +18,14 @@ def check(accept: str | None) -> None:
         return
     asked = []
     for media_range in accept.split(","):
-        version = _version(media_range)
+        version = _parse_version(media_range)
         if version is None or version in _KNOWN:
             return
         asked.append(version)
     raise NotAcceptable(f"there is no version {asked[0][:20]!r} of this API; there are: {', '.join(VERSIONS)}")
 
 
-def _version(media_range: str) -> str | None:
+def _parse_version(media_range: str) -> str | None:
     for parameter in media_range.split(";")[1:]:
         name, _, value = parameter.partition("=")
         if name.strip().lower() == "version":

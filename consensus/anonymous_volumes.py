@@ -28,7 +28,10 @@ from consensus.model.volume import Volume
 
 
 class Tables(Protocol):
-    """The parts of `State` that are read here. `State.spec_of` uses this module, which therefore cannot import it."""
+    """The parts of `State` that are read here.
+
+    `State.resolve_spec` uses this module, which therefore cannot import it.
+    """
 
     @property
     def nodes(self) -> Mapping[str, Node]: ...
@@ -52,31 +55,31 @@ class Tables(Protocol):
     def task_ids_by_node(self) -> Mapping[str, Iterable[str]]: ...
 
 
-def mounts_of(state: Tables, task: Task) -> list[AnonymousMount]:
+def list_anonymous_mounts(state: Tables, task: Task) -> list[AnonymousMount]:
     """The anonymous volumes that the task has claimed, or while it has no node, those that it is expected to claim."""
     if task.node_id is not None:
         claimed = state.task_volumes.get(task.id)
         return [] if claimed is None else [mount for mount in claimed.mounts if mount.volume in state.volumes]
-    slot = slot_volumes(state, task)
+    slot = find_slot_volumes(state, task)
     if slot is None:
         return []
-    passed_on = _passed_on(state, state.specs[task.app, task.revision], slot)
+    passed_on = _list_inherited(state, state.specs[task.app, task.revision], slot)
     return [mount for mount in passed_on if not is_left_behind(state, task, state.volumes[mount.volume])]
 
 
-def slot_volumes(state: Tables, task: Task) -> SlotVolumes | None:
+def find_slot_volumes(state: Tables, task: Task) -> SlotVolumes | None:
     """The anonymous volumes of the task's slot; None if it has none. Attempts of jobs and hooks never have any."""
     row = None if task.run else state.app_volumes.get(task.app)
     return None if row is None else row.slots.get(slot_key(task))
 
 
-def mounts_passed_on(state: Tables, app: str, spec: AppSpec) -> list[AnonymousMount]:
+def list_inherited_mounts(state: Tables, app: str, spec: AppSpec) -> list[AnonymousMount]:
     """The anonymous volumes of all slots of the app that replicas with `spec` would take over."""
     row = state.app_volumes.get(app)
-    return [] if row is None else [mount for slot in row.slots.values() for mount in _passed_on(state, spec, slot)]
+    return [] if row is None else [mount for slot in row.slots.values() for mount in _list_inherited(state, spec, slot)]
 
 
-def _passed_on(state: Tables, spec: AppSpec, slot: SlotVolumes) -> list[AnonymousMount]:
+def _list_inherited(state: Tables, spec: AppSpec, slot: SlotVolumes) -> list[AnonymousMount]:
     return [
         mount
         for mount in slot.used
@@ -100,7 +103,7 @@ def is_left_behind(state: Tables, task: Task, volume: Volume) -> bool:
     return not any(other.app == task.app and other.slot == task.slot for other in there)
 
 
-def slots_with_data(state: Tables, app: str) -> list[int]:
+def list_slots_with_data(state: Tables, app: str) -> list[int]:
     """The slots of a replicated app that have anonymous volumes, the oldest first."""
     row = state.app_volumes.get(app)
     if row is None:
@@ -113,7 +116,7 @@ def slots_with_data(state: Tables, app: str) -> list[int]:
     return [number for _, number in sorted(ages)]
 
 
-def loss_warning(
+def describe_loss(
     state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]] = {}, *, is_kept: bool = True
 ) -> str:
     """The warning that the loss of a node loses the data in the app's anonymous volumes; "" if it has none.
@@ -123,7 +126,7 @@ def loss_warning(
             volumes of the app's replicas tell.
         is_kept: false while the cluster's feature level is too low to keep the data through updates.
     """
-    passed_on, paths = mounts_passed_on(state, app, spec), dict[str, None]()
+    passed_on, paths = list_inherited_mounts(state, app, spec), dict[str, None]()
     for name, container in containers_of(upgraded(spec)).items():
         known = image_paths.get(name, [mount.path for mount in passed_on if mount.container == name])
         paths |= dict.fromkeys(container_paths(spec, container, known))

@@ -16,12 +16,12 @@ from collections.abc import Iterator, Mapping
 
 from immutables import Map
 
-from consensus.domains import api_domain
+from consensus.domains import get_api_domain
 from consensus.model.certificate import Certificate
 from consensus.model.http_route import AUTO, OFF, HttpRoute, wildcard_of
 from consensus.model.namespace import DEFAULT, short, split
-from consensus.names import key_of
-from consensus.namespaces import homes
+from consensus.names import find_key
+from consensus.namespaces import map_homes
 from consensus.state import State
 
 
@@ -35,7 +35,7 @@ class CertificateChoice:
         uploaded = []
         for key, row in certificates.items():
             if row.source == "uploaded":
-                uploaded.append((_expiry_s(row), key, row))
+                uploaded.append((_get_expiry_s(row), key, row))
             else:
                 self._obtained[short(key)] = key
         for _, key, row in sorted(uploaded, key=lambda one: one[:2]):
@@ -43,7 +43,7 @@ class CertificateChoice:
             for domain in row.issued.domains if row.issued else ():
                 self._covering[row.namespace, domain] = key
 
-    def uploaded(self, namespace: str, domain: str, tls: str) -> str | None:
+    def find_uploaded(self, namespace: str, domain: str, tls: str) -> str | None:
         """The key of the uploaded certificate that a route of an app in `namespace` uses.
 
         None if there is none, or if `tls` is `off`.
@@ -62,58 +62,58 @@ class CertificateChoice:
             or self._covering.get((namespace, wildcard_of(domain)))
         )
 
-    def key(self, namespace: str, domain: str, tls: str) -> str | None:
+    def find_key(self, namespace: str, domain: str, tls: str) -> str | None:
         """The key of the certificate that a route uses. It may not be issued yet. The arguments are as above."""
-        return self.uploaded(namespace, domain, tls) or (self.obtained(domain) if tls == AUTO else None)
+        return self.find_uploaded(namespace, domain, tls) or (self.find_obtained(domain) if tls == AUTO else None)
 
-    def key_for_api(self, domain: str) -> str | None:
+    def find_api_key(self, domain: str) -> str | None:
         """Return the key of the certificate for the dashboard and the API at `domain`. It may not be issued yet."""
-        return self._named.get((DEFAULT, domain)) or self.obtained(domain)
+        return self._named.get((DEFAULT, domain)) or self.find_obtained(domain)
 
-    def obtained(self, domain: str) -> str | None:
+    def find_obtained(self, domain: str) -> str | None:
         """The key of the certificate that the leader obtains for `domain`."""
         return self._obtained.get(domain)
 
 
-def _expiry_s(row: Certificate) -> float:
+def _get_expiry_s(row: Certificate) -> float:
     return 0.0 if row.issued is None else row.issued.not_after_s
 
 
 def exists(state: State, namespace: str, tls: str) -> bool:
     """Whether `tls`, which is neither `auto` nor `off`, names an uploaded certificate of `namespace`."""
     given, name = split(tls)
-    key = key_of(homes(state, "certificates"), namespace, name) if given in (None, namespace) else None
+    key = find_key(map_homes(state, "certificates"), namespace, name) if given in (None, namespace) else None
     return key is not None and state.certificates[key].source == "uploaded"
 
 
-def wanted(state: State, choice: CertificateChoice) -> Mapping[str, str]:
+def map_wanted_domains(state: State, choice: CertificateChoice) -> Mapping[str, str]:
     """The domains for which the leader obtains certificates, with the namespace of the first app that has them."""
     domains: dict[str, str] = {}
     for domain, apps in state.apps_by_domain.items():
         for app in sorted(apps):
             namespace = state.apps[app].spec.namespace
-            is_auto = any(route.tls == AUTO for route in _routes(state, app, domain))
-            if is_auto and choice.uploaded(namespace, domain, AUTO) is None:
+            is_auto = any(route.tls == AUTO for route in _find_routes(state, app, domain))
+            if is_auto and choice.find_uploaded(namespace, domain, AUTO) is None:
                 domains.setdefault(domain, namespace)
-    if (own := api_domain(state)) is not None and choice.key_for_api(own) == choice.obtained(own):
+    if (own := get_api_domain(state)) is not None and choice.find_api_key(own) == choice.find_obtained(own):
         domains[own] = DEFAULT
     return domains
 
 
-def used(state: State, choice: CertificateChoice) -> frozenset[str]:
+def list_used_keys(state: State, choice: CertificateChoice) -> frozenset[str]:
     """The keys of the certificates that routes and the API's domain use."""
     keys = [
-        choice.key(state.apps[app].spec.namespace, domain, route.tls)
+        choice.find_key(state.apps[app].spec.namespace, domain, route.tls)
         for domain, apps in state.apps_by_domain.items()
         for app in apps
-        for route in _routes(state, app, domain)
+        for route in _find_routes(state, app, domain)
     ]
-    if (own := api_domain(state)) is not None:
-        keys.append(choice.key_for_api(own))
+    if (own := get_api_domain(state)) is not None:
+        keys.append(choice.find_api_key(own))
     return frozenset(key for key in keys if key is not None)
 
 
-def users(state: State, row: Certificate) -> list[str]:
+def list_dependents(state: State, row: Certificate) -> list[str]:
     """The apps whose routes need the certificate, and would have none without it; also the API, if it does.
 
     Routes with `tls: auto` do not need an uploaded one, because the leader obtains another.
@@ -123,14 +123,14 @@ def users(state: State, row: Certificate) -> list[str]:
         app
         for domain, apps in state.apps_by_domain.items()
         for app in apps
-        for route in _routes(state, app, domain)
+        for route in _find_routes(state, app, domain)
         if (route.tls != AUTO or row.source != "uploaded")
-        and choice.key(state.apps[app].spec.namespace, domain, route.tls) == row.name
+        and choice.find_key(state.apps[app].spec.namespace, domain, route.tls) == row.name
     }
-    if (own := api_domain(state)) is not None and row.name == choice.key_for_api(own) == choice.obtained(own):
+    if (own := get_api_domain(state)) is not None and row.name == choice.find_api_key(own) == choice.find_obtained(own):
         found.add("the dashboard and the API")
     return sorted(found)
 
 
-def _routes(state: State, app: str, domain: str) -> Iterator[HttpRoute]:
+def _find_routes(state: State, app: str, domain: str) -> Iterator[HttpRoute]:
     return (route for route in state.apps[app].spec.routes if route.domain == domain)

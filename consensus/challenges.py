@@ -26,24 +26,24 @@ class Challenges:
         self._answers: dict[str, str] = {}
         self._waiting = 0
 
-    async def answer(self, path: str) -> str | None:
+    async def find_response(self, path: str) -> str | None:
         """The answer to a request for `path`, which begins with PREFIX. None: no order has this token."""
         token = path.removeprefix(PREFIX)
         if not _TOKEN.fullmatch(token):
             return None
-        found = self._known().get(token)
+        found = self._map_responses().get(token)
         if found is not None or self._waiting >= MOST_WAITING:
             return found
         self._waiting += 1
         try:
             with trio.move_on_after(WAIT_S):
-                while (found := self._known().get(token)) is None:
-                    await self._machine.watch.changed(self._machine.watch.index)
+                while (found := self._map_responses().get(token)) is None:
+                    await self._machine.watch.wait_past(self._machine.watch.index)
         finally:
             self._waiting -= 1
         return found
 
-    def _known(self) -> dict[str, str]:
+    def _map_responses(self) -> dict[str, str]:
         """The answers of all orders under way, by token."""
         certificates = self._machine.state.certificates
         if certificates is not self._certificates:

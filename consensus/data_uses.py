@@ -14,8 +14,8 @@ from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.observability_settings import LoggingSettings, TracingSettings
 from consensus.model.setting import section_of
 from consensus.model.workload import WorkloadSpec
-from consensus.names import key_of
-from consensus.namespaces import homes
+from consensus.names import find_key
+from consensus.namespaces import map_homes
 from consensus.state import State
 
 C = TypeVar("C", bound=ContainerSettings)
@@ -24,13 +24,13 @@ FIELDS: Mapping[str, str] = {"secrets": "secrets", "config_files": "configs"}
 """Table → the field of a spec that refers to its rows."""
 
 
-def mounts(spec: WorkloadSpec, table: str) -> Iterator[DataMount]:
+def list_data_mounts(spec: WorkloadSpec, table: str) -> Iterator[DataMount]:
     """What all containers of a replica use of `table`: ``secrets`` or ``config_files``."""
     for container in (spec, *spec.side_containers):
         yield from getattr(container, FIELDS[table])
 
 
-def logins(spec: WorkloadSpec) -> Iterator[str]:
+def list_route_logins(spec: WorkloadSpec) -> Iterator[str]:
     """The secrets with the users and passwords of its routes. No container has them, and the newest version counts."""
     for route in spec.routes if isinstance(spec, AppSpec) else ():
         if route.basic_auth is not None:
@@ -44,21 +44,23 @@ def is_used_by(spec: WorkloadSpec) -> bool:
     return any(container.secrets or container.configs for container in spec.side_containers)
 
 
-def changed(spec: W, change: Callable[[str, DataMount], DataMount]) -> W:
+def map_data_mounts(spec: W, change: Callable[[str, DataMount], DataMount]) -> W:
     """`spec` with the result of `change(table, mount)` for each secret and config file that its containers use."""
-    return _changed(spec, lambda table, mount, _: change(table, mount))
+    return _map_containers(spec, lambda table, mount, _: change(table, mount))
 
 
 Renamed = Callable[[str, str, str], str]
 """`(table, name, path of the field)` → the name to put in its place."""
 
 
-def renamed(spec: W, change: Renamed) -> W:
+def rename_data(spec: W, change: Renamed) -> W:
     """`spec` with other names for the secrets and config files that its containers use."""
-    return _changed(spec, lambda table, mount, path: replace(mount, name=change(table, mount.name, f"{path}.name")))
+    return _map_containers(
+        spec, lambda table, mount, path: replace(mount, name=change(table, mount.name, f"{path}.name"))
+    )
 
 
-def _changed(spec: W, change: Callable[[str, DataMount, str], DataMount]) -> W:
+def _map_containers(spec: W, change: Callable[[str, DataMount, str], DataMount]) -> W:
     def container(of: C, path: str) -> C:
         changes = {
             field: [change(table, mount, f"{path}{field}[{i}]") for i, mount in enumerate(getattr(of, field))]
@@ -80,31 +82,31 @@ def _changed(spec: W, change: Callable[[str, DataMount, str], DataMount]) -> W:
 
 def _uses(state: State, table: str, key: str) -> Iterator[tuple[str, int, AppSpec, DataMount]]:
     for (owner, revision), spec in state.specs.items():
-        for mount in mounts(spec, table):
+        for mount in list_data_mounts(spec, table):
             if mount.name == key:
                 yield owner, revision, spec, mount
 
 
-def used_versions(state: State, table: str, key: str) -> frozenset[int]:
+def list_used_versions(state: State, table: str, key: str) -> frozenset[int]:
     """The versions that stored specs use, including those that an app can be rolled back to."""
     return frozenset(mount.used_version for *_, mount in _uses(state, table, key) if mount.used_version)
 
 
-def users(state: State, table: str, key: str) -> list[str]:
+def list_users(state: State, table: str, key: str) -> list[str]:
     """The apps and jobs that need the row now. A revision to which an app could be rolled back does not count."""
     uses = {(owner, revision) for owner, revision, *_ in _uses(state, table, key)}
     if table == "secrets":
-        uses |= {row for row, spec in state.specs.items() if spec.routes and key in logins(spec)}
+        uses |= {row for row, spec in state.specs.items() if spec.routes and key in list_route_logins(spec)}
     return sorted({owner for owner, revision in uses if _is_live(state, owner, revision)})
 
 
-def further_users(state: State, secret: str) -> list[str]:
+def list_further_users(state: State, secret: str) -> list[str]:
     """What else uses the secret with this key, such as ``pipeline web``."""
-    home = homes(state, "secrets")
+    home = map_homes(state, "secrets")
     pipelines = [
         f"pipeline {short(name)}"
         for name, pipeline in sorted(state.pipelines.items())
-        if any(key_of(home, pipeline.namespace, each) == secret for each in pipeline.spec.secrets.values())
+        if any(find_key(home, pipeline.namespace, each) == secret for each in pipeline.spec.secrets.values())
     ]
     references = {
         **{f"alert receiver {name}": row.secret for name, row in sorted(state.alert_receivers.items())},
@@ -113,27 +115,27 @@ def further_users(state: State, secret: str) -> list[str]:
         "the export of logs": section_of(state.settings, LoggingSettings).secret,
     }
     return pipelines + [
-        user for user, reference in references.items() if reference and named(state, reference) == secret
+        user for user, reference in references.items() if reference and resolve_secret(state, reference) == secret
     ]
 
 
-def named(state: State, reference: str) -> str | None:
+def resolve_secret(state: State, reference: str) -> str | None:
     """The key of the secret that `reference` means outside of specs: ``name`` in `default`, or ``namespace/name``.
 
     None if there is no such secret.
     """
     namespace, name = split(reference)
-    return key_of(homes(state, "secrets"), namespace or DEFAULT, name)
+    return find_key(map_homes(state, "secrets"), namespace or DEFAULT, name)
 
 
 def _is_live(state: State, owner: str, revision: int) -> bool:
     app, job = state.apps.get(owner), state.jobs.get(owner)
     if app is not None:
-        deployment = state.deployment_of(app)
+        deployment = state.find_deployment(app)
         if state.is_live(app, revision) or (deployment is not None and revision == deployment.old_revision):
             return True
     if job is not None and job.revision == revision:
         return True
-    tasks = (task for task in state.tasks_of_app(owner) if task.revision == revision and not task.ended)
+    tasks = (task for task in state.list_app_tasks(owner) if task.revision == revision and not task.ended)
     # The replicas of a deleted app only end, and have their files already: its secrets may be deleted with it.
     return any(app is not None or (task.run != "" and task.wanted) for task in tasks)

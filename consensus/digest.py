@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct
 
 
-def digest(row: Struct) -> str:
+def digest_row(row: Struct) -> str:
     """The digest of a row: twelve hexadecimal digits."""
     # Sorting needs text as keys, and some rows have mappings by port.
     sorted_row = msgspec.to_builtins(row, str_keys=True, order="sorted")

@@ -19,30 +19,30 @@ from consensus.model.setting import section_of
 from consensus.state import State
 
 
-def api_domain(state: State) -> str | None:
+def get_api_domain(state: State) -> str | None:
     """Return the domain of the dashboard and the API, if they have one."""
     setting = state.settings.get(API_DOMAIN)
     return None if setting is None else str(setting.value) or None
 
 
 def has_domains(state: State) -> bool:
-    """Return whether the nodes answer any domain, so that they need their `answered_ports`."""
-    return bool(state.apps_by_domain) or api_domain(state) is not None
+    """Return whether the nodes answer any domain, so that they need their `get_domain_ports`."""
+    return bool(state.apps_by_domain) or get_api_domain(state) is not None
 
 
-def answered_ports(state: State) -> tuple[int, int]:
+def get_domain_ports(state: State) -> tuple[int, int]:
     """The ports of every node at which clients find domains: for HTTP and for HTTPS."""
     settings = section_of(state.settings, DomainSettings)
     return settings.http_port, settings.https_port
 
 
-def specs_with(state: State, domain: str, *, but: str = "") -> Iterator[tuple[str, AppSpec]]:
+def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[tuple[str, AppSpec]]:
     """The apps that have `domain`, with their specs. During a deployment, those of its old and new revisions count."""
     for name in sorted(state.apps_by_domain.get(domain, Map())):
         if name != but:
             yield name, state.apps[name].spec
     for name in sorted(name for name in state.changing_apps if name != but):
-        deployment = state.deployment_of(state.apps[name])
+        deployment = state.find_deployment(state.apps[name])
         revisions = () if deployment is None else (deployment.old_revision, *deployment.new_revisions)
         if deployment is not None and deployment.in_place and deployment.promoted:
             # Nothing can fail any more, so the old routes are free.
@@ -53,9 +53,9 @@ def specs_with(state: State, domain: str, *, but: str = "") -> Iterator[tuple[st
                 yield name, spec
 
 
-def owner_of(state: State, route: HttpRoute, *, but: str = "") -> str | None:
+def find_route_owner(state: State, route: HttpRoute, *, but: str = "") -> str | None:
     """The app, other than `but`, that has the domain and the path of `route`."""
-    owners = (name for name, spec in specs_with(state, route.domain, but=but) if route.key in spec.route_keys)
+    owners = (name for name, spec in list_domain_specs(state, route.domain, but=but) if route.key in spec.route_keys)
     return next(owners, None)
 
 
@@ -65,7 +65,7 @@ def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
         return False
     own = state.tenant_by_namespace.get(namespace)
     for name in (domain,) if domain.startswith(WILDCARD) else (domain, wildcard_of(domain)):
-        owners = {state.tenant_by_namespace.get(spec.namespace) for _, spec in specs_with(state, name)}
+        owners = {state.tenant_by_namespace.get(spec.namespace) for _, spec in list_domain_specs(state, name)}
         if owners:
             return own not in owners
     return False
@@ -78,7 +78,10 @@ def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
     """
     domain = route.domain
     held = [
-        (spec.namespace, each) for _, spec in specs_with(state, domain) for each in spec.routes if each.domain == domain
+        (spec.namespace, each)
+        for _, spec in list_domain_specs(state, domain)
+        for each in spec.routes
+        if each.domain == domain
     ]
     if held:
         path = route.decoded_path
@@ -94,12 +97,12 @@ def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
         return max(above)[2] if above else all(namespace not in own for namespace, _ in held)
     if domain.startswith(WILDCARD):
         covered = (name for name in state.apps_by_domain if wildcard_of(name) == domain)
-        return any(spec.namespace not in own for name in covered for _, spec in specs_with(state, name))
-    around = {spec.namespace for _, spec in specs_with(state, wildcard_of(domain))}
+        return any(spec.namespace not in own for name in covered for _, spec in list_domain_specs(state, name))
+    around = {spec.namespace for _, spec in list_domain_specs(state, wildcard_of(domain))}
     return bool(around) and around.isdisjoint(own)
 
 
-def problem_on(state: State, node: Node, domain: str) -> str:
+def find_domain_problem(state: State, node: Node, domain: str) -> str:
     """Why `node` does not answer `domain`; "" if it does.
 
     Its daemon reports all problems as one condition. Those of a single domain begin with its name.

@@ -32,9 +32,9 @@ from consensus.model.user import RevokedToken
 from consensus.state import State
 from consensus.steps import Steps
 from consensus.table import Table
-from consensus.tables import TABLE_OF, namespace_of_resource
-from consensus.tenancy import changed_uses, counted
-from consensus.timestamp import iso_utc
+from consensus.tables import TABLE_OF, find_resource_namespace
+from consensus.tenancy import compute_changed_uses, list_counted_rows
+from consensus.timestamp import format_utc
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -45,22 +45,22 @@ MAX_ONCE = 4096
 """Idempotency keys that are remembered; at least half of them at any time."""
 
 
-def _with_member(index: Map[K, Map[str, None]], key: K, member: str) -> Map[K, Map[str, None]]:
+def _add_member(index: Map[K, Map[str, None]], key: K, member: str) -> Map[K, Map[str, None]]:
     return index.set(key, index.get(key, Map()).set(member, None))
 
 
-def _without_member(index: Map[K, Map[str, V]], key: K, member: str) -> Map[K, Map[str, V]]:
+def _remove_member(index: Map[K, Map[str, V]], key: K, member: str) -> Map[K, Map[str, V]]:
     rest = index[key].delete(member)
     return index.set(key, rest) if rest else index.delete(key)
 
 
-def _index_of(task: Task) -> str:
+def _choose_index(task: Task) -> str:
     if task.node_id is None:
         return "unplaced_task_ids"
     return "ended_task_ids_by_node" if task.ended else "task_ids_by_node"
 
 
-def _unindexed(kind: type[Struct]) -> Table:
+def _require_unindexed(kind: type[Struct]) -> Table:
     table = TABLE_OF[kind]
     if table.indexed:
         raise TypeError(
@@ -90,13 +90,13 @@ class Draft:
         self.before = state
         self._command_id = command_id
         self._minted = 0
-        self._timestamp = iso_utc(time_s)
+        self._timestamp = format_utc(time_s)
 
-    def again(self) -> Draft:
+    def start_over(self) -> Draft:
         """A new draft from where this one began."""
         return Draft(self.before, index=self.index, time_s=self.time_s, command_id=self._command_id)
 
-    def may_tell_of(self, namespace: str) -> bool:
+    def may_reveal(self, namespace: str) -> bool:
         """Whether the client may hear of rows in `namespace`."""
         return self.reach is None or namespace in self.reach
 
@@ -113,15 +113,15 @@ class Draft:
                 type=event_type,
                 resources=resources,
                 data={**data, "timestamp": self._timestamp},
-                namespace=self._namespace_of(resources),
+                namespace=self._find_namespace(resources),
             )
         )
 
-    def _namespace_of(self, resources: list[str]) -> str | None:
+    def _find_namespace(self, resources: list[str]) -> str | None:
         """Of what is deleted, as it was before."""
         for resource in resources:
             for state in (self.state, self.before):
-                namespace = namespace_of_resource(state, resource)
+                namespace = find_resource_namespace(state, resource)
                 if namespace is not None:
                     return namespace
         return None
@@ -140,12 +140,12 @@ class Draft:
 
     def put(self, row: Struct) -> None:
         """Writes `row` to the table of its type. Raises TypeError if the table has a method of its own here."""
-        table = _unindexed(type(row))
+        table = _require_unindexed(type(row))
         self._put(table.name, getattr(row, table.key), row)
 
     def delete(self, kind: type[Struct], key: Any) -> None:
         """Deletes a row of type `kind`. Raises KeyError if it does not exist, and TypeError as `put` does."""
-        self._delete(_unindexed(kind).name, key)
+        self._delete(_require_unindexed(kind).name, key)
 
     def put_cluster(self, cluster: Cluster) -> None:
         self.written["cluster", ""] = None
@@ -169,33 +169,33 @@ class Draft:
         old = state.tasks.get(task.id)
         changes: dict[str, Any] = {}
         if old is None:
-            changes["task_ids_by_app"] = _with_member(state.task_ids_by_app, task.app, task.id)
+            changes["task_ids_by_app"] = _add_member(state.task_ids_by_app, task.app, task.id)
         if old is None or old.node_id != task.node_id or old.ended is not task.ended:
             if old is not None:
-                changes |= self._unplaced(old)
-            index = _index_of(task)
+                changes |= self._unindex_place(old)
+            index = _choose_index(task)
             known = changes.get(index, getattr(state, index))
             if task.node_id is None:
                 changes[index] = known.set(task.id, None)
             else:
-                changes[index] = _with_member(known, task.node_id, task.id)
+                changes[index] = _add_member(known, task.node_id, task.id)
         self._put("tasks", task.id, task, **changes)
 
-    def _unplaced(self, task: Task) -> dict[str, Any]:
+    def _unindex_place(self, task: Task) -> dict[str, Any]:
         """The index in which it is found by its place, without it."""
-        index = _index_of(task)
+        index = _choose_index(task)
         known = getattr(self.state, index)
         if task.node_id is None:
             return {index: known.delete(task.id)}
-        return {index: _without_member(known, task.node_id, task.id)}
+        return {index: _remove_member(known, task.node_id, task.id)}
 
     def delete_task(self, task: Task) -> None:
         self.touched_apps.add(task.app)
         self._delete(
             "tasks",
             task.id,
-            task_ids_by_app=_without_member(self.state.task_ids_by_app, task.app, task.id),
-            **self._unplaced(task),
+            task_ids_by_app=_remove_member(self.state.task_ids_by_app, task.app, task.id),
+            **self._unindex_place(task),
         )
         if task.id in self.state.moves:
             self._delete("moves", task.id)
@@ -216,14 +216,14 @@ class Draft:
         before, after = () if old is None else old.service_names, app.service_names
         if before != after:
             for service in before:
-                by_service = _without_member(by_service, service, app.name)
+                by_service = _remove_member(by_service, service, app.name)
             for service in after:
-                by_service = _with_member(by_service, service, app.name)
-        published = self._published(app.name, None if old is None else old.spec, app.spec)
-        routed = self._routed(app.name, frozenset() if old is None else old.spec.domains, app.spec.domains)
+                by_service = _add_member(by_service, service, app.name)
+        published = self._index_ports(app.name, None if old is None else old.spec, app.spec)
+        routed = self._index_domains(app.name, frozenset() if old is None else old.spec.domains, app.spec.domains)
         self._put("apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed)
 
-    def _published(self, app: str, before: AppSpec | None, after: AppSpec | None) -> dict[str, Any]:
+    def _index_ports(self, app: str, before: AppSpec | None, after: AppSpec | None) -> dict[str, Any]:
         """The indexes of published ports, in which `app` has those of `after` instead of `before`."""
         if ([] if before is None else before.ports) == ([] if after is None else after.ports):
             return {}
@@ -234,7 +234,7 @@ class Draft:
         for key, addresses in old.items():
             for address in () if new.get(key) == addresses else addresses:
                 if address:
-                    at_address = _without_member(at_address, key, address)
+                    at_address = _remove_member(at_address, key, address)
                 else:
                     del everywhere[key]
         for key, addresses in new.items():
@@ -245,15 +245,15 @@ class Draft:
                     everywhere[key] = app
         return {"app_by_host_port": everywhere.finish(), "apps_by_host_address": at_address}
 
-    def _routed(self, app: str, before: frozenset[str], after: frozenset[str] = frozenset()) -> dict[str, Any]:
+    def _index_domains(self, app: str, before: frozenset[str], after: frozenset[str] = frozenset()) -> dict[str, Any]:
         """The index of domains, in which `app` has those of `after` instead of `before`."""
         if before == after:
             return {}
         by_domain = self.state.apps_by_domain
         for domain in before - after:
-            by_domain = _without_member(by_domain, domain, app)
+            by_domain = _remove_member(by_domain, domain, app)
         for domain in after - before:
-            by_domain = _with_member(by_domain, domain, app)
+            by_domain = _add_member(by_domain, domain, app)
         return {"apps_by_domain": by_domain}
 
     def put_spec(self, spec: AppSpec) -> int:
@@ -284,16 +284,16 @@ class Draft:
             changing = changing.delete(app.name)
         by_service = self.state.apps_by_service
         for service in app.service_names:
-            by_service = _without_member(by_service, service, app.name)
-        published = self._published(app.name, app.spec, None)
-        routed = self._routed(app.name, app.spec.domains)
+            by_service = _remove_member(by_service, service, app.name)
+        published = self._index_ports(app.name, app.spec, None)
+        routed = self._index_domains(app.name, app.spec.domains)
         self._delete("apps", app.name, apps_by_service=by_service, changing_apps=changing, **published, **routed)
         for name, revision in [key for key in self.state.specs if key[0] == app.name]:
             self._forget_unused_spec(name, revision)
 
     def _forget_unused_spec(self, app: str, revision: int) -> None:
         current = self.state.apps.get(app)
-        if current is not None and self._spec_is_kept(current, revision):
+        if current is not None and self._is_spec_kept(current, revision):
             return
         job = self.state.jobs.get(app)
         if (job is not None and job.revision == revision) or self._runs_by(app, revision):
@@ -301,12 +301,12 @@ class Draft:
         if all(self.state.tasks[i].revision != revision for i in self.state.task_ids_by_app.get(app, Map())):
             self._delete("specs", (app, revision))
 
-    def _spec_is_kept(self, app: App, revision: int) -> bool:
+    def _is_spec_kept(self, app: App, revision: int) -> bool:
         if revision == app.revision or any(entry.revision == revision for entry in app.history):
             return True
         if app.standby is not None and app.standby.revision == revision:
             return True
-        deployment = self.state.deployment_of(app)
+        deployment = self.state.find_deployment(app)
         return deployment is not None and revision in (deployment.old_revision, *deployment.new_revisions)
 
     def _runs_by(self, owner: str, revision: int) -> bool:
@@ -325,12 +325,12 @@ class Draft:
         self.touched_apps.add(run.owner)
         by_owner = self.state.run_ids_by_owner
         if run.id not in self.state.runs:
-            by_owner = _with_member(by_owner, run.owner, run.id)
+            by_owner = _add_member(by_owner, run.owner, run.id)
         self._put("runs", run.id, run, run_ids_by_owner=by_owner)
 
     def delete_run(self, run: Run) -> None:
         self.touched_apps.add(run.owner)
-        by_owner = _without_member(self.state.run_ids_by_owner, run.owner, run.id)
+        by_owner = _remove_member(self.state.run_ids_by_owner, run.owner, run.id)
         self._delete("runs", run.id, run_ids_by_owner=by_owner)
         self.forget_unused_specs(run.owner, [run.revision])
 
@@ -345,7 +345,7 @@ class Draft:
                 self._delete("deployments", old.id)
 
     def put_service(self, service: Service) -> None:
-        by_port, by_address = self._unindexed_service(service.name)
+        by_port, by_address = self._unindex_service(service.name)
         for key in service.host_ports:
             by_port = by_port.set(key, service.name)
         if service.virtual_ip:
@@ -354,11 +354,11 @@ class Draft:
         self._put("services", service.name, service, **indexes)
 
     def delete_service(self, service: Service) -> None:
-        by_port, by_address = self._unindexed_service(service.name)
+        by_port, by_address = self._unindex_service(service.name)
         indexes = {"service_by_host_port": by_port, "service_by_address": by_address}
         self._delete("services", service.name, **indexes)
 
-    def _unindexed_service(self, name: str) -> tuple[Map[tuple[int, str], str], Map[str, str]]:
+    def _unindex_service(self, name: str) -> tuple[Map[tuple[int, str], str], Map[str, str]]:
         by_port, by_address = self.state.service_by_host_port, self.state.service_by_address
         old = self.state.services.get(name)
         if old is None:
@@ -372,13 +372,13 @@ class Draft:
             "tenants",
             tenant.id,
             tenant,
-            tenant_by_namespace=self._tenants_without(tenant.id).update(dict.fromkeys(tenant.namespaces, tenant.id)),
+            tenant_by_namespace=self._unindex_tenant(tenant.id).update(dict.fromkeys(tenant.namespaces, tenant.id)),
         )
 
     def delete_tenant(self, tenant: Tenant) -> None:
-        self._delete("tenants", tenant.id, tenant_by_namespace=self._tenants_without(tenant.id))
+        self._delete("tenants", tenant.id, tenant_by_namespace=self._unindex_tenant(tenant.id))
 
-    def _tenants_without(self, tenant_id: str) -> Map[str, str]:
+    def _unindex_tenant(self, tenant_id: str) -> Map[str, str]:
         by_namespace = self.state.tenant_by_namespace
         old = self.state.tenants.get(tenant_id)
         for namespace in () if old is None else old.namespaces:
@@ -387,8 +387,8 @@ class Draft:
 
     def count_use(self) -> Steps[None]:
         """Updates the index of what quotas count, once for all that the draft has written."""
-        rows = frozenset(counted(self.before, self.state, self.written))
-        changed = yield from changed_uses(self.before, self.state, rows)
+        rows = frozenset(list_counted_rows(self.before, self.state, self.written))
+        changed = yield from compute_changed_uses(self.before, self.state, rows)
         if changed:
             self.recounted = frozenset(changed)
             use = self.before.use_by_namespace.update(changed)

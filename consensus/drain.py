@@ -8,7 +8,7 @@ from consensus.model.app import App
 from consensus.model.node import Node
 from consensus.model.task import Task
 from consensus.state import State
-from consensus.writers import written_alone
+from consensus.writers import list_single_writer_volumes
 
 
 class Remaining(Struct, frozen=True):
@@ -28,21 +28,21 @@ class DrainProgress(Struct, frozen=True):
     remaining: list[Remaining]
 
 
-def drain_progress(state: State, node: Node) -> DrainProgress | None:
+def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
     """The progress of the node's drain; None if the node is not being drained."""
     if not node.draining:
         return None
     # Ended attempts are kept for their logs, and do not run.
-    unfinished = (task for task in state.tasks_on_node(node.id) if not task.ended)
+    unfinished = (task for task in state.list_node_tasks(node.id) if not task.ended)
     tasks = sorted(unfinished, key=lambda task: (task.app, task.slot, task.id))
-    remaining = [_remaining(state, task) for task in tasks]
+    remaining = [_explain_remaining(state, task) for task in tasks]
     return DrainProgress(max(node.drained_tasks, len(remaining)), remaining)
 
 
-def available_of(state: State, app: App) -> int:
+def count_available(state: State, app: App) -> int:
     """How many of the app's wanted replicas serve."""
-    serving = (task for task in state.tasks_of_app(app.name) if task.wanted and state.serves(task))
-    return len({task.slot for task in serving if not state.on_standby(task)})
+    serving = (task for task in state.list_app_tasks(app.name) if task.wanted and state.serves(task))
+    return len({task.slot for task in serving if not state.is_on_standby(task)})
 
 
 def is_held(state: State, app: App, task: Task, available: int) -> bool:
@@ -58,17 +58,19 @@ def is_held(state: State, app: App, task: Task, available: int) -> bool:
     if app.spec.min_available is None:
         return False
     # A task with a volume that is bound to the node has no successor elsewhere, and stays for that reason.
-    once = app.spec.keep_lost or any(not volume.is_bound for volume in written_alone(state, app, state.spec_of(task)))
+    once = app.spec.keep_lost or any(
+        not volume.is_bound for volume in list_single_writer_volumes(state, app, state.resolve_spec(task))
+    )
     return once and state.serves(task) and available <= app.spec.least_available
 
 
-def _remaining(state: State, task: Task) -> Remaining:
+def _explain_remaining(state: State, task: Task) -> Remaining:
     if not task.wanted:
         return Remaining(task.id, task.app, "stops")
     successors = [
         other
-        for other in state.tasks_of_app(task.app)
-        if other.wanted and other.slot == task.slot and other.id != task.id and not state.outdated(other)
+        for other in state.list_app_tasks(task.app)
+        if other.wanted and other.slot == task.slot and other.id != task.id and not state.is_outdated(other)
     ]
     for successor in successors:
         if successor.node_id is None and successor.placement_message:
@@ -77,7 +79,7 @@ def _remaining(state: State, task: Task) -> Remaining:
             )
         return Remaining(task.id, task.app, f"its successor {successor.id} is not healthy yet")
     app = state.apps.get(task.app)
-    if app is not None and is_held(state, app, task, available_of(state, app)):
+    if app is not None and is_held(state, app, task, count_available(state, app)):
         reason = (
             "it must not run twice and so would stop first,"
             f" but min_available ({app.spec.min_available}) lets none be missing;"

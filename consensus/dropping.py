@@ -13,8 +13,8 @@ from consensus.apply import app, job, task
 from consensus.commands import DeleteApp, DeleteJob
 from consensus.draft import Draft
 from consensus.entry import CommandId
-from consensus.fingerprint import rows_of
-from consensus.indexes import with_indexes
+from consensus.fingerprint import sum_rows
+from consensus.indexes import rebuild_indexes
 from consensus.model.namespace import DEFAULT, qualified
 from consensus.snapshot import KEYED_TABLES, Image
 from consensus.tables import TABLES
@@ -41,7 +41,7 @@ def find_key(image: Image, table: str, name: str) -> str | None:
     return next((key for key in (name, qualified(DEFAULT, name)) if key in rows), None)
 
 
-def without_row(image: Image, table: str, key: str) -> Image:
+def remove_row(image: Image, table: str, key: str) -> Image:
     """Return `image` without the row. An app or a job is deleted as by its command, with its containers.
 
     Raises:
@@ -61,5 +61,5 @@ def without_row(image: Image, table: str, key: str) -> Image:
         _WITH_DEPENDENTS[table](draft, key)
     else:
         draft.delete(TABLES[table].row, key)
-    state = with_indexes(draft.state)
-    return replace(image, state=state, fingerprint=replace(image.fingerprint, rows=rows_of(state, KEYED_TABLES)))
+    state = rebuild_indexes(draft.state)
+    return replace(image, state=state, fingerprint=replace(image.fingerprint, rows=sum_rows(state, KEYED_TABLES)))

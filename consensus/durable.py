@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import BinaryIO
 
 
-def private_file(path: Path) -> AbstractContextManager[BinaryIO]:
+def open_private_file(path: Path) -> AbstractContextManager[BinaryIO]:
     """Open a new file of mode 0600 that durably replaces `path` at the end of the block. Raises OSError."""
-    return replacing(path, 0o600)
+    return open_replacement(path, 0o600)
 
 
 @contextmanager
-def replacing(path: Path, mode: int) -> Iterator[BinaryIO]:
+def open_replacement(path: Path, mode: int) -> Iterator[BinaryIO]:
     """Open a new file that durably replaces `path` at the end of the block, unless the block raises.
 
     The file's `name` is its temporary path, for a check before the block ends.
@@ -84,8 +84,8 @@ def _lock(descriptor: int, path: Path) -> bool:
 
 
 def write(path: Path, data: bytes) -> None:
-    """Replace `path` by a file with `data`, as `private_file` does. Raises OSError."""
-    with private_file(path) as file:
+    """Replace `path` by a file with `data`, as `open_private_file` does. Raises OSError."""
+    with open_private_file(path) as file:
         file.write(data)
 
 

@@ -118,5 +118,5 @@ def decode_entry(data: bytes | memoryview) -> Entry:
     """Decode a whole entry. Raises msgspec.DecodeError if this version does not know it."""
     level = _level_decoder.decode(data).level
     if level > features.LEVEL:
-        raise NewerEntry(features.not_known(level, "the entry"))
+        raise NewerEntry(features.describe_unknown_level(level, "the entry"))
     return _entry_decoder.decode(data)

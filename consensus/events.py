@@ -30,7 +30,7 @@ class History(Struct, frozen=True):
     forgotten: EventPosition | None = None
 
     @classmethod
-    def of(cls, events: Sequence[Event], forgotten: tuple[int, int] | None) -> History:
+    def from_events(cls, events: Sequence[Event], forgotten: tuple[int, int] | None) -> History:
         return cls(tuple(events), None if forgotten is None else EventPosition(*forgotten))
 
 
@@ -71,7 +71,7 @@ class EventLog:
         """The position after which all events are remembered."""
         return self._forgotten or EventPosition(0, 0)
 
-    def after(self, position: EventPosition, *, most: int = 500) -> list[Event] | Gap:
+    def read_after(self, position: EventPosition, *, most: int = 500) -> list[Event] | Gap:
         """Up to `most` events after `position`, or a Gap if some of these are forgotten."""
         if self._forgotten is not None and position < self._forgotten:
             return Gap(position, self._forgotten)

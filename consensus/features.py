@@ -122,7 +122,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
-from consensus.tables import TABLES, table_of
+from consensus.tables import TABLES, find_command_table
 
 LEVEL = 4
 """The latest release supports level 3. Changes before the next release belong to level 4."""
@@ -342,32 +342,32 @@ VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
 _Newer = frozenset[type[Struct] | tuple[type[Struct], str]]
 
 
-def level_of(command: Struct, origin: Origin | None = None) -> int:
+def compute_level(command: Struct, origin: Origin | None = None) -> int:
     """The level that a cluster needs to apply `command`. Founding a cluster needs none, because it sets the level."""
     if isinstance(command, FoundCluster):
         return 1
-    newer = _as_one_object(frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE)))
-    return max(level for value in (command, origin) for level in _levels(value, newer))
+    newer = _intern(frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE)))
+    return max(level for value in (command, origin) for level in _list_levels(value, newer))
 
 
 @cache
-def _as_one_object(newer: _Newer) -> _Newer:
+def _intern(newer: _Newer) -> _Newer:
     """The same object for equal sets. Otherwise the cache below would compare their items for each struct."""
     return newer
 
 
-def since(kind: type[Struct]) -> int:
+def get_first_level(kind: type[Struct]) -> int:
     """The level in which a command, or a struct inside a command, was added."""
     if issubclass(kind, CreateRow | UpdateRow | DeleteRow):
-        return table_of(kind).level
+        return find_command_table(kind).level
     return COMMANDS_SINCE.get(kind) or ROWS_SINCE.get(kind, 1)
 
 
-def _levels(value: Any, newer: _Newer) -> Iterator[int]:
+def _list_levels(value: Any, newer: _Newer) -> Iterator[int]:
     match value:
         case Struct():
-            yield since(type(value))
-            for name, default, is_reference in _fields_to_look_at(type(value), newer):
+            yield get_first_level(type(value))
+            for name, default, is_reference in _list_relevant_fields(type(value), newer):
                 inner = getattr(value, name)
                 if inner != default:
                     yield FIELDS_SINCE.get((type(value), name), 1)
@@ -378,17 +378,17 @@ def _levels(value: Any, newer: _Newer) -> Iterator[int]:
                         yield VALUES_SINCE[type(value), name].get(inner, 1)
                     if is_reference and "/" in inner:
                         yield NAMES_PER_NAMESPACE
-                    yield from _levels(inner, newer)
+                    yield from _list_levels(inner, newer)
         case list() | tuple():
             for item in value:
-                yield from _levels(item, newer)
+                yield from _list_levels(item, newer)
         case dict():
             for item in value.values():
-                yield from _levels(item, newer)
+                yield from _list_levels(item, newer)
 
 
 @cache
-def _fields_to_look_at(kind: type[Struct], newer: _Newer) -> list[tuple[str, Any, bool]]:
+def _list_relevant_fields(kind: type[Struct], newer: _Newer) -> list[tuple[str, Any, bool]]:
     """The fields of `kind`, with their defaults, that are new, are references to rows, or whose values can contain new
     structs, fields or references. The last item says whether the field is a reference.
 
@@ -397,7 +397,7 @@ def _fields_to_look_at(kind: type[Struct], newer: _Newer) -> list[tuple[str, Any
     kinds = frozenset(item if isinstance(item, type) else item[0] for item in newer)
     return [
         (field.name, field.default, field.is_reference)
-        for field in _fields(kind)
+        for field in _list_fields(kind)
         if (kind, field.name) in newer or field.is_reference or _may_contain(field.structs, kinds)
     ]
 
@@ -412,7 +412,7 @@ def _may_contain(structs: Iterable[type[Struct]], kinds: frozenset[type[Struct]]
         kind = waiting.pop()
         if kind in kinds:
             return True
-        for field in _fields(kind):
+        for field in _list_fields(kind):
             if field.is_reference:
                 return True
             waiting += field.structs - known
@@ -436,14 +436,14 @@ class _Field(Struct, frozen=True):
 
 
 @cache
-def _fields(kind: type[Struct]) -> list[_Field]:
+def _list_fields(kind: type[Struct]) -> list[_Field]:
     """msgspec.inspect would examine the fields of inner structs, too, which takes 14 ms for the spec of an app."""
     return [
         _Field(
             name=field.name,
             default=field.default if field.default_factory is NODEFAULT else field.default_factory(),
             is_reference=_is_reference(field.type),
-            structs=frozenset(_structs_in(field.type)),
+            structs=frozenset(_find_structs(field.type)),
         )
         for field in fields(kind)
     ]
@@ -455,13 +455,13 @@ def _is_reference(annotation: Any) -> bool:
     )
 
 
-def _structs_in(annotation: Any) -> Iterator[type[Struct]]:
+def _find_structs(annotation: Any) -> Iterator[type[Struct]]:
     if isinstance(annotation, type) and issubclass(annotation, Struct):
         yield annotation
     for part in get_args(annotation):
-        yield from _structs_in(part)
+        yield from _find_structs(part)
 
 
-def not_known(level: int, what: str) -> str:
+def describe_unknown_level(level: int, what: str) -> str:
     """The message for `what`, if it needs a higher level than this version supports."""
     return f"{what} needs feature level {level}, and this version knows {LEVEL}: upgrade this node"

@@ -29,7 +29,7 @@ class Fingerprint(Struct, frozen=True):
     rows: int = 0
     chain: bytes = b""
 
-    def after(self, index: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> Fingerprint:
+    def advance(self, index: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> Fingerprint:
         """The fingerprint after the entry `data` was applied with `outcome`, which is None for a part but the last."""
         link = (self.chain, index, outcome, rows.to_bytes(HASH_BYTES, "little"))
         chain = hashlib.blake2b(_encoder.encode(link), digest_size=HASH_BYTES)
@@ -42,7 +42,7 @@ def encode_row(table: str, key: Any, row: Struct) -> bytes:
     return _encoder.encode((*key, row)) if table == "specs" else _encoder.encode(row)
 
 
-def row_hash(table: str, encoded: bytes | memoryview) -> int:
+def hash_row(table: str, encoded: bytes | memoryview) -> int:
     return int.from_bytes(hashlib.blake2b(encoded, digest_size=HASH_BYTES, person=table.encode()).digest(), "little")
 
 
@@ -51,29 +51,29 @@ def add(rows: int, row: int) -> int:
     return (rows + row) % _MODULUS
 
 
-def rows_after(rows: int, before: State, after: State, written: Iterable[tuple[str, Any]]) -> int:
+def update_row_sum(rows: int, before: State, after: State, written: Iterable[tuple[str, Any]]) -> int:
     """The sum of the state `after`. `rows` is that of `before`, and only the rows `written` can differ."""
     for table, key in written:
-        old, new = row_of(before, table, key), row_of(after, table, key)
+        old, new = find_row(before, table, key), find_row(after, table, key)
         if old is new:
             continue
         if old is not None:
-            rows -= row_hash(table, encode_row(table, key, old))
+            rows -= hash_row(table, encode_row(table, key, old))
         if new is not None:
-            rows += row_hash(table, encode_row(table, key, new))
+            rows += hash_row(table, encode_row(table, key, new))
     return rows % _MODULUS
 
 
-def rows_of(state: State, tables: Iterable[str]) -> int:
+def sum_rows(state: State, tables: Iterable[str]) -> int:
     """The sum over all rows of `tables`. This is slow, and only for a state that was not made by entries."""
     cluster = [] if state.cluster is None else [encode_row("cluster", "", state.cluster)]
-    total = sum(row_hash("cluster", row) for row in cluster)
+    total = sum(hash_row("cluster", row) for row in cluster)
     for table in tables:
-        total += sum(row_hash(table, encode_row(table, key, row)) for key, row in getattr(state, table).items())
+        total += sum(hash_row(table, encode_row(table, key, row)) for key, row in getattr(state, table).items())
     return total % _MODULUS
 
 
-def row_of(state: State, table: str, key: Any) -> Struct | None:
+def find_row(state: State, table: str, key: Any) -> Struct | None:
     """The row with this key, or None."""
     row: Struct | None = state.cluster if table == "cluster" else getattr(state, table).get(key)
     return row

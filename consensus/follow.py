@@ -9,7 +9,7 @@ from consensus.machine import Machine
 from consensus.model.event import Event, EventId, EventPosition
 
 
-def event_id(machine: Machine, position: EventPosition) -> str:
+def format_event_id(machine: Machine, position: EventPosition) -> str:
     cluster = machine.state.cluster
     return str(EventId("" if cluster is None else cluster.epoch, position))
 
@@ -39,7 +39,7 @@ async def follow(machine: Machine, position: EventPosition) -> AsyncIterator[Eve
     """
     while True:
         index = machine.watch.index
-        news = machine.events.after(position)
+        news = machine.events.read_after(position)
         if isinstance(news, Gap):
             yield news
             position = news.until
@@ -48,4 +48,4 @@ async def follow(machine: Machine, position: EventPosition) -> AsyncIterator[Eve
             yield event
             position = event.position
         if not news:
-            await machine.watch.changed(index)
+            await machine.watch.wait_past(index)

@@ -36,7 +36,7 @@ class Objection(Struct, frozen=True):
     blocks: bool
 
 
-def policies_for(state: State, namespace: str) -> list[SecurityPolicy]:
+def list_policies(state: State, namespace: str) -> list[SecurityPolicy]:
     """The policies that hold in `namespace`, by id. `default` holds only where no other one does."""
     own = [
         policy
@@ -49,14 +49,14 @@ def policies_for(state: State, namespace: str) -> list[SecurityPolicy]:
     return [default] if not default.namespaces or namespace in default.namespaces else []
 
 
-def images_of(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
+def list_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
     """The images of all containers of `spec`, its hooks and variants, with their digests where these are known."""
     images = [spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers)]
     own = spec.update_strategy if isinstance(spec, AppSpec) else None
     return list(dict.fromkeys([*images, *named_images(strategy or own)]))
 
 
-def counted(policy: SecurityPolicy, findings: Iterable[Finding], now_s: float) -> list[Finding]:
+def filter_findings(policy: SecurityPolicy, findings: Iterable[Finding], now_s: float) -> list[Finding]:
     """The findings that the policy does not ignore."""
     accepted = {exception.id.upper() for exception in policy.exceptions if exception.holds(now_s)}
     return [
@@ -66,7 +66,7 @@ def counted(policy: SecurityPolicy, findings: Iterable[Finding], now_s: float) -
     ]
 
 
-def objections(policy: SecurityPolicy, registry: str, scan: ImageScan | None, now_s: float) -> Iterator[Objection]:
+def find_objections(policy: SecurityPolicy, registry: str, scan: ImageScan | None, now_s: float) -> Iterator[Objection]:
     """What the policy has against an image of `registry`. `scan`: its latest result."""
     allowed = [host.lower() for host in policy.allowed_registries]
     if allowed and registry not in allowed:
@@ -76,15 +76,15 @@ def objections(policy: SecurityPolicy, registry: str, scan: ImageScan | None, no
         if policy.unscanned == "block":
             yield Objection(policy.id, "it was not scanned", policy.enforce)
         return
-    found = counted(policy, scan.findings, now_s)
+    found = filter_findings(policy, scan.findings, now_s)
     blocked_from = policy.blocked_from
     blocking = [] if blocked_from is None else [one for one in found if one.severity >= blocked_from]
     excess = blocking or [one for one in found if one.severity > policy.worst_allowed]
     if excess:
-        yield Objection(policy.id, listed(excess), policy.enforce and bool(blocking))
+        yield Objection(policy.id, describe_findings(excess), policy.enforce and bool(blocking))
 
 
-def listed(findings: Sequence[Finding]) -> str:
+def describe_findings(findings: Sequence[Finding]) -> str:
     """As in "it has 12 vulnerabilities, such as CVE-2023-4911 (High)"."""
     worst = sorted(findings, key=lambda one: (-one.severity, not one.fixable, one.id))[:_SHOWN]
     names = ", ".join(f"{one.id} ({one.severity.word})" for one in worst)
@@ -93,24 +93,24 @@ def listed(findings: Sequence[Finding]) -> str:
     return f"it has {len(findings)} vulnerabilities{', such as' if len(findings) > _SHOWN else ':'} {names}"
 
 
-def judged(
+def judge_images(
     state: State, images: Iterable[str], namespace: str, now_s: float, *, scans: Mapping[str, ImageScan] = {}
 ) -> Iterator[tuple[str, Objection]]:
     """The images to which the policies of `namespace` object, with the objections.
 
     `scans`: results that `state` may not have yet, by `scan_key`.
     """
-    policies = policies_for(state, namespace)
+    policies = list_policies(state, namespace)
     for image in images:
         scan = scans.get(scan_key(image)) or state.image_scans.get(scan_key(image))
         # What was pushed to the cluster has a digest, too, but comes from no registry outside.
-        registry = LOCAL if state.held_image(image, namespace) is not None else registry_of(image)
+        registry = LOCAL if state.find_held_image(image, namespace) is not None else registry_of(image)
         for policy in policies:
-            for objection in objections(policy, registry, scan, now_s):
+            for objection in find_objections(policy, registry, scan, now_s):
                 yield image, objection
 
 
-def worded(image: str, objection: Objection) -> str:
+def describe_objection(image: str, objection: Objection) -> str:
     """The objection as a message."""
     name, at, _ = image.partition("@")
     verb = "refuses" if objection.blocks else "warns of"
@@ -124,39 +124,39 @@ class Brought(Struct, frozen=True):
     images: list[str]
 
 
-def brought(state: State, command: AnyCommand) -> Iterator[Brought]:
+def list_brought_images(state: State, command: AnyCommand) -> Iterator[Brought]:
     """The images on which the policies decide when `command` is applied."""
     match command:
         case Batch():
             for part in command.commands:
-                yield from brought(state, part)
+                yield from list_brought_images(state, part)
         case DeployApp(spec=spec) | CreateJob(spec=spec):
-            yield Brought(spec.namespace, images_of(spec))
+            yield Brought(spec.namespace, list_images(spec))
         case UpdateJob(spec=spec):
-            yield Brought(spec.namespace, new_images(state, spec.name, images_of(spec)))
+            yield Brought(spec.namespace, find_new_images(state, spec.name, list_images(spec)))
         case CreateDeployment(app=name, change=change, strategy=strategy):
-            yield from _of_change(state, name, change, strategy)
+            yield from _list_changed_images(state, name, change, strategy)
         case ExecuteDeployment(deployment_id=deployment_id) if deployment_id in state.deployments:
             deployment = state.deployments[deployment_id]
-            yield from _of_change(state, deployment.app, deployment.change, deployment.strategy)
+            yield from _list_changed_images(state, deployment.app, deployment.change, deployment.strategy)
 
 
-def _of_change(state: State, name: str, change: Change, strategy: Strategy | None) -> Iterator[Brought]:
+def _list_changed_images(state: State, name: str, change: Change, strategy: Strategy | None) -> Iterator[Brought]:
     app = state.apps.get(name)
     if app is None:
         return
     if change.spec is not None:
-        images = images_of(change.spec, strategy)
+        images = list_images(change.spec, strategy)
     else:
         own = [] if change.image is None else [pinned(change.image, change.image_digest)]
         images = [*own, *named_images(strategy)]
-    yield Brought(app.spec.namespace, new_images(state, name, images))
+    yield Brought(app.spec.namespace, find_new_images(state, name, images))
 
 
-def new_images(state: State, name: str, images: Iterable[str]) -> list[str]:
+def find_new_images(state: State, name: str, images: Iterable[str]) -> list[str]:
     """Those of `images` that neither the job `name` nor a kept revision of the app `name` has."""
     app, job = state.apps.get(name), state.jobs.get(name)
     specs: list[WorkloadSpec | None] = [] if job is None else [job.spec]
     specs += [] if app is None else [state.specs.get((app.name, entry.revision)) for entry in app.history]
-    known = {scan_key(image) for spec in specs if spec is not None for image in images_of(spec)}
+    known = {scan_key(image) for spec in specs if spec is not None for image in list_images(spec)}
     return [image for image in images if scan_key(image) not in known]

@@ -9,7 +9,7 @@ from consensus.state import State
 from consensus.tenancy import use_by_namespace
 
 
-def with_indexes(state: State) -> State:
+def rebuild_indexes(state: State) -> State:
     """`state` with indexes that are rebuilt from its tables."""
     by_app: dict[str, dict[str, None]] = {}
     by_node: dict[str, dict[str, None]] = {}

@@ -22,7 +22,7 @@ _TENANT = "its tenant's isolation"
 
 def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
     """Whether networks, the tenant or a network policy restrict the replicas of `app` that have `spec`."""
-    isolation = state.isolation_of(spec)
+    isolation = state.find_isolation(spec)
     return isolation is not None and (isolation.restricts or _is_selected(state, app, spec))
 
 
@@ -64,7 +64,7 @@ def find_unguarded(state: State) -> dict[str, float]:
     for (owner, _), spec in state.specs.items() if bare else ():
         row = state.apps.get(owner) or state.jobs.get(owner)
         if row is not None and name_guard(state, owner, spec) not in ("", _TENANT):
-            nodes = {task.node_id for task in state.tasks_of_app(owner) if task.node_id is not None}
+            nodes = {task.node_id for task in state.list_app_tasks(owner) if task.node_id is not None}
             if not nodes or nodes & bare:
                 found[owner] = row.created_at_s
     return dict(sorted(found.items()))

@@ -21,10 +21,10 @@ from consensus.draft import Draft
 from consensus.entry import CommandId, Entry, Part, decode, decode_entry
 from consensus.events import EventLog
 from consensus.failed_entry import FailedEntry, describe_failure
-from consensus.fingerprint import Fingerprint, rows_after
-from consensus.outcomes import AnyOutcome, Done, beyond, conflict
-from consensus.state import State, freed_in_pieces
-from consensus.steps import Steps, finished
+from consensus.fingerprint import Fingerprint, update_row_sum
+from consensus.outcomes import AnyOutcome, Done, conflict, refuse_level
+from consensus.state import State, free_in_pieces
+from consensus.steps import Steps, run_steps
 from consensus.watch import Watch
 
 log = structlog.get_logger()
@@ -134,12 +134,12 @@ class Machine:
     def _touch(self, apps: Set[str]) -> None:
         _notify(self._on_touch, apps)
 
-    def _tell_written(self, rows: Written | None) -> None:
+    def _notify_written(self, rows: Written | None) -> None:
         _notify(self._on_write, rows)
 
     def apply(self, index: int, data: bytes) -> AnyOutcome:
         """Apply one log entry. Never raises: if that fails, the state stays as it was and `failed_entry` is set."""
-        return finished(self.apply_in_steps(index, data))
+        return run_steps(self.apply_in_steps(index, data))
 
     def apply_in_steps(self, index: int, data: bytes) -> Steps[AnyOutcome]:
         """As `apply`. The state changes in the last step; no other entry may be applied in between."""
@@ -165,7 +165,7 @@ class Machine:
             part, whole = item.id, self._assemble(item)
             if whole is None:
                 self.index = index
-                self._fingerprint(previous, data, None, self.fingerprint.rows)
+                self._update_fingerprint(previous, data, None, self.fingerprint.rows)
                 return Done()
             self._applying = whole
             item = decode_entry(whole)
@@ -179,12 +179,14 @@ class Machine:
         if part is not None:
             # Not earlier: a snapshot between two steps must have them, because this entry is applied after it.
             self._parts.pop(part, None)
-        self._fingerprint(previous, data, outcome, rows_after(self.fingerprint.rows, before, self.state, written))
+        self._update_fingerprint(
+            previous, data, outcome, update_row_sum(self.fingerprint.rows, before, self.state, written)
+        )
         _notify(self._on_answer, item.id, index, outcome)
         return outcome
 
-    def _fingerprint(self, previous: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> None:
-        self.fingerprint = self.fingerprint.after(self.index, data, outcome, rows)
+    def _update_fingerprint(self, previous: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> None:
+        self.fingerprint = self.fingerprint.advance(self.index, data, outcome, rows)
         # Elections and changes of the voters have entries too, so the hundredth entry may not be a command.
         if self.index // CHECKPOINT_ENTRIES > previous // CHECKPOINT_ENTRIES:
             self.checkpoints[self.index] = self.fingerprint.chain
@@ -205,7 +207,7 @@ class Machine:
 
     def _apply_once(self, index: int, entry: Entry) -> Steps[tuple[AnyOutcome, Written]]:
         """Return the entry's outcome and the rows that it wrote. Sets `index` when the rest takes no further steps."""
-        session = self._session(entry)
+        session = self._get_session(entry)
         number = entry.id.number
         if number in session.answers:
             return session.answers[number], {}
@@ -216,7 +218,7 @@ class Machine:
             del session.answers[answered]
         if entry.level > self.state.feature_level:
             # The proposer saw another level than that at this index. Every node refuses the command.
-            outcome: AnyOutcome = beyond(self.state.feature_level, entry.level)
+            outcome: AnyOutcome = refuse_level(self.state.feature_level, entry.level)
             session.answers[number] = outcome
             return outcome, {}
         draft = Draft(self.state, index=index, time_s=entry.time_s, command_id=entry.id)
@@ -229,10 +231,10 @@ class Machine:
             self._touch(draft.touched_apps)
         if entry.origin is not None and entry.origin.trace:
             _notify(self._on_trace, entry.origin.trace, draft.written)
-        self._tell_written(draft.written)
+        self._notify_written(draft.written)
         return outcome, draft.written
 
-    def _session(self, entry: Entry) -> _Session:
+    def _get_session(self, entry: Entry) -> _Session:
         session = self._sessions.get(entry.id.session)
         if session is None:
             horizon_s = entry.time_s - SESSION_TTL_S
@@ -290,7 +292,7 @@ class Machine:
         self.load(data)()
 
     def _put_in_place(self, image: snapshot.Image, events: EventLog, sessions: dict[str, _Session]) -> Iterator[None]:
-        freeing, owners = freed_in_pieces([self.state]), self.state.task_owners
+        freeing, owners = free_in_pieces([self.state]), self.state.task_owners
         self.state, self.index = image.state, image.index
         self.fingerprint, self.checkpoints = image.fingerprint, {}
         self.events, self._sessions, self._parts = events, sessions, {}
@@ -298,6 +300,6 @@ class Machine:
             self._parts.setdefault(part.id, []).append(part)
         # Also those that were deleted since: a listener would keep them for good.
         self._touch(owners | self.state.task_owners)
-        self._tell_written(None)
+        self._notify_written(None)
         self.watch.advance(image.index)
         return freeing

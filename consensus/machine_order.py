@@ -27,7 +27,7 @@ class UnreachableCluster(Exception):
     """New machines cannot reach any node. The text says why."""
 
 
-def machine_order(
+def make_machine_order(
     state: State,
     name: str,
     spec: MachineSpec,
@@ -40,7 +40,8 @@ def machine_order(
     created_by: str = "",
     pool: str = "",
 ) -> CreateCloudMachine:
-    """
+    """Make the command that creates a cloud machine, and its join token if it joins.
+
     Args:
         operation: a new UUID.
         key: the cluster's secret for fingerprints.
@@ -54,10 +55,10 @@ def machine_order(
     machine = CloudMachine(name=name, spec=spec, operation=operation, created_at_s=now_s, pool=pool)
     if not joins:
         return CreateCloudMachine(machine=machine)
-    nodes = reachable_nodes(state)
+    nodes = list_reachable_nodes(state)
     token = JoinToken(
         id=hashlib.sha256(f"machine {operation}".encode()).hexdigest()[:10],
-        secret_hash=hashlib.sha256(token_secret(key, operation).encode()).hexdigest(),
+        secret_hash=hashlib.sha256(derive_token_secret(key, operation).encode()).hexdigest(),
         created_by=created_by,
         created_at_s=now_s,
         description=f"machine {name}",
@@ -66,18 +67,18 @@ def machine_order(
     )
     joining = Joining(
         token_id=token.id,
-        servers=tuple(f"{scheme}://{_host(node)}:{node.facts.api_port}" for node in nodes),
-        members=tuple(f"{_host(node)}:{node.facts.peer_port}" for node in nodes),
+        servers=tuple(f"{scheme}://{_format_host(node)}:{node.facts.api_port}" for node in nodes),
+        members=tuple(f"{_format_host(node)}:{node.facts.peer_port}" for node in nodes),
         until_s=now_s + JOIN_WITHIN_S,
     )
     return CreateCloudMachine(machine=replace(machine, joining=joining), token=token)
 
 
-def token_secret(key: bytes, operation: str) -> str:
+def derive_token_secret(key: bytes, operation: str) -> str:
     return hmac.new(key, f"join token of {operation}".encode(), hashlib.sha256).hexdigest()[:40]
 
 
-def reachable_nodes(state: State) -> list[Node]:
+def list_reachable_nodes(state: State) -> list[Node]:
     """The nodes at which a new machine joins. Raises UnreachableCluster."""
     ready = sorted((node for node in state.nodes.values() if node.status is NodeStatus.READY), key=lambda node: node.id)
     nodes = [node for node in ready if not node.draining and not _is_loopback(node.facts.address)]
@@ -97,6 +98,6 @@ def _is_loopback(address: str) -> bool:
         return address == "localhost"
 
 
-def _host(node: Node) -> str:
+def _format_host(node: Node) -> str:
     address = node.facts.address
     return f"[{address}]" if ":" in address else address

@@ -31,22 +31,22 @@ class AmbiguousName(Exception):
         self.candidates = candidates
 
 
-def key_of(home: Home, namespace: str, name: str) -> str | None:
+def find_key(home: Home, namespace: str, name: str) -> str | None:
     """The key of the row called `name` in `namespace`; None where there is no such row."""
     return next((key for key in (name, qualified(namespace, name)) if home(key) == namespace), None)
 
 
-def new_key(home: Home, namespace: str, name: str) -> str:
+def make_key(home: Home, namespace: str, name: str) -> str:
     """The key for a new row. No row of `namespace` may be called `name` yet."""
     return name if namespace == DEFAULT and home(name) is None else qualified(namespace, name)
 
 
-def key_for(home: Home, namespace: str, name: str) -> str:
+def find_or_make_key(home: Home, namespace: str, name: str) -> str:
     """The key of the row called `name` in `namespace`, or the key that a new row of that name would get."""
-    return key_of(home, namespace, name) or new_key(home, namespace, name)
+    return find_key(home, namespace, name) or make_key(home, namespace, name)
 
 
-def key_referred(home: Home, namespace: str, reference: str, *, sees: Sees) -> str:
+def resolve_reference(home: Home, namespace: str, reference: str, *, sees: Sees) -> str:
     """The key that `reference`, in the spec of a row of `namespace`, means.
 
     A bare name means the row in the spec's own namespace. Where there is none, it means the row that had this name
@@ -54,29 +54,30 @@ def key_referred(home: Home, namespace: str, reference: str, *, sees: Sees) -> s
     """
     given, name = split(reference)
     if given is not None:
-        return key_for(home, given, name)
-    own = key_of(home, namespace, name)
+        return find_or_make_key(home, given, name)
+    own = find_key(home, namespace, name)
     if own is not None:
         return own
-    for key in (key_of(home, DEFAULT, name), name):
+    for key in (find_key(home, DEFAULT, name), name):
         owner = None if key is None else home(key)
         if key is not None and owner is not None and sees(owner):
             return key
-    return new_key(home, namespace, name)
+    return make_key(home, namespace, name)
 
 
-def reference_to(home: Home, namespace: str, key: str) -> str:
-    """The shortest reference to the row `key` in the spec of a row of `namespace`: the inverse of `key_referred`."""
+def make_reference(home: Home, namespace: str, key: str) -> str:
+    """The shortest reference to the row `key` in the spec of a row of `namespace`: the inverse of
+    `resolve_reference`."""
     owner, name = home(key), short(key)
     if owner is None:
         owner = split(key)[0] or DEFAULT
         return name if owner == namespace else key
-    if owner == namespace or key_referred(home, namespace, name, sees=lambda _: True) == key:
+    if owner == namespace or resolve_reference(home, namespace, name, sees=lambda _: True) == key:
         return name
     return qualified(owner, name)
 
 
-def key_typed(home: Home, keys: Iterable[str], reference: str, *, namespace: str | None, sees: Sees) -> str:
+def resolve_typed_name(home: Home, keys: Iterable[str], reference: str, *, namespace: str | None, sees: Sees) -> str:
     """The key of the row that a client means by `reference`, a name or ``namespace/name``.
 
     Args:
@@ -90,8 +91,8 @@ def key_typed(home: Home, keys: Iterable[str], reference: str, *, namespace: str
     given, name = split(reference)
     namespace = given or namespace
     if namespace is not None:
-        return key_for(home, namespace, name)
-    in_default = key_of(home, DEFAULT, name)
+        return find_or_make_key(home, namespace, name)
+    in_default = find_key(home, DEFAULT, name)
     if in_default is not None and sees(DEFAULT):
         return in_default
     found = sorted({key for key in keys if short(key) == name and (owner := home(key)) is not None and sees(owner)})
@@ -100,20 +101,22 @@ def key_typed(home: Home, keys: Iterable[str], reference: str, *, namespace: str
     return found[0] if found else in_default or name
 
 
-def selected(
+def parse_name_filter(
     home: Home, keys: Iterable[str], reference: str, *, namespace: str | None, sees: Sees
 ) -> tuple[str | None, str]:
-    """The namespace and the bare name that a client filters by with `reference`. The arguments are as in `key_typed`.
+    """The namespace and the bare name that a client filters by with `reference`.
+
+    The arguments are as in `resolve_typed_name`.
 
     The namespace is None where the client sees no row of that name: then rows of every namespace match, because
     containers and events outlive the app that they belong to.
 
     Raises:
-        AmbiguousName: as `key_typed`.
+        AmbiguousName: as `resolve_typed_name`.
     """
     given, name = split(reference)
     namespace = given or namespace
     if namespace is None:
-        owner = home(key_typed(home, keys, name, namespace=None, sees=sees))
+        owner = home(resolve_typed_name(home, keys, name, namespace=None, sees=sees))
         namespace = owner if owner is not None and sees(owner) else None
     return namespace, name

@@ -15,7 +15,7 @@ from consensus.model.namespace import Reach
 from consensus.names import Home
 from consensus.outcomes import Refusal, RefusalCode
 from consensus.state import State
-from consensus.tables import TABLES, namespace_of, namespace_of_row, table_of
+from consensus.tables import TABLES, find_command_table, find_namespace, find_row_namespace
 
 NAMED_TABLES = frozenset(table.name for table in TABLES.values() if table.key == "name" and table.namespaced)
 """Tables whose rows have names that are unique in their namespace. Rows of other tables have ids."""
@@ -23,16 +23,16 @@ WORKLOADS = ("apps", "jobs")
 """Their names are unique together, because a task says only the name of the app or job that it belongs to."""
 
 
-def homes(state: State, *tables: str) -> Home:
+def map_homes(state: State, *tables: str) -> Home:
     """The namespaces of the rows of `tables`, for `consensus.names`."""
 
     def home(key: str) -> str | None:
-        return next((found for table in tables if (found := namespace_of(state, table, key)) is not None), None)
+        return next((found for table in tables if (found := find_namespace(state, table, key)) is not None), None)
 
     return home
 
 
-def of_scope(state: State, scope: str) -> frozenset[str] | None:
+def resolve_scope(state: State, scope: str) -> frozenset[str] | None:
     """The namespaces that a permission's scope covers; None for the whole cluster. Unknown scopes match no
     namespace."""
     kind, _, name = scope.partition("/")
@@ -43,18 +43,18 @@ def of_scope(state: State, scope: str) -> frozenset[str] | None:
     return frozenset({name}) if kind == "namespace" else frozenset()
 
 
-def beyond_reach(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
+def check_reach(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
     """The refusal of a command that touches anything outside the user's `reach`, or None if it is allowed."""
     if reach is None:
         return None
-    for namespace in touched(state, command):
+    for namespace in list_touched(state, command):
         if namespace is None or namespace not in reach.namespaces:
             where = "everywhere" if namespace is None else f"in namespace/{namespace}"
             return Refusal(code=RefusalCode.DENIED, message=f"this needs permission {reach.permission} {where}")
     return None
 
 
-def touched(state: State, command: commands.AnyCommand) -> Iterator[str | None]:
+def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | None]:
     """The namespaces in which `command` creates, changes or ends something; None for the whole cluster.
 
     Missing rows are in no namespace. Applying the command reports them.
@@ -64,34 +64,34 @@ def touched(state: State, command: commands.AnyCommand) -> Iterator[str | None]:
             yield command.spec.namespace
         case commands.UpdateJob():
             yield command.spec.namespace
-            yield from _of(state, "jobs", command.spec.name)
+            yield from _list_key_namespaces(state, "jobs", command.spec.name)
         case commands.CreateDeployment():
-            yield from _of(state, "apps", command.app)
+            yield from _list_key_namespaces(state, "apps", command.app)
             if command.change.spec is not None:
                 yield command.change.spec.namespace
         case commands.CreateVolume():
             yield command.volume.namespace
-            yield from _of(state, "volumes", command.volume.cloned_from or "")
+            yield from _list_key_namespaces(state, "volumes", command.volume.cloned_from or "")
         case commands.CreateBackupSchedule():
-            yield from _of(state, "volumes", command.spec.volume)
+            yield from _list_key_namespaces(state, "volumes", command.spec.volume)
         case commands.UpdateBackupSchedule():
-            yield from _of(state, "volumes", command.spec.volume)
-            yield from _of(state, "backup_schedules", command.spec.name)
+            yield from _list_key_namespaces(state, "volumes", command.spec.volume)
+            yield from _list_key_namespaces(state, "backup_schedules", command.spec.name)
         case commands.CreateSecret() | commands.CreateConfigFile() | commands.CreateCertificate():
             yield command.row.namespace
         case commands.CreateService() | commands.PushImage() | commands.RemoveImageName():
             yield command.namespace
         case commands.ForgetRuns():
             for run_id in command.run_ids:
-                yield from _of(state, "runs", run_id)
+                yield from _list_key_namespaces(state, "runs", run_id)
         case CreateRow() | UpdateRow() | DeleteRow():
-            yield from _of_row(state, command)
+            yield from _list_row_namespaces(state, command)
         case _:
             table, field = _ROWS.get(type(command), ("", ""))
             if not table:
                 yield None
             else:
-                yield from _of(state, table, getattr(command, field))
+                yield from _list_key_namespaces(state, table, getattr(command, field))
 
 
 _ROWS: dict[type[commands.Command], tuple[str, str]] = {
@@ -133,18 +133,20 @@ _ROWS: dict[type[commands.Command], tuple[str, str]] = {
 """For each command about one row: the row's table, and the command's field with the row's key."""
 
 
-def _of_row(state: State, command: CreateRow[Any] | UpdateRow[Any] | DeleteRow[Any]) -> Iterator[str | None]:
+def _list_row_namespaces(
+    state: State, command: CreateRow[Any] | UpdateRow[Any] | DeleteRow[Any]
+) -> Iterator[str | None]:
     """The namespaces of the written row, and of the row that is replaced or deleted."""
-    table = table_of(type(command))
+    table = find_command_table(type(command))
     if not table.namespaced:
         yield None
     elif isinstance(command, DeleteRow):
-        yield from _of(state, table.name, command.name)
+        yield from _list_key_namespaces(state, table.name, command.name)
     else:
-        yield namespace_of_row(state, table, command.row)
-        yield from _of(state, table.name, getattr(command.row, table.key))
+        yield find_row_namespace(state, table, command.row)
+        yield from _list_key_namespaces(state, table.name, getattr(command.row, table.key))
 
 
-def _of(state: State, table: str, key: str) -> Iterator[str | None]:
+def _list_key_namespaces(state: State, table: str, key: str) -> Iterator[str | None]:
     if key in getattr(state, table):
-        yield namespace_of(state, table, key)
+        yield find_namespace(state, table, key)

@@ -88,6 +88,6 @@ def invalid(message: str) -> Refusal:
     return Refusal(code=RefusalCode.INVALID, message=message)
 
 
-def beyond(level: int, needed: int) -> Refusal:
+def refuse_level(level: int, needed: int) -> Refusal:
     """The refusal of a command that some nodes cannot apply yet."""
     return conflict(f"this needs feature level {needed}, the cluster is at {level} until all of its nodes are upgraded")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.state import State
-from consensus.tenancy import limited_tenant
+from consensus.tenancy import find_limited_tenant
 
 
 class Turns:
@@ -18,10 +18,10 @@ class Turns:
                 self.take(run)
 
     def may_begin(self, run: PipelineRun) -> bool:
-        tenant = limited_tenant(self._state, run.namespace)
+        tenant = find_limited_tenant(self._state, run.namespace)
         return tenant is None or self._taken.get(tenant.id, run.id) == run.id
 
     def take(self, run: PipelineRun) -> None:
-        tenant = self._state.tenant_of(run.namespace)
+        tenant = self._state.find_tenant(run.namespace)
         if tenant is not None:
             self._taken[tenant.id] = run.id

@@ -9,7 +9,7 @@ from consensus.model.deployment import Deployment, Share, shares
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 _ROUNDING = 1e-6
 CLOCK_SKEW_S = 5.0
@@ -38,21 +38,21 @@ class Progress(Struct, frozen=True, kw_only=True):
     steady_at_s: float
 
 
-def new_tasks(state: State, app: App, deployment: Deployment) -> list[Task]:
+def list_new_tasks(state: State, app: App, deployment: Deployment) -> list[Task]:
     """The wanted replicas of the new revisions. If the deployment changes an app in place, only those that it added."""
-    return [task for task in _wanted(state, app, deployment) if not _was_before(task, deployment)]
+    return [task for task in _list_wanted(state, app, deployment) if not _was_before(task, deployment)]
 
 
-def _wanted(state: State, app: App, deployment: Deployment) -> list[Task]:
+def _list_wanted(state: State, app: App, deployment: Deployment) -> list[Task]:
     revisions = deployment.new_revisions
-    return [task for task in state.tasks_of_app(app.name) if task.wanted and task.revision in revisions]
+    return [task for task in state.list_app_tasks(app.name) if task.wanted and task.revision in revisions]
 
 
 def _was_before(task: Task, deployment: Deployment) -> bool:
     return deployment.in_place and task.created_at_s < (deployment.started_at_s or 0.0)
 
 
-def _serving_since_s(task: Task, wall_s: float) -> float:
+def _find_serving_since_s(task: Task, wall_s: float) -> float:
     """Since when the task has served, by its node's clock. If that clock is wrong, since the task was created."""
     since_s = task.serving_since_s
     if since_s is None or not task.created_at_s - CLOCK_SKEW_S <= since_s <= wall_s + CLOCK_SKEW_S:
@@ -62,31 +62,31 @@ def _serving_since_s(task: Task, wall_s: float) -> float:
 
 def tolerates(deployment: Deployment) -> bool:
     """Whether the deployment continues although replicas fail. An A/B test only loses the failing variant."""
-    return deployment.strategy.failure_action == "continue" or still_testing(deployment)
+    return deployment.strategy.failure_action == "continue" or is_still_testing(deployment)
 
 
-def still_testing(deployment: Deployment) -> bool:
+def is_still_testing(deployment: Deployment) -> bool:
     """Whether the deployment is an A/B test with several variants left."""
     return isinstance(deployment.strategy, ABTesting) and len(deployment.new_revisions) > 1
 
 
-def progress(state: State, app: App, deployment: Deployment, wall_s: float) -> Progress:
+def measure_progress(state: State, app: App, deployment: Deployment, wall_s: float) -> Progress:
     """The progress of a deployment that has begun. `wall_s` is the current Unix time."""
     strategy = deployment.strategy
-    current = [task for task in _wanted(state, app, deployment) if not state.outdated(task)]
+    current = [task for task in _list_wanted(state, app, deployment) if not state.is_outdated(task)]
     # A deployment that changes an app in place is judged by the replicas that it adds, not by the older ones.
     tasks = [task for task in current if not _was_before(task, deployment)]
     checked = app.spec.is_checked
     if deployment.new_revisions:
         checked = state.specs[app.name, deployment.new_revision].is_checked
     least_s = strategy.min_healthy_s(checked=checked)
-    since = [_serving_since_s(task, wall_s) for task in tasks if state.serves(task)]
+    since = [_find_serving_since_s(task, wall_s) for task in tasks if state.serves(task)]
     # If the clock of the node that began the deployment is ahead, the first step does not wait until that time.
     step_is_ahead = deployment.step_at_s > wall_s + CLOCK_SKEW_S
     failing = [task for task in tasks if task.failing]
     count_at_s = [at_s + least_s for at_s in since]
     counted = len(current) - len(tasks) + sum(at_s <= wall_s for at_s in count_at_s)
-    wanted = _new_wanted(app, deployment)
+    wanted = _count_new_wanted(app, deployment)
     down = sum(not task.serving for task in failing)
     counted += down if tolerates(deployment) else min(down, _may_fail(deployment, wanted))
     return Progress(
@@ -102,12 +102,12 @@ def progress(state: State, app: App, deployment: Deployment, wall_s: float) -> P
     )
 
 
-def within_ratio(state: State, app: App, deployment: Deployment) -> bool:
+def is_within_ratio(state: State, app: App, deployment: Deployment) -> bool:
     """Whether `max_failure_ratio` allows as many failing new replicas as there are."""
-    if not deployment.strategy.max_failure_ratio or still_testing(deployment):
+    if not deployment.strategy.max_failure_ratio or is_still_testing(deployment):
         return False
-    failing = sum(task.failing for task in new_tasks(state, app, deployment) if not state.outdated(task))
-    return failing <= _may_fail(deployment, _new_wanted(app, deployment))
+    failing = sum(task.failing for task in list_new_tasks(state, app, deployment) if not state.is_outdated(task))
+    return failing <= _may_fail(deployment, _count_new_wanted(app, deployment))
 
 
 def _may_fail(deployment: Deployment, wanted: int) -> int:
@@ -115,16 +115,16 @@ def _may_fail(deployment: Deployment, wanted: int) -> int:
     return int((deployment.strategy.max_failure_ratio or 0.0) * wanted + _ROUNDING)
 
 
-def _new_wanted(app: App, deployment: Deployment) -> int:
+def _count_new_wanted(app: App, deployment: Deployment) -> int:
     if isinstance(deployment.strategy, BlueGreen) and not deployment.promoted:
         return 0 if app.standby is None else app.standby.replicas
     shared: list[Share] = shares(app, deployment)
     return sum(share.replicas for share in shared if share.revision in deployment.new_revisions)
 
 
-def complaint(state: State, app: App, deployment: Deployment) -> str:
+def describe_failures(state: State, app: App, deployment: Deployment) -> str:
     """The messages of the failing new replicas, at most three. If none fails, those of replicas that are not ready."""
-    tasks = new_tasks(state, app, deployment)
+    tasks = list_new_tasks(state, app, deployment)
     messages = {task.message or task.health.value for task in tasks if task.failing}
     if not messages:
         running = [task for task in tasks if task.status.state is TaskState.RUNNING and not task.serving]
@@ -132,7 +132,7 @@ def complaint(state: State, app: App, deployment: Deployment) -> str:
     return "; ".join(sorted(messages)[:3])
 
 
-def hindrance(app: App, deployment: Deployment, seen: Progress) -> str:
+def describe_hindrance(app: App, deployment: Deployment, seen: Progress) -> str:
     """Why a new replica of the current step has no node, and what follows from that; "" if all have one."""
     unplaced = seen.unplaced
     if unplaced is None:
@@ -145,6 +145,6 @@ def hindrance(app: App, deployment: Deployment, seen: Progress) -> str:
         elif app.spec.min_available is not None and app.spec.least_available >= app.spec.replicas:
             keeper = "min_available"
     held = f", and no old replica stops first, since {keeper} lets none be missing" if keeper else ""
-    until = iso_utc(seen.moved_at_s + strategy.progress_deadline_s)
+    until = format_utc(seen.moved_at_s + strategy.progress_deadline_s)
     then = {"rollback": "is rolled back", "pause": "is paused", "continue": "goes on without it"}
     return f"{unplaced.placement_message}{held}; awaited until {until}, then it {then[strategy.failure_action]}"

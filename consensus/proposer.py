@@ -17,10 +17,10 @@ from msgspec import Struct
 from consensus.commands import AnyCommand
 from consensus.entry import CommandId, Entry, encode_checked
 from consensus.errors import OutcomeUnknown, StorageFull, Unavailable
-from consensus.features import level_of
+from consensus.features import compute_level
 from consensus.machine import Machine
 from consensus.model.origin import Origin
-from consensus.outcomes import AnyOutcome, Refusal, beyond, invalid
+from consensus.outcomes import AnyOutcome, Refusal, invalid, refuse_level
 
 log = structlog.get_logger()
 
@@ -119,9 +119,9 @@ class ClusterProposer:
             waiter.answered.set()
 
     async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0, origin: Origin | None = None) -> Committed:
-        level, agreed = level_of(command, origin), self._machine.state.feature_level
+        level, agreed = compute_level(command, origin), self._machine.state.feature_level
         if level > agreed:
-            return Committed(self._machine.index, beyond(agreed, level))
+            return Committed(self._machine.index, refuse_level(agreed, level))
         async with self._slots:
             self._last_number += 1
             number = self._last_number

@@ -16,7 +16,7 @@ _LOOKED_AT = 500
 """Replicas whose volumes are checked when a command is applied, which must not take long. The scheduler checks all."""
 
 
-def foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
+def find_foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
     """A volume that the replica in `slot` would get, and that was not made for the app; "" if there is none."""
     for mount in spec.all_volumes:
         name = mount.of_slot(slot).name if mount.per_replica else ""
@@ -30,7 +30,7 @@ def foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
     return ""
 
 
-def owner_labels(state: State, name: str) -> dict[str, str]:
+def make_owner_labels(state: State, name: str) -> dict[str, str]:
     """The label that gives the volume `name` to the app whose replica would mount it; none if there is no such app."""
     for key, app in sorted(state.apps.items()):
         if any(mount.per_replica and mount.may_mean(name) for mount in app.spec.all_volumes):
@@ -38,10 +38,10 @@ def owner_labels(state: State, name: str) -> dict[str, str]:
     return {}
 
 
-def taken_volume(state: State, spec: AppSpec, replicas: int) -> str:
+def explain_taken_volume(state: State, spec: AppSpec, replicas: int) -> str:
     """Why the app cannot have `replicas`, if one of them would get a volume that was not made for the app; or ""."""
     for slot in range(1, min(replicas, _LOOKED_AT) + 1) if spec.has_own_volumes else ():
-        if name := short(foreign_volume(state, spec, slot)):
+        if name := short(find_foreign_volume(state, spec, slot)):
             app = short(spec.name)
             return (
                 f"volume {name!r} would be that of replica {slot}, but it was not made for app {app!r}:"

@@ -12,7 +12,7 @@ from consensus.draft import Draft
 from consensus.entry import CommandId
 from consensus.events import History
 from consensus.features import GUARDED_PLACEMENT
-from consensus.fingerprint import Fingerprint, rows_of
+from consensus.fingerprint import Fingerprint, sum_rows
 from consensus.isolation_needs import find_unguarded
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.cluster import Cluster
@@ -29,7 +29,7 @@ RENEWED = (
 """The fields of the cluster's row that are the new cluster's own. All others are settings, and come from the backup."""
 
 
-def restored(image: Image, cluster: Cluster, *, admin: User | None, time_s: float) -> Image:
+def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s: float) -> Image:
     """The state of `image` as that of the new cluster `cluster`, at the next index.
 
     The old nodes are removed, and their tasks wait for new nodes under new task ids. The old cluster's sessions and
@@ -73,7 +73,7 @@ def restored(image: Image, cluster: Cluster, *, admin: User | None, time_s: floa
     newest = image.history.events[-1].position if image.history.events else image.history.forgotten
     return Image(
         index=index,
-        fingerprint=Fingerprint(rows_of(draft.state, KEYED_TABLES)),
+        fingerprint=Fingerprint(sum_rows(draft.state, KEYED_TABLES)),
         state=draft.state,
         sessions=[],
         parts=[],

@@ -15,7 +15,7 @@ TABLES = ("backup_schedules", "data_keys", "volumes")
 """The tables with such fields, besides the cluster's own row."""
 
 
-def rows(state: State) -> Iterator[Struct]:
+def list_rows(state: State) -> Iterator[Struct]:
     """The rows that have such fields."""
     if state.cluster is not None:
         yield state.cluster
@@ -23,23 +23,23 @@ def rows(state: State) -> Iterator[Struct]:
         yield from getattr(state, table).values()
 
 
-def values(row: Struct) -> Iterator[bytes]:
+def list_values(row: Struct) -> Iterator[bytes]:
     """The sealed values in `row`, at any depth."""
     for name in row.__struct_fields__:
         value = getattr(row, name)
         if isinstance(value, Struct):
-            yield from values(value)
+            yield from list_values(value)
         elif name.endswith("_sealed") and value is not None:
             yield value
 
 
-def resealed(row: S, successors: Mapping[bytes, bytes]) -> S:
+def reseal(row: S, successors: Mapping[bytes, bytes]) -> S:
     """`row` with the successors of its sealed values. Values without one stay."""
     changes: dict[str, object] = {}
     for name in row.__struct_fields__:
         value = getattr(row, name)
         if isinstance(value, Struct):
-            new: object = resealed(value, successors)
+            new: object = reseal(value, successors)
         elif name.endswith("_sealed"):
             new = successors.get(value, value)
         else:

@@ -7,12 +7,12 @@ import hashlib
 import hmac
 
 
-def hex_signature(secret: str, body: bytes) -> str:
+def sign_hex(secret: str, body: bytes) -> str:
     """As GitHub, Gitea and Forgejo sign the body of a request."""
     return hmac.new(secret.encode(), body, hashlib.sha256).hexdigest()
 
 
-def standard_signature(key: bytes, message_id: str, timestamp: str, body: bytes) -> str:
+def sign_standard(key: bytes, message_id: str, timestamp: str, body: bytes) -> str:
     """The signature of the Standard Webhooks specification, as GitLab makes it."""
     signed = f"{message_id}.{timestamp}.".encode() + body
     return "v1," + base64.b64encode(hmac.new(key, signed, hashlib.sha256).digest()).decode()

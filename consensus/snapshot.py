@@ -21,8 +21,8 @@ from msgspec.structs import replace
 from consensus import features
 from consensus.entry import Part
 from consensus.events import History
-from consensus.fingerprint import HASH_BYTES, Fingerprint, add, encode_row, row_hash
-from consensus.indexes import with_indexes
+from consensus.fingerprint import HASH_BYTES, Fingerprint, add, encode_row, hash_row
+from consensus.indexes import rebuild_indexes
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import Cluster
 from consensus.model.event import Event
@@ -109,19 +109,19 @@ def encode(image: Image) -> Iterator[bytes]:
         expected.chain,
         image.state.feature_level,
     )
-    yield _piece("head", msgspec.msgpack.encode(head))
+    yield _encode_piece("head", msgspec.msgpack.encode(head))
     actual = 0
-    for table, rows in _rows(image):
-        for chunk in _chunks(rows):
+    for table, rows in _encode_tables(image):
+        for chunk in _split_rows(rows):
             if table in _FINGERPRINTED:
                 for row in chunk:
-                    actual = add(actual, row_hash(table, row))
-            yield _piece(table, b"".join((_ARRAY.pack(_ARRAY_16, len(chunk)), *chunk)))
+                    actual = add(actual, hash_row(table, row))
+            yield _encode_piece(table, b"".join((_ARRAY.pack(_ARRAY_16, len(chunk)), *chunk)))
     if actual != expected.rows:
         raise StateDamaged(f"the state at index {image.index} does not match its fingerprint")
 
 
-def _chunks(rows: Iterable[bytes]) -> Iterator[list[bytes]]:
+def _split_rows(rows: Iterable[bytes]) -> Iterator[list[bytes]]:
     """The rows of each piece."""
     chunk: list[bytes] = []
     size = 0
@@ -135,12 +135,12 @@ def _chunks(rows: Iterable[bytes]) -> Iterator[list[bytes]]:
         yield chunk
 
 
-def _piece(table: str, rows: bytes) -> bytes:
+def _encode_piece(table: str, rows: bytes) -> bytes:
     body = msgspec.msgpack.encode((table, rows))
     return _LENGTH.pack(len(body)) + body
 
 
-def _pieces(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
+def _split_pieces(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
     view, at = memoryview(data), 0
     while at < len(view):
         try:
@@ -154,7 +154,7 @@ def _pieces(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
         at += length
 
 
-def _in_order(keys: Iterable[K]) -> Iterator[K]:
+def _sort_keys(keys: Iterable[K]) -> Iterator[K]:
     """The keys in an order that is the same on all nodes. Sorting 300,000 keys at once would block the event loop for
     0.2 s, so they are sorted in buckets."""
     buckets: dict[int, list[K]] = {}
@@ -164,20 +164,20 @@ def _in_order(keys: Iterable[K]) -> Iterator[K]:
         yield from sorted(buckets[number])  # type: ignore[type-var]
 
 
-def _rows(image: Image) -> Iterator[tuple[str, Iterator[bytes]]]:
+def _encode_tables(image: Image) -> Iterator[tuple[str, Iterator[bytes]]]:
     """The encoded rows of each table."""
     state = image.state
     if state.cluster is not None:
         yield "cluster", iter([encode_row("cluster", "", state.cluster)])
     for table in KEYED_TABLES:
-        yield table, _encoded(table, getattr(state, table))
+        yield table, _encode_rows(table, getattr(state, table))
     yield "sessions", map(msgspec.msgpack.encode, image.sessions)
     yield "parts", map(msgspec.msgpack.encode, image.parts)
     yield "events", map(msgspec.msgpack.encode, image.history.events)
 
 
-def _encoded(table: str, rows: Map[Any, Any]) -> Iterator[bytes]:
-    return (encode_row(table, key, rows[key]) for key in _in_order(rows))
+def _encode_rows(table: str, rows: Map[Any, Any]) -> Iterator[bytes]:
+    return (encode_row(table, key, rows[key]) for key in _sort_keys(rows))
 
 
 def decode_row(table: str, data: bytes | memoryview | msgspec.Raw) -> Any:
@@ -192,7 +192,7 @@ def decode(data: bytes | memoryview) -> Image:
         ValueError: the data is no snapshot, or has a newer schema than this version supports.
         StateDamaged: the rows do not match the fingerprint.
     """
-    pieces = _pieces(data)
+    pieces = _split_pieces(data)
     table, body = next(pieces, ("", memoryview(b"")))
     if table != "head":
         raise ValueError("not a snapshot: it has no head")
@@ -200,7 +200,7 @@ def decode(data: bytes | memoryview) -> Image:
     if head.schema > SCHEMA:
         raise ValueError(f"the snapshot has schema {head.schema}, this version knows {SCHEMA}: upgrade this node")
     if head.level > features.LEVEL:
-        raise ValueError(features.not_known(head.level, "the snapshot"))
+        raise ValueError(features.describe_unknown_level(head.level, "the snapshot"))
     rows: dict[str, list[Any]] = {name: [] for name in _ROW_TYPES}
     actual = 0
     for table, body in pieces:
@@ -208,7 +208,7 @@ def decode(data: bytes | memoryview) -> Image:
             raise ValueError(f"the snapshot has a table {table!r}, which this version does not know: upgrade this node")
         for raw in _raw_rows_decoder.decode(body):
             if table in _FINGERPRINTED:
-                actual = add(actual, row_hash(table, raw))
+                actual = add(actual, hash_row(table, raw))
             rows[table].append(decode_row(table, raw))
     if head.rows is not None and actual != int.from_bytes(head.rows, "little"):
         raise StateDamaged(f"the rows of the snapshot at index {head.index} do not match its fingerprint")
@@ -222,8 +222,8 @@ def decode(data: bytes | memoryview) -> Image:
     return Image(
         index=head.index,
         fingerprint=Fingerprint(actual, head.chain),
-        state=with_indexes(state),
+        state=rebuild_indexes(state),
         sessions=rows["sessions"],
         parts=rows["parts"],
-        history=History.of(rows["events"], head.forgotten),
+        history=History.from_events(rows["events"], head.forgotten),
     )

@@ -11,14 +11,14 @@ Steps = Generator[None, None, T]
 _ITEMS_PER_STEP = 1000
 
 
-def pieces(items: Iterable[T], *, weight: int = 1) -> Iterator[list[T]]:
+def split_work(items: Iterable[T], *, weight: int = 1) -> Iterator[list[T]]:
     """`items` in lists that are each the work of one step. `weight` is the work per item, in about 3 microseconds."""
     rest, size = iter(items), max(1, _ITEMS_PER_STEP // max(1, weight))
     while piece := list(islice(rest, size)):
         yield piece
 
 
-def finished(steps: Steps[T]) -> T:
+def run_steps(steps: Steps[T]) -> T:
     """The result, with all steps taken at once."""
     while True:
         try:

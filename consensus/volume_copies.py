@@ -18,16 +18,16 @@ def records_copies(state: State) -> bool:
     return state.feature_level >= VOLUME_COPIES
 
 
-def live_copy(state: State, volume: str, node_id: str | None) -> LiveCopy | None:
+def find_live_copy(state: State, volume: str, node_id: str | None) -> LiveCopy | None:
     return None if node_id is None else state.live_copies.get(live_id(volume, node_id))
 
 
-def live_copies(state: State, volume: str) -> list[LiveCopy]:
+def list_live_copies(state: State, volume: str) -> list[LiveCopy]:
     """The live copies of a volume on all nodes, by node."""
     return sorted((copy for copy in state.live_copies.values() if copy.volume == volume), key=lambda copy: copy.id)
 
 
-def kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
+def list_kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
     """The kept copies of a volume, and of earlier volumes with its name, the most recently kept first."""
     name = volume.namespace, short(volume.name)
     copies = (copy for copy in state.kept_copies.values() if (copy.namespace, short(copy.volume)) == name)
@@ -44,15 +44,15 @@ def is_away(state: State, node_id: str) -> bool:
     return not is_member(state, node_id) or state.nodes[node_id].status is NodeStatus.LOST
 
 
-def blocking_users(state: State, volume: Volume, node_id: str | None) -> list[Task]:
+def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> list[Task]:
     """The tasks that must be stopped before the volume gets other data on `node_id`.
 
     Tasks that only wait for data which is missing, or whose node was removed, need not be stopped.
     """
-    users, home = state.volume_users(volume.name), volume.node_id
+    users, home = state.list_volume_users(volume.name), volume.node_id
     if home is None or not records_copies(state):
         return users
-    copy = live_copy(state, volume.name, home)
+    copy = find_live_copy(state, volume.name, home)
     if is_member(state, home) and (copy is None or copy.status != "missing"):
         return users
     if node_id == home:
@@ -60,12 +60,12 @@ def blocking_users(state: State, volume: Volume, node_id: str | None) -> list[Ta
     return [task for task in users if task.bound_to or task.node_id not in (None, home)]
 
 
-def missing_message(state: State, volume: Volume, node_id: str) -> str:
+def describe_missing(state: State, volume: Volume, node_id: str) -> str:
     """Says that a volume's data is missing on a node, and gives the commands to go on."""
     name, where = short(volume.name), f"-n {volume.namespace}"
     ways = [
         f"use the copy on node {copy.node_id} with `hivemind volume kept restore {copy.id} {where}`"
-        for copy in kept_copies(state, volume)
+        for copy in list_kept_copies(state, volume)
         if copy.found
     ][:_MOST_HINTS]
     schedules = sorted(key for key, each in state.backup_schedules.items() if each.spec.volume == volume.name)
@@ -78,7 +78,7 @@ def missing_message(state: State, volume: Volume, node_id: str) -> str:
     )
 
 
-def kept_message(copy: KeptCopy) -> str:
+def describe_kept(copy: KeptCopy) -> str:
     """Announces a kept copy, and gives the commands that deal with it."""
     name, rest = short(copy.volume), f"-n {copy.namespace}"
     return (
@@ -89,9 +89,9 @@ def kept_message(copy: KeptCopy) -> str:
     )
 
 
-def absent_note(state: State, volume: Volume) -> str:
+def describe_absent(state: State, volume: Volume) -> str:
     """What a restore, a reset or a deletion does to the volume's data on a node that is away; "" if it is not."""
-    home, copy = volume.node_id, live_copy(state, volume.name, volume.node_id)
+    home, copy = volume.node_id, find_live_copy(state, volume.name, volume.node_id)
     if volume.type != "local" or home is None or not is_away(state, home):
         return ""
     if copy is not None and copy.status == "new":

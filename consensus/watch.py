@@ -22,12 +22,12 @@ class Watch:
             self._moved.set()
             self._moved = trio.Event()
 
-    async def changed(self, after: int) -> int:
+    async def wait_past(self, after: int) -> int:
         """Return the applied index as soon as it is greater than `after`."""
         while self.index <= after:
             await self._moved.wait()
         return self.index
 
-    async def reached(self, index: int) -> None:
+    async def wait_for(self, index: int) -> None:
         """Return as soon as the entry `index` is applied."""
-        await self.changed(index - 1)
+        await self.wait_past(index - 1)

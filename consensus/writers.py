@@ -22,12 +22,12 @@ from consensus.model.wait import AwaitsPort, AwaitsWriter
 from consensus.state import State
 
 
-def contested(state: State, task: Task, other: Task) -> str:
+def find_contested_volume(state: State, task: Task, other: Task) -> str:
     """The volume that keeps `task` from starting, because `other` may still write to it; "" if there is none.
 
     Wanted tasks of different apps, jobs or runs may write together, because users have configured them so.
     """
-    one, two = state.spec_of(task).written_volumes, state.spec_of(other).written_volumes
+    one, two = state.resolve_spec(task).written_volumes, state.resolve_spec(other).written_volumes
     if not one or not two or other.ended:
         return ""
     app = state.apps.get(task.app)
@@ -35,22 +35,24 @@ def contested(state: State, task: Task, other: Task) -> str:
     if other.wanted and not of_one_app:
         return ""
     for name in sorted(one.keys() & two.keys()):
-        volume = _volume(state, name)
-        if (volume is not None and not volume.is_writable_by_several) or _apart(volume, task, other):
+        volume = _find_volume(state, name)
+        if (volume is not None and not volume.is_writable_by_several) or _are_apart(volume, task, other):
             continue
         settings = one[name], two[name]
-        shared = settings == (True, True) or (of_one_app and False not in settings and _several(app, volume))
+        shared = settings == (True, True) or (
+            of_one_app and False not in settings and _has_several_writers(app, volume)
+        )
         if not shared:
             return name
     return ""
 
 
-def in_the_way(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
+def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
     """Those of `tasks` that must not start yet, by id, each with a task whose end it waits for.
 
     If there are several such tasks, one that is about to end is chosen.
     """
-    writing = [(task, written) for task in tasks if (written := state.spec_of(task).written_volumes)]
+    writing = [(task, written) for task in tasks if (written := state.resolve_spec(task).written_volumes)]
     if not writing:
         return {}
     names = {name for _, written in writing for name in written}
@@ -58,18 +60,20 @@ def in_the_way(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
     placed = [
         task
         for app in sorted({app for app, _ in keys})
-        for task in state.tasks_of_app(app)
+        for task in state.list_app_tasks(app)
         if task.node_id is not None and (task.app, task.revision) in keys
     ]
-    placed += state.anonymous_users(names)
+    placed += state.list_anonymous_users(names)
     writers: dict[str, list[Task]] = {}
     for task in placed:
-        for name in state.spec_of(task).written_volumes:
+        for name in state.resolve_spec(task).written_volumes:
             writers.setdefault(name, []).append(task)
     blocking = {}
     for task, written in writing:
         others = sorted((other for name in written for other in writers.get(name, ())), key=lambda other: other.wanted)
-        other = next((other for other in others if other.id != task.id and contested(state, task, other)), None)
+        other = next(
+            (other for other in others if other.id != task.id and find_contested_volume(state, task, other)), None
+        )
         if other is not None:
             blocking[task.id] = other
     return blocking
@@ -82,7 +86,7 @@ def _mounts_any(spec: AppSpec, names: set[str]) -> bool:
     )
 
 
-def _volume(state: State, name: str) -> Volume | None:
+def _find_volume(state: State, name: str) -> Volume | None:
     """The volume. A path of the node counts as one of type hostpath."""
     if name.startswith("/"):
         return Volume(name=name, type="hostpath", path=name, created_at_s=0.0)
@@ -104,7 +108,7 @@ def follows_when_ready(state: State) -> bool:
     return state.feature_level >= FIELDS_SINCE[VolumeMount, "shared"]
 
 
-def written_alone(state: State, app: App | None, spec: AppSpec) -> list[Volume]:
+def list_single_writer_volumes(state: State, app: App | None, spec: AppSpec) -> list[Volume]:
     """The volumes in `spec` to which only one replica may write at a time. `app` is None for a job.
 
     If each replica has a volume of its own, that of the first stands for all of them.
@@ -113,16 +117,16 @@ def written_alone(state: State, app: App | None, spec: AppSpec) -> list[Volume]:
     return [
         volume
         for name, setting in sorted(spec.written_volumes.items())
-        if (volume := _volume(state, name)) is not None
+        if (volume := _find_volume(state, name)) is not None
         and volume.is_writable_by_several
-        and not (setting or (setting is None and _several(app, volume)))
+        and not (setting or (setting is None and _has_several_writers(app, volume)))
     ]
 
 
-def broken_limit(state: State, app: App, strategy: Strategy) -> str:
+def describe_broken_limit(state: State, app: App, strategy: Strategy) -> str:
     """A warning if a rolling update must exceed one of its limits, because only one replica may write to a volume; ""
     if not."""
-    alone = written_alone(state, app, app.spec)
+    alone = list_single_writer_volumes(state, app, app.spec)
     if not alone or not app.spec.replicas or not isinstance(strategy, RollingUpdate):
         return ""
     if strategy.max_unavailable is not None and amount(strategy.max_unavailable, 100, up=True) == 0:
@@ -152,7 +156,7 @@ def waits_for_node(state: State, task: Task) -> bool:
     alone = job is not None and job.spec.concurrency_policy != "allow" and not task.ended
     if app is None and not (task.run and (task.wanted or alone)):
         return False
-    return state.spec_of(task).keep_lost or _writes_from_afar(state, app, task)
+    return state.resolve_spec(task).keep_lost or _writes_from_afar(state, app, task)
 
 
 def _writes_from_afar(state: State, app: App | None, task: Task) -> bool:
@@ -164,7 +168,7 @@ def _writes_from_afar(state: State, app: App | None, task: Task) -> bool:
         return False
     if app is not None and app.spec.reschedule_after is not None:
         return False
-    return any(volume.is_remote for volume in written_alone(state, app, state.spec_of(task)))
+    return any(volume.is_remote for volume in list_single_writer_volumes(state, app, state.resolve_spec(task)))
 
 
 def is_of_app(app: App, task: Task) -> bool:
@@ -172,13 +176,13 @@ def is_of_app(app: App, task: Task) -> bool:
     return task.revision >= min((entry.revision for entry in app.history), default=0)
 
 
-def _apart(volume: Volume | None, task: Task, other: Task) -> bool:
+def _are_apart(volume: Volume | None, task: Task, other: Task) -> bool:
     """Whether the tasks are on different nodes, each of which has its own data for the volume."""
     node_id, other_id = task.node_id or task.bound_to, other.node_id or other.bound_to
     return bool(node_id) and bool(other_id) and node_id != other_id and (volume is None or not volume.is_remote)
 
 
-def _several(app: App | None, volume: Volume | None) -> bool:
+def _has_several_writers(app: App | None, volume: Volume | None) -> bool:
     """Whether several replicas of `app` write to the volume. In a global app, each replica has its node's own volume,
     unless that is remote."""
     if app is None:

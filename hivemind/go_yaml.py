@@ -42,7 +42,7 @@ class Loader(bounded_yaml.FastLoader):  # type: ignore[misc]
             return dict(super().construct_mapping(node, deep=deep))
         self.flatten_mapping(node)
         return {
-            _key(self.construct_object(key, deep=True)): self.construct_object(value, deep=deep)
+            _convert_key(self.construct_object(key, deep=True)): self.construct_object(value, deep=deep)
             for key, value in node.value
         }
 
@@ -88,5 +88,5 @@ def dump(value: Any) -> str:
     return text.removesuffix("\n...\n").removesuffix("\n")
 
 
-def _key(key: Any) -> str:
+def _convert_key(key: Any) -> str:
     return "null" if key is None else str(key).lower() if isinstance(key, bool) else str(key)

@@ -7,7 +7,7 @@ import codecs
 _BOMS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 
 
-def decoded(data: bytes) -> str:
+def decode_file(data: bytes) -> str:
     """The text in `data`, which is UTF-8, or UTF-16 with a byte-order mark. Raises ValueError, with the position."""
     encoding = next((name for bom, name in _BOMS if data.startswith(bom)), "utf-8")
     try:

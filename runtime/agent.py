@@ -26,7 +26,7 @@ from consensus.model.service import Service, ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.proposer import Proposer
 from consensus.state import State
-from consensus.writers import contested, follows_when_ready
+from consensus.writers import find_contested_volume, follows_when_ready
 from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import DataDelivery
@@ -161,7 +161,7 @@ class Agent:
     def _mounts(self, task_id: str) -> list[str]:
         state = self._machine.state
         task = state.tasks.get(labels.replica_of(task_id))
-        return [] if task is None else [mount.name for mount in state.spec_of(task).all_volumes]
+        return [] if task is None else [mount.name for mount in state.resolve_spec(task).all_volumes]
 
     def _containers(self) -> list[ContainerState]:
         return [machine.container for machine in self._tasks or () if machine.container is not None]
@@ -181,7 +181,7 @@ class Agent:
         task, other = state.tasks.get(task_id), state.tasks.get(other_id)
         if other is not None and other.wanted and not follows_when_ready(state):
             return True
-        return task is not None and other is not None and not contested(state, task, other)
+        return task is not None and other is not None and not find_contested_volume(state, task, other)
 
     # -- queries
 
@@ -264,7 +264,7 @@ class Agent:
             if self._machine.state.secrets is not secrets:
                 secrets = self._machine.state.secrets
                 tasks.retry_pulls()
-            await self._machine.watch.changed(index)
+            await self._machine.watch.wait_past(index)
 
     def _note_written(self, rows: Written | None) -> None:
         if rows is None:
@@ -278,7 +278,7 @@ class Agent:
         checks_changed = self._note_service_checks(state)
         changed, self._changed = self._changed, {}
         if changed is None or checks_changed:
-            changed = dict.fromkeys((*self._known, *(task.id for task in state.tasks_on_node(self._node_id))))
+            changed = dict.fromkeys((*self._known, *(task.id for task in state.list_node_tasks(self._node_id))))
         for task_id in {**changed, **dict.fromkeys(self._followed.failed)}:
             with self._followed.guard(task_id):
                 self._follow_task(tasks, state, task_id, check_changed=checks_changed)
@@ -287,7 +287,7 @@ class Agent:
         known, task = self._known.get(task_id), state.tasks.get(task_id)
         if task is not None and task.node_id == self._node_id and not self._dismissed:
             if check_changed or task is not known:
-                desired = Desired(task, numbered(state.spec_of(task)), self._checks_of(state, task))
+                desired = Desired(task, numbered(state.resolve_spec(task)), self._checks_of(state, task))
                 self._known[task_id] = task
                 tasks.feed(task_id, desired)
         elif known is not None:
@@ -375,7 +375,7 @@ class Agent:
                 pause_s = self._config.engine_retry_last_s
             with trio.move_on_after(pause_s):
                 while all(map(operator.is_, records_of(self._machine.state), records)):
-                    index = await self._machine.watch.changed(index)
+                    index = await self._machine.watch.wait_past(index)
 
     async def _adopt_volumes(self) -> None:
         await self._caught_up()

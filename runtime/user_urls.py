@@ -51,7 +51,8 @@ def own_addresses() -> frozenset[Address]:
 
 
 class UserUrls:
-    """
+    """Checks where the URLs of users lead, and makes clients that connect only there.
+
     Args:
         allowed: the addresses of this machine and its links that URLs may lead to.
         leads_to_apps: whether this node has opened a TCP port for apps.

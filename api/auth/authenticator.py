@@ -108,7 +108,7 @@ class Authenticator:
         state, now_s = self._deps.replica.state, self._deps.now_s()
         if token.startswith(api_keys.PREFIX):
             identity = _key_identity(token, state, now_s)
-            self._journal.key_used(identity.key_id or "")
+            self._journal.note_key_use(identity.key_id or "")
             return identity
         claims = self._claims(token)
         return _identity(state, tokens.check(claims, state=state, now_s=now_s), claims)
@@ -134,7 +134,7 @@ class Authenticator:
             LockedOut: there were too many wrong passwords before.
         """
         state = self._deps.replica.state
-        user = state.user_named(username)
+        user = state.find_user(username)
         memory = hashlib.blake2b(f"{username}\0{password}".encode(), key=self._memory_key, digest_size=32).digest()
         if user is not None and self._remembers(memory, user):
             return user
@@ -143,7 +143,7 @@ class Authenticator:
             raise LockedOut(wait_s)
         right = await self._matches(user, password)
         if not right and await self._learned(state):
-            user = self._deps.replica.state.user_named(username)
+            user = self._deps.replica.state.find_user(username)
             right = await self._matches(user, password)
         if user is None or not right:
             error = self._refusal(AuthenticationFailed("the user name or the password is wrong"))

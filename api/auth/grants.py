@@ -12,7 +12,7 @@ from api.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from consensus.model.access import ANY, Permission
 from consensus.model.user import ApiKey, Role, User
-from consensus.namespaces import of_scope
+from consensus.namespaces import resolve_scope
 from consensus.state import State
 
 
@@ -61,7 +61,7 @@ class Grant(Struct, frozen=True):
 
 
 def _allowed(state: State, permission: Permission) -> Allowed:
-    return Allowed(permission.verb, permission.resource, Reach(of_scope(state, permission.scope)))
+    return Allowed(permission.verb, permission.resource, Reach(resolve_scope(state, permission.scope)))
 
 
 def of_roles(state: State, names: Iterable[str]) -> Grant:

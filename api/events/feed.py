@@ -12,7 +12,7 @@ from api.auth.reach import Reach
 from api.errors import InvalidRequest
 from api.names import Selector
 from consensus.events import Gap
-from consensus.follow import event_id, resume_position
+from consensus.follow import format_event_id, resume_position
 from consensus.machine import Machine
 from consensus.model.event import Event, EventType
 from consensus.model.namespace import short
@@ -141,7 +141,7 @@ class Feed:
     @property
     def last_id(self) -> str:
         """The id of the newest event that was sent to this client or filtered out."""
-        return event_id(self._machine, self._position)
+        return format_event_id(self._machine, self._position)
 
     def ready(self) -> list[EventItem]:
         """The next events that have happened already, in order; empty if the client has all.
@@ -154,7 +154,7 @@ class Feed:
     def take(self) -> list[Event] | EventItem:
         """As `ready`, but events are not converted yet; a gap is."""
         while True:
-            news = self._machine.events.after(self._position)
+            news = self._machine.events.read_after(self._position)
             if isinstance(news, Gap):
                 return self._gap(news)
             if not news:
@@ -168,21 +168,21 @@ class Feed:
     async def more(self) -> None:
         """Waits until the replica applies another entry. Call it after `ready` was empty. May be cancelled."""
         # There is no checkpoint between `ready` and this line, so no entry can be applied unnoticed.
-        await self._machine.watch.changed(self._machine.watch.index)
+        await self._machine.watch.wait_past(self._machine.watch.index)
 
     def item(self, event: Event) -> EventItem:
-        return EventItem(event.type.value, event.data, event_id(self._machine, event.position))
+        return EventItem(event.type.value, event.data, format_event_id(self._machine, event.position))
 
     def _gap(self, gap: Gap) -> EventItem:
         self._position = gap.until
         return EventItem(
             GAP,
             {
-                "after": event_id(self._machine, gap.after),
-                "until": event_id(self._machine, gap.until),
+                "after": format_event_id(self._machine, gap.after),
+                "until": format_event_id(self._machine, gap.until),
                 "message": "the events between are no longer stored; read the resources again",
             },
-            event_id(self._machine, gap.until),
+            format_event_id(self._machine, gap.until),
         )
 
 

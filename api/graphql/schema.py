@@ -21,7 +21,7 @@ from api import listing as lists
 from api.graphql import singletons
 from api.graphql.context import Info, QueryContext, api_errors, context_of
 from api.graphql.types import Json, Long, Types
-from api.listing import fields_of
+from api.listing import map_fields
 from api.names import Names, Selector
 from api.noun import Noun
 from api.parameter import NAMESPACE
@@ -41,7 +41,7 @@ from api.views.deployment import DeploymentProgress, RevisionItem, deployment_pr
 from api.views.versions import VersionItem, version_items
 from consensus.namespaces import NAMED_TABLES
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 LIST_ARGUMENTS = ("limit", "offset", "sort", "order")
 _STATS = {
@@ -79,7 +79,7 @@ _BETTER_IN_DETAIL = frozenset({"endpoints", "strategy"})
 
 def _arguments(noun: Noun) -> dict[str, GraphQLArgument]:
     """The arguments of a list: the filters of REST. GraphQL names cannot have dots, so nested fields need aliases."""
-    names = {name for name, found in fields_of(noun.listing.item).items() if not found.open and "." not in name}
+    names = {name for name, found in map_fields(noun.listing.item).items() if not found.open and "." not in name}
     return {
         **{name: GraphQLArgument(GraphQLString) for name in sorted({*names, *noun.listing.aliases})},
         "limit": GraphQLArgument(GraphQLInt),
@@ -92,7 +92,7 @@ def _arguments(noun: Noun) -> dict[str, GraphQLArgument]:
 def _rows(context: QueryContext, noun: Noun, keys: Iterable[str], arguments: dict[str, Any]) -> list[Row]:
     """The page of the rows in `keys` that `arguments` select. Raises GraphQLError."""
     with api_errors():
-        visible = noun.within(context, keys)
+        visible = noun.filter_visible(context, keys)
         query = Query((name, str(value)) for name, value in arguments.items() if value is not None)
         selector = Selector(context.state, context.identity.reach(noun.need), query.text(NAMESPACE.name))
         request = lists.read(query, noun.listing, selector)
@@ -102,7 +102,7 @@ def _rows(context: QueryContext, noun: Noun, keys: Iterable[str], arguments: dic
     # Items do not contain their key, so it is looked up by the item's identity after sorting.
     items = [(key, noun.item(context, key)) for key in visible]
     keys_by_item = {id(item): key for key, item in items}
-    ordered = lists.in_order([item for _, item in items if request.wants(item)], request)
+    ordered = lists.sort_items([item for _, item in items if request.wants(item)], request)
     page = ordered[request.offset : request.offset + request.limit]
     return [Row(context, noun, keys_by_item[id(item)], item) for item in page]
 
@@ -111,7 +111,7 @@ def _row(context: QueryContext, noun: Noun, key: str) -> Row | None:
     """The row of `key`, or None if it does not exist or the client may not see it. Raises GraphQLError."""
     with api_errors():
         context.identity.authorise(noun.need)
-        if not (noun.exists(context.state, key) and noun.shows(context, key) and noun.within(context, [key])):
+        if not (noun.exists(context.state, key) and noun.shows(context, key) and noun.filter_visible(context, [key])):
             return None
     return Row(context, noun, key, noun.item(context, key))
 
@@ -147,7 +147,7 @@ class _Builder:
             }
         if noun is APP:
             return {
-                "containers": self._many(CONTAINER, lambda state, key: [task.id for task in state.tasks_of_app(key)]),
+                "containers": self._many(CONTAINER, lambda state, key: [task.id for task in state.list_app_tasks(key)]),
                 "service": self._one(SERVICE, lambda state, key: [state.apps[key].service_name]),
                 "services": self._many(SERVICE, lambda state, key: list(state.apps[key].service_names)),
                 "history": GraphQLField(self.types.of(list[RevisionItem]), resolve=_history),
@@ -157,31 +157,33 @@ class _Builder:
             return {
                 "name": GraphQLField(GraphQLNonNull(GraphQLString), resolve=lambda row, info: row.key),
                 "containers": self._many(
-                    CONTAINER, lambda state, key: sorted(task.id for task in state.tasks_on_node(key))
+                    CONTAINER, lambda state, key: sorted(task.id for task in state.list_node_tasks(key))
                 ),
             }
         if noun is SERVICE:
             return {
                 "apps": self._many(APP, _apps_of_service),
                 "containers": self._many(
-                    CONTAINER, lambda state, key: [task.id for task in state.tasks_of_service(key)]
+                    CONTAINER, lambda state, key: [task.id for task in state.list_service_tasks(key)]
                 ),
             }
         if noun is VOLUME:
             return {
-                "containers": self._many(CONTAINER, lambda state, key: [task.id for task in state.volume_users(key)]),
+                "containers": self._many(
+                    CONTAINER, lambda state, key: [task.id for task in state.list_volume_users(key)]
+                ),
                 "snapshots": self._many(VOLUME, _snapshots),
                 "backup_schedules": self._many(BACKUP_SCHEDULE, _backup_schedules_of_volume),
             }
         if noun is BACKUP_SCHEDULE:
             return {"volume": self._one(VOLUME, lambda state, key: [state.backup_schedules[key].spec.volume])}
         if noun is JOB:
-            return {"runs": self._many(RUN, lambda state, key: [run.id for run in state.runs_of(key)[::-1]])}
+            return {"runs": self._many(RUN, lambda state, key: [run.id for run in state.list_runs(key)[::-1]])}
         if noun is RUN:
             return {
                 "job": self._one(JOB, lambda state, key: [state.runs[key].owner]),
                 "containers": self._many(
-                    CONTAINER, lambda state, key: [task.id for task in state.tasks_of_run(state.runs[key])]
+                    CONTAINER, lambda state, key: [task.id for task in state.list_run_tasks(state.runs[key])]
                 ),
             }
         if noun is SECRET:
@@ -268,7 +270,7 @@ def _metrics(row: Row, info: Info) -> StatsAnswer | None:
     if stats is None:
         return None
     values = {name: getattr(stats, origin) for name, origin in _STATS.items()}
-    return StatsAnswer(**values, timestamp=iso_utc(stats.timestamp_s))
+    return StatsAnswer(**values, timestamp=format_utc(stats.timestamp_s))
 
 
 def _progress(row: Row, info: Info) -> DeploymentProgress:
@@ -279,7 +281,7 @@ def _progress(row: Row, info: Info) -> DeploymentProgress:
 def _history(row: Row, info: Info) -> list[RevisionItem]:
     context = context_of(info)
     app = context.state.apps[row.key]
-    return [APP.sifted(context, row.key, revision_item(context.state, app, entry)) for entry in app.history[::-1]]
+    return [APP.hide_values(context, row.key, revision_item(context.state, app, entry)) for entry in app.history[::-1]]
 
 
 def _versions(row: Row, info: Info) -> list[VersionItem]:

@@ -29,25 +29,34 @@ from api.errors import (
     Unavailable,
     translate,
 )
-from api.helm.hooks import Hook, is_hook, steps
-from api.helm.keeping import belongs_to, marking, objects_to_keep, own_part, succeeding
-from api.helm.releases import Progress, Revision, driver, is_under_way, opened, progress_of, release_secret, storing
-from api.helm.secrets import deleting
-from api.helm.waiting import HookFailed, until_ready, until_succeeded
-from api.kubernetes.contents import existing_contents
-from api.kubernetes.manifests import Document, metadata_of, wanted_of
-from api.stacks.changes import deletions
+from api.helm.hooks import Hook, group_hooks, is_hook
+from api.helm.keeping import belongs_to, inherit_kept, list_objects_to_keep, plan_marks, select_own_part
+from api.helm.releases import (
+    Progress,
+    Revision,
+    find_release_secret,
+    is_under_way,
+    load_revision,
+    make_driver_id,
+    plan_storage,
+    read_progress,
+)
+from api.helm.secrets import plan_deletion
+from api.helm.waiting import HookFailed, wait_for_hook, wait_until_ready
+from api.kubernetes.contents import list_existing_contents
+from api.kubernetes.manifests import Document, read_metadata, translate_manifests
+from api.stacks.changes import plan_deletions
 from api.stacks.deploying import Deployed, DeployedObject, delete, deploy
 from api.stacks.notes import Note
 from api.stacks.wanted import HOOK, OWNER, ComposeContent, Owner, Wanted
 from consensus import data_uses
-from consensus.digest import digest
+from consensus.digest import digest_row
 from consensus.model.namespace import short
 from consensus.model.origin import Guard
 from consensus.model.secret import Secret
 from consensus.model.workload import WorkloadSpec
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.state import State
 
 log = structlog.get_logger()
@@ -111,15 +120,15 @@ class Change:
         self._options = options
         self._unwanted = unwanted
         self._owner = Owner(OWNER, name)
-        self._node = driver(call.state, call.deps.cluster.node_id)
+        self._node = make_driver_id(call.state, call.deps.cluster.node_id)
         self._installs = event in ("install", "upgrade", "rollback")
         if self._installs and before is not None:
-            self.revision = succeeding(opened(call, before, before.version), revision)
+            self.revision = inherit_kept(load_revision(call, before, before.version), revision)
         self.number = 1 if before is None else before.version + self._installs
         first, last = ("test", "") if event == "test" else (f"pre-{event}", f"post-{event}")
-        self._hooks_before = list(steps(revision.objects, first)) if options.hooks else []
-        self._hooks_after = list(steps(revision.objects, last)) if options.hooks and last else []
-        self._present = Progress() if before is None else progress_of(before)
+        self._hooks_before = list(group_hooks(revision.objects, first)) if options.hooks else []
+        self._hooks_after = list(group_hooks(revision.objects, last)) if options.hooks and last else []
+        self._present = Progress() if before is None else read_progress(before)
 
     @property
     def is_long(self) -> bool:
@@ -139,11 +148,11 @@ class Change:
             objects += [each for each in self.revision.objects if not is_hook(each)]
         before = [[hook.document for hook in step] for step in self._hooks_before]
         after = [[hook.document for hook in step] for step in self._hooks_after]
-        existing = existing_contents(self._call.state, self.namespace)
+        existing = list_existing_contents(self._call.state, self.namespace)
         for documents in (*before, objects, *after):
-            notes += wanted_of([*data, *documents], self.namespace, existing).notes
+            notes += translate_manifests([*data, *documents], self.namespace, existing).notes
             data += [each for each in documents if each["kind"] in _DATA]
-        places = Counter(f"{each['kind']} {getattr(metadata_of(each), 'name', '')}" for each in objects)
+        places = Counter(f"{each['kind']} {getattr(read_metadata(each), 'name', '')}" for each in objects)
         notes += [Note(place, "occurs twice", refused=True) for place, number in places.items() if number > 1]
         refusals = dict.fromkeys(str(note) for note in notes if note.refused)
         if refusals:
@@ -175,13 +184,13 @@ class Change:
         return ["hooks can be left out: --no-hooks, or `no_hooks` in the query"] if self._event == "delete" else []
 
     async def _rehearse_hooks(self, group: Sequence[Hook]) -> Deployed:
-        hooks = self._wanted([hook.document for hook in group]).labelled({HOOK: self._event})
+        hooks = self._translate([hook.document for hook in group]).add_labels({HOOK: self._event})
         hooks = replace(hooks, repeated=frozenset(hooks.jobs))
         return await deploy(self._call, self.namespace, hooks, owner=self._owner, dry_run=True, follows_hooks=True)
 
     async def _rehearse_objects(self) -> Deployed:
         plan = partial(deploy, self._call, self.namespace, owner=self._owner, dry_run=True)
-        return await plan(self._objects(), prune=True, follows_hooks=bool(self._hooks_before))
+        return await plan(self._list_objects(), prune=True, follows_hooks=bool(self._hooks_before))
 
     async def run(self) -> None:
         """Does all steps. Sets `error` instead of raising."""
@@ -207,8 +216,11 @@ class Change:
         if not self._hooks_after:
             return
         if self._options.wait:
-            apps = [key_for(homes(self._call.state, "apps"), self.namespace, name) for name in self._owned().apps]
-            await until_ready(self._call.deps, apps, self._options.hook_timeout_s)
+            apps = [
+                find_or_make_key(map_homes(self._call.state, "apps"), self.namespace, name)
+                for name in self._list_owned().apps
+            ]
+            await wait_until_ready(self._call.deps, apps, self._options.hook_timeout_s)
         try:
             finished = await self._run_hooks(self._hooks_after)
         except HookFailed as failure:
@@ -227,19 +239,19 @@ class Change:
         """
         done: list[Hook] = []
         for group in groups:
-            wanted = self._wanted([hook.document for hook in group])
-            wanted = replace(wanted.labelled({HOOK: self._event}), repeated=frozenset(wanted.jobs))
+            wanted = self._translate([hook.document for hook in group])
+            wanted = replace(wanted.add_labels({HOOK: self._event}), repeated=frozenset(wanted.jobs))
             names = ", ".join(hook.name for hook in group)
-            progress = self._going_on(f"hook {names}")
+            progress = self._make_pending_progress(f"hook {names}")
 
             async def create(call: Call, wanted: Wanted = wanted, progress: Progress = progress) -> None:
-                await deploy(call, self.namespace, wanted, owner=self._owner, more=self._recording(progress))
+                await deploy(call, self.namespace, wanted, owner=self._owner, more=self._plan_record(progress))
 
-            await self._step(progress, create)
+            await self._run_step(progress, create)
             for hook in group:
                 if hook.runs:
                     try:
-                        await until_succeeded(self._call.deps, self.namespace, hook, self._options.hook_timeout_s)
+                        await wait_for_hook(self._call.deps, self.namespace, hook, self._options.hook_timeout_s)
                     except HookFailed:
                         self._succeeded = done
                         raise
@@ -253,68 +265,68 @@ class Change:
 
     async def _change_objects(self, finished: Sequence[Hook]) -> None:
         """Creates, updates and deletes the objects of the release."""
-        progress = self._going_on("its hooks") if self._hooks_after else self._ended()
+        progress = self._make_pending_progress("its hooks") if self._hooks_after else self._make_final_progress()
         if self._event == "delete":
 
             async def remove(call: Call) -> None:
                 # Hooks after the deletion may need data of the release.
                 with_data = not self._hooks_after
-                more = self._forgetting(call.state) if with_data else self._recording(progress)
+                more = self._plan_removal(call.state) if with_data else self._plan_record(progress)
                 self.objects = await delete(
-                    call, self.namespace, await self._unwanted_now(with_data=with_data), more=more
+                    call, self.namespace, await self._list_unwanted(with_data=with_data), more=more
                 )
 
-            await self._step(progress, remove)
+            await self._run_step(progress, remove)
             self._is_removed = True
             return
-        wanted = self._objects()
+        wanted = self._list_objects()
 
         async def install(call: Call) -> None:
             state = call.state
-            more = {**self._deleting(finished, "hook-succeeded", wanted), **self._recording(progress)}
+            more = {**self._plan_hook_deletion(finished, "hook-succeeded", wanted), **self._plan_record(progress)}
             done = await deploy(call, self.namespace, wanted, owner=self._owner, prune=True, more=more)
             self.objects = done.objects
-            self.warnings = list(dict.fromkeys([*self.warnings, *done.warnings, *self._replaced(state)]))
+            self.warnings = list(dict.fromkeys([*self.warnings, *done.warnings, *self._warn_of_replaced(state)]))
 
-        await self._step(progress, install)
+        await self._run_step(progress, install)
 
     async def _finish(self, finished: Sequence[Hook], kept: Hook | None = None) -> None:
         """The last step after hooks: removes those that are not to be kept, and ends the change.
 
         `kept`: a failed hook of a deleted release.
         """
-        progress = self._ended()
+        progress = self._make_final_progress()
 
         async def end(call: Call) -> None:
             if self._event == "delete":
-                unwanted = await self._unwanted_now(with_data=True, kept=kept)
-                await delete(call, self.namespace, unwanted, more=self._forgetting(call.state))
+                unwanted = await self._list_unwanted(with_data=True, kept=kept)
+                await delete(call, self.namespace, unwanted, more=self._plan_removal(call.state))
                 return
-            more = {**self._deleting(finished, "hook-succeeded"), **self._recording(progress)}
+            more = {**self._plan_hook_deletion(finished, "hook-succeeded"), **self._plan_record(progress)}
             await run_atomically(call, list(more.values()), titles=list(more))
 
-        await self._step(progress, end)
+        await self._run_step(progress, end)
 
     async def _fail(self, message: str, hook: Hook | None = None) -> None:
         """Ends the change as failed. The objects stay as they are."""
-        progress = replace(self._present if not self._installs else self._going_on(""), change="", node="")
+        progress = replace(self._present if not self._installs else self._make_pending_progress(""), change="", node="")
         progress = replace(progress, message=message, status="failed" if self._is_removed else progress.status)
 
         async def end(call: Call) -> None:
             more = {
-                **self._deleting(self._succeeded, "hook-succeeded"),
-                **self._deleting([hook] if hook is not None else [], "hook-failed"),
-                **self._recording(progress),
+                **self._plan_hook_deletion(self._succeeded, "hook-succeeded"),
+                **self._plan_hook_deletion([hook] if hook is not None else [], "hook-failed"),
+                **self._plan_record(progress),
             }
             await run_atomically(call, list(more.values()), titles=list(more))
 
         try:
-            await self._step(progress, end)
+            await self._run_step(progress, end)
         except ApiError as error:
             # Another change came first, or the release is gone.
             log.info("helm_failure_not_stored", release=self.name, namespace=self.namespace, reason=error.message)
 
-    async def _step(self, progress: Progress, work: Callable[[Call], Awaitable[None]]) -> None:
+    async def _run_step(self, progress: Progress, work: Callable[[Call], Awaitable[None]]) -> None:
         """Does `work`, which also stores `progress`. After the first step, waits while the cluster cannot commit.
 
         Raises ApiError.
@@ -322,7 +334,7 @@ class Change:
         goes_on = self.begun.is_set()
         while True:
             try:
-                await work(self._next_call())
+                await work(self._make_next_call())
             except Exception as error:
                 problem = translate(error)
             else:
@@ -341,27 +353,27 @@ class Change:
                 return
 
     def _is_stored(self, progress: Progress) -> bool:
-        secret = self._secret(self._call.state)
-        return self._event == "delete" if secret is None else progress_of(secret) == progress
+        secret = self._find_secret(self._call.state)
+        return self._event == "delete" if secret is None else read_progress(secret) == progress
 
-    def _next_call(self) -> Call:
+    def _make_next_call(self) -> Call:
         """The call for the next step, which is refused if another change came first."""
-        secret = self._secret(self._call.state) if self.begun.is_set() else self._before
+        secret = self._find_secret(self._call.state) if self.begun.is_set() else self._before
         if secret is None:
             if self.begun.is_set():
                 raise Conflict(f"release {self.name!r} was deleted meanwhile")
             return self._call
-        progress = progress_of(secret)
+        progress = read_progress(secret)
         if self.begun.is_set() and (progress.change, progress.node) != (self._event, self._node):
             raise Conflict(f"release {self.name!r} was changed by another request meanwhile")
-        return self._call.under(Guard("secrets", secret.name, digest(secret)), is_first=not self.begun.is_set())
+        return self._call.add_guard(Guard("secrets", secret.name, digest_row(secret)), is_first=not self.begun.is_set())
 
     # -- what the steps consist of
 
-    def _secret(self, state: State) -> Secret | None:
-        return release_secret(state, self.namespace, self.name)
+    def _find_secret(self, state: State) -> Secret | None:
+        return find_release_secret(state, self.namespace, self.name)
 
-    def _going_on(self, at: str) -> Progress:
+    def _make_pending_progress(self, at: str) -> Progress:
         """That of a change which is not over. If the node stops, the message is what remains of it."""
         node = self._node.partition("/")[0]
         message = f"node {node} stopped during the {self._event}, at {at}"
@@ -371,7 +383,7 @@ class Change:
             )
         return replace(self._present, change=self._event, node=self._node, message=message)
 
-    def _ended(self) -> Progress:
+    def _make_final_progress(self) -> Progress:
         if self._installs:
             return Progress(failed=self._failed_before)
         return replace(self._present, change="", node="", message="")
@@ -380,52 +392,52 @@ class Change:
     def _failed_before(self) -> frozenset[int]:
         return frozenset() if self._before is None else self._present.next(self._before.version).failed
 
-    def _recording(self, progress: Progress) -> dict[str, Operation]:
-        secret = self._secret(self._call.state)
+    def _plan_record(self, progress: Progress) -> dict[str, Operation]:
+        secret = self._find_secret(self._call.state)
         is_new = self._installs and not self.begun.is_set()
-        stored = storing(secret, self.namespace, self.name, self.revision, progress, is_new=is_new)
+        stored = plan_storage(secret, self.namespace, self.name, self.revision, progress, is_new=is_new)
         return {f"release {self.name}": stored}
 
-    def _forgetting(self, state: State) -> dict[str, Operation]:
-        secret = self._secret(state)
-        marks = marking(state, self.namespace, self.name, self._kept().secrets)
-        return marks if secret is None else {**marks, f"release {self.name}": deleting(secret)}
+    def _plan_removal(self, state: State) -> dict[str, Operation]:
+        secret = self._find_secret(state)
+        marks = plan_marks(state, self.namespace, self.name, self._list_kept().secrets)
+        return marks if secret is None else {**marks, f"release {self.name}": plan_deletion(secret)}
 
-    def _kept(self) -> Wanted:
+    def _list_kept(self) -> Wanted:
         """What stays when the release is deleted."""
-        return self._wanted(objects_to_keep(self._unwanted))
+        return self._translate(list_objects_to_keep(self._unwanted))
 
-    def _wanted(self, documents: Iterable[Document]) -> Wanted:
-        existing = existing_contents(self._call.state, self.namespace)
-        wanted = wanted_of(documents, self.namespace, existing).owned(self._owner)
+    def _translate(self, documents: Iterable[Document]) -> Wanted:
+        existing = list_existing_contents(self._call.state, self.namespace)
+        wanted = translate_manifests(documents, self.namespace, existing).set_owner(self._owner)
 
         def labelled(contents: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:
             return {name: replace(each, labels={**each.labels, OWNER: self.name}) for name, each in contents.items()}
 
         return replace(wanted, secrets=labelled(wanted.secrets), configs=labelled(wanted.configs))
 
-    def _objects(self) -> Wanted:
+    def _list_objects(self) -> Wanted:
         """What the revision installs, without its hooks."""
-        kept = self._wanted(self.revision.kept)
+        kept = self._translate(self.revision.kept)
         kinds = {"app": kept.apps, "job": kept.jobs, "network-policy": kept.policies}
         spared = frozenset((kind, name) for kind, names in kinds.items() for name in names)
-        return replace(self._wanted([each for each in self.revision.objects if not is_hook(each)]), spared=spared)
+        return replace(self._translate([each for each in self.revision.objects if not is_hook(each)]), spared=spared)
 
-    def _own_part(self, wanted: Wanted) -> Wanted:
+    def _select_own_part(self, wanted: Wanted) -> Wanted:
         """The objects of `wanted` that the release created."""
-        release = self._secret(self._call.state)
-        return self._wanted([]) if release is None else own_part(self._call.state, release, wanted)
+        release = self._find_secret(self._call.state)
+        return self._translate([]) if release is None else select_own_part(self._call.state, release, wanted)
 
-    def _replaced(self, before: State) -> Iterator[str]:
+    def _warn_of_replaced(self, before: State) -> Iterator[str]:
         """Warnings about the secrets and config files of others to which the change has given a new version."""
-        release = self._secret(before)
+        release = self._find_secret(before)
         for each in self.objects:
             if each.change == "update" and (table := _TABLES.get(each.kind)):
-                row = getattr(before, table).get(key_for(homes(before, table), self.namespace, each.name))
+                row = getattr(before, table).get(find_or_make_key(map_homes(before, table), self.namespace, each.name))
                 if row is not None and (release is None or not belongs_to(row, release)):
                     yield f"{each.kind} {each.name}: not of this release; its earlier value is version {row.version}"
 
-    def _owned(self) -> Wanted:
+    def _list_owned(self) -> Wanted:
         """The apps and jobs that have the label of the release."""
 
         def names(specs: Iterable[W]) -> dict[str, W]:
@@ -436,17 +448,22 @@ class Change:
         apps, jobs = names(app.spec for app in state.apps.values()), names(job.spec for job in state.jobs.values())
         return Wanted(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
 
-    async def _unwanted_now(self, *, with_data: bool, kept: Hook | None = None) -> list[Wanted]:
+    async def _list_unwanted(self, *, with_data: bool, kept: Hook | None = None) -> list[Wanted]:
         """What is deleted with the release, except objects that outlive it, and the job of `kept` and its data."""
-        unwanted = [self._owned()]
+        unwanted = [self._list_owned()]
         for revision in self._unwanted:
-            unwanted.append(self._own_part(self._wanted(revision.objects)))
+            unwanted.append(self._select_own_part(self._translate(revision.objects)))
             await trio.lowlevel.checkpoint()
         names = frozenset[str]() if kept is None else frozenset({kept.name.lower()})
         specs = [spec for wanted in unwanted for name, spec in wanted.jobs.items() if name in names]
-        used = {mount.name for spec in specs for table in _TABLES.values() for mount in data_uses.mounts(spec, table)}
+        used = {
+            mount.name
+            for spec in specs
+            for table in _TABLES.values()
+            for mount in data_uses.list_data_mounts(spec, table)
+        }
 
-        staying = self._kept()
+        staying = self._list_kept()
 
         def left(rows: Mapping[str, T], without: Collection[str], *, wanted: bool = True) -> dict[str, T]:
             return {name: row for name, row in rows.items() if wanted and name not in without}
@@ -462,21 +479,31 @@ class Change:
             for each in unwanted
         ]
 
-    def _deleting(self, hooks: Sequence[Hook], policy: str, wanted: Wanted | None = None) -> dict[str, Operation]:
+    def _plan_hook_deletion(
+        self, hooks: Sequence[Hook], policy: str, wanted: Wanted | None = None
+    ) -> dict[str, Operation]:
         """Deletes those of `hooks` that have the policy, but no data that something else uses.
 
         `wanted`: what the same step creates.
         """
         chosen = [hook.document for hook in hooks if policy in hook.policies]
         state = self._call.state
-        planned = list(deletions(state, self.namespace, self._own_part(self._wanted(chosen)))) if chosen else []
-        own = {key_for(homes(state, "jobs"), self.namespace, each.name) for each in planned if each.kind == "job"}
+        planned = (
+            list(plan_deletions(state, self.namespace, self._select_own_part(self._translate(chosen))))
+            if chosen
+            else []
+        )
+        own = {
+            find_or_make_key(map_homes(state, "jobs"), self.namespace, each.name)
+            for each in planned
+            if each.kind == "job"
+        }
         specs = [] if wanted is None else [*wanted.apps.values(), *wanted.jobs.values()]
 
         def is_used(name: str, table: str) -> bool:
-            key = key_for(homes(state, table), self.namespace, name)
-            return not own.issuperset(data_uses.users(state, table, key)) or any(
-                mount.name == name for spec in specs for mount in data_uses.mounts(spec, table)
+            key = find_or_make_key(map_homes(state, table), self.namespace, name)
+            return not own.issuperset(data_uses.list_users(state, table, key)) or any(
+                mount.name == name for spec in specs for mount in data_uses.list_data_mounts(spec, table)
             )
 
         return {

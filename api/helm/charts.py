@@ -114,10 +114,10 @@ RepositoryAt = Callable[[str], ChartRepository | None]
 """The repository that a chart's dependency names: by its URL, or by its name as ``@name`` or ``alias:name``."""
 
 
-def overlaid(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
+def overlay_values(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
     """The values `above` over those `below`, mapping by mapping."""
     result = dict(below)
     for key, value in above.items():
         both = isinstance(value, dict) and isinstance(result.get(key), dict)
-        result[key] = overlaid(result[key], value) if both else value
+        result[key] = overlay_values(result[key], value) if both else value
     return result

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.kubernetes.manifests import Document, metadata_of
+from api.kubernetes.manifests import Document, read_metadata
 from consensus.model.quantity import is_count
 
 _HOOK, _WEIGHT, _POLICY = "helm.sh/hook", "helm.sh/hook-weight", "helm.sh/hook-delete-policy"
@@ -48,19 +48,19 @@ class Hook(Struct, frozen=True, kw_only=True):
 
 
 def is_hook(document: Document) -> bool:
-    return bool(_annotations(document).get(_HOOK))
+    return bool(_read_annotations(document).get(_HOOK))
 
 
-def hooks_of(objects: Iterable[Document], events: Collection[str] = EVENTS) -> list[Hook]:
+def list_hooks(objects: Iterable[Document], events: Collection[str] = EVENTS) -> list[Hook]:
     """The hooks of any of `events`, in the order in which they are created: by weight, kind and name."""
-    found = [hook for document in objects if is_hook(document) if (hook := _hook(document)).events]
-    return sorted((hook for hook in found if set(hook.events) & set(events)), key=_place)
+    found = [hook for document in objects if is_hook(document) if (hook := _read_hook(document)).events]
+    return sorted((hook for hook in found if set(hook.events) & set(events)), key=_rank)
 
 
-def steps(objects: Iterable[Document], event: str) -> Iterator[list[Hook]]:
+def group_hooks(objects: Iterable[Document], event: str) -> Iterator[list[Hook]]:
     """The hooks of `event` in groups that are created together: each ends with a job, which has to succeed."""
     group: list[Hook] = []
-    for hook in hooks_of(objects, [event]):
+    for hook in list_hooks(objects, [event]):
         group.append(hook)
         if hook.runs:
             yield group
@@ -69,14 +69,14 @@ def steps(objects: Iterable[Document], event: str) -> Iterator[list[Hook]]:
         yield group
 
 
-def _annotations(document: Document) -> Mapping[str, Any]:
-    metadata = metadata_of(document)
+def _read_annotations(document: Document) -> Mapping[str, Any]:
+    metadata = read_metadata(document)
     return {} if metadata is None else metadata.annotations or {}
 
 
-def _hook(document: Document) -> Hook:
-    annotations = _annotations(document)
-    named = [_OLD_NAMES.get(name, name) for name in _words(annotations[_HOOK])]
+def _read_hook(document: Document) -> Hook:
+    annotations = _read_annotations(document)
+    named = [_OLD_NAMES.get(name, name) for name in _split_words(annotations[_HOOK])]
     weight = str(annotations.get(_WEIGHT) or 0).strip()
     return Hook(
         name=str(document["metadata"].get("name", "")),
@@ -84,21 +84,21 @@ def _hook(document: Document) -> Hook:
         events=tuple(name for name in named if name in EVENTS),
         # As in Helm, where other texts count as 0.
         weight=int(weight) if is_count(weight[1:] if weight.startswith(("+", "-")) else weight) else 0,
-        policies=frozenset(_words(annotations.get(_POLICY) or "before-hook-creation")),
-        document=_as_job(document) if document["kind"] == "Pod" else document,
+        policies=frozenset(_split_words(annotations.get(_POLICY) or "before-hook-creation")),
+        document=_convert_to_job(document) if document["kind"] == "Pod" else document,
     )
 
 
-def _words(text: object) -> list[str]:
+def _split_words(text: object) -> list[str]:
     return [word for part in str(text).split(",") if (word := part.strip().lower())]
 
 
-def _place(hook: Hook) -> tuple[int, int, str, str]:
+def _rank(hook: Hook) -> tuple[int, int, str, str]:
     number = _ORDER.index(hook.kind) if hook.kind in _ORDER else len(_ORDER)
     return hook.weight, number, hook.kind, hook.name
 
 
-def _as_job(pod: Document) -> Document:
+def _convert_to_job(pod: Document) -> Document:
     spec = pod.get("spec") or {}
     template = {"metadata": {"labels": pod["metadata"].get("labels") or {}}, "spec": spec}
     limit = {"backoffLimit": 0} if isinstance(spec, dict) and spec.get("restartPolicy") == "Never" else {}

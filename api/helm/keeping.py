@@ -13,16 +13,16 @@ from msgspec.structs import replace
 
 from api.batch import Operation
 from api.call import Call
-from api.helm.releases import SEE_VALUES, Revision, release_name
-from api.helm.secrets import secret_of, writing
+from api.helm.releases import SEE_VALUES, Revision, get_release_name
+from api.helm.secrets import find_secret, plan_write
 from api.kubernetes.contents import KEY, OBJECT
-from api.kubernetes.manifests import Document, metadata_of
+from api.kubernetes.manifests import Document, read_metadata
 from api.stacks.wanted import OWNER, Wanted
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.model.versions import Versioned
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.state import State
 
 T = TypeVar("T")
@@ -31,20 +31,20 @@ _RELEASE = "hivemind.kept"
 """Label of the secrets that a release left behind; its value is the release's name."""
 
 
-def objects_to_keep(revisions: Iterable[Revision]) -> list[Document]:
+def list_objects_to_keep(revisions: Iterable[Revision]) -> list[Document]:
     """The objects to keep. If several of `revisions` have an object, the last one decides."""
-    newest = {_place(each): each for revision in revisions for each in (*revision.kept, *revision.objects)}
+    newest = {_identify(each): each for revision in revisions for each in (*revision.kept, *revision.objects)}
     return [each for each in newest.values() if _is_kept(each)]
 
 
-def succeeding(previous: Revision, revision: Revision) -> Revision:
+def inherit_kept(previous: Revision, revision: Revision) -> Revision:
     """`revision` with the objects of `previous` that it lacks and must keep."""
-    present = set(map(_place, revision.objects))
-    return replace(revision, kept=[each for each in objects_to_keep([previous]) if _place(each) not in present])
+    present = set(map(_identify, revision.objects))
+    return replace(revision, kept=[each for each in list_objects_to_keep([previous]) if _identify(each) not in present])
 
 
-def _place(document: Document) -> tuple[object, str]:
-    return document.get("kind"), getattr(metadata_of(document), "name", "")
+def _identify(document: Document) -> tuple[object, str]:
+    return document.get("kind"), getattr(read_metadata(document), "name", "")
 
 
 def belongs_to(row: Versioned, release: Secret) -> bool:
@@ -55,17 +55,18 @@ def belongs_to(row: Versioned, release: Secret) -> bool:
     """
     owner = row.labels.get(OWNER) or row.labels.get(_RELEASE)
     if owner is not None:
-        return owner == release_name(release)
+        return owner == get_release_name(release)
     return OBJECT in row.labels and row.created_at_s >= release.created_at_s
 
 
-def own_part(state: State, release: Secret, wanted: Wanted) -> Wanted:
+def select_own_part(state: State, release: Secret, wanted: Wanted) -> Wanted:
     """The existing objects of `wanted` that the release created. Others only have the same names."""
-    name = release_name(release)
+    name = get_release_name(release)
 
     def own(rows: Mapping[str, T], table: str, is_own: Callable[[Any], bool]) -> dict[str, T]:
         found = (
-            (each, getattr(state, table).get(key_for(homes(state, table), release.namespace, each))) for each in rows
+            (each, getattr(state, table).get(find_or_make_key(map_homes(state, table), release.namespace, each)))
+            for each in rows
         )
         return {each: rows[each] for each, row in found if row is not None and is_own(row)}
 
@@ -82,21 +83,21 @@ def own_part(state: State, release: Secret, wanted: Wanted) -> Wanted:
 
 
 def _is_kept(document: Document) -> bool:
-    metadata = metadata_of(document)
+    metadata = read_metadata(document)
     annotations = (metadata.annotations if metadata is not None else None) or {}
     return str(annotations.get(_POLICY, "")).strip().lower() == "keep"
 
 
-def marking(state: State, namespace: str, release: str, secrets: Collection[str]) -> dict[str, Operation]:
-    """The operations by which `left_behind` finds the secrets."""
-    found = {name: secret for name in secrets if (secret := secret_of(state, namespace, name)) is not None}
+def plan_marks(state: State, namespace: str, release: str, secrets: Collection[str]) -> dict[str, Operation]:
+    """The operations by which `find_leftover_secrets` finds the secrets."""
+    found = {name: secret for name in secrets if (secret := find_secret(state, namespace, name)) is not None}
     return {
-        f"secret {name}": writing(secret, namespace, name, {"labels": {**secret.labels, _RELEASE: release}})
+        f"secret {name}": plan_write(secret, namespace, name, {"labels": {**secret.labels, _RELEASE: release}})
         for name, secret in found.items()
     }
 
 
-def left_behind(call: Call, namespace: str, release: str) -> list[dict[str, Any]]:
+def find_leftover_secrets(call: Call, namespace: str, release: str) -> list[dict[str, Any]]:
     """The Secrets that an earlier release of this name left, with their values, if the user may see these."""
     if not call.identity.reach(SEE_VALUES).holds(namespace):
         return []

@@ -14,7 +14,7 @@ from api.access import Access, Need
 from api.batch import Operation
 from api.call import Call
 from api.errors import NotFound
-from api.helm.secrets import KIND, secret_of, secrets_of, writing
+from api.helm.secrets import KIND, find_secret, list_secrets, plan_write
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.secret import Secret
@@ -77,7 +77,7 @@ class Progress(Struct, frozen=True, kw_only=True):
         return Progress(failed=self.failed | {number} if self.status == "failed" else self.failed)
 
 
-def progress_of(secret: Secret) -> Progress:
+def read_progress(secret: Secret) -> Progress:
     labels = secret.labels
     return Progress(
         status=labels.get("status", "deployed"),
@@ -95,7 +95,7 @@ def is_under_way(state: State, progress: Progress) -> bool:
     return bool(progress.change) and node is not None and (node.status, node.boot_id) == (NodeStatus.READY, boot_id)
 
 
-def driver(state: State, node_id: str) -> str:
+def make_driver_id(state: State, node_id: str) -> str:
     """`Progress.node` for a change that this node carries out."""
     node = state.nodes.get(node_id)
     return f"{node_id}/{'' if node is None else node.boot_id}"
@@ -104,61 +104,61 @@ def driver(state: State, node_id: str) -> str:
 _PENDING = {"delete": "uninstalling", "test": "testing"}
 
 
-def status_of(state: State, secret: Secret, number: int | None = None) -> str:
+def read_status(state: State, secret: Secret, number: int | None = None) -> str:
     """The status of a revision in Helm's words; by default of the newest."""
-    progress = progress_of(secret)
+    progress = read_progress(secret)
     if number in (None, secret.version):
         if is_under_way(state, progress):
             return _PENDING.get(progress.change, f"pending-{progress.change}")
         return progress.status
     if number in progress.failed:
         return "failed"
-    return "deployed" if number == deployed_number(secret) else "superseded"
+    return "deployed" if number == find_deployed_number(secret) else "superseded"
 
 
-def deployed_number(secret: Secret) -> int:
+def find_deployed_number(secret: Secret) -> int:
     """The newest revision that did not fail; if all failed, the newest."""
-    return next(_worked(secret), secret.version)
+    return next(_list_successful(secret), secret.version)
 
 
-def earlier_number(secret: Secret) -> int:
+def find_earlier_number(secret: Secret) -> int:
     """The newest revision that did not fail, before the present one. Raises NotFound."""
-    number = next((number for number in _worked(secret) if number < secret.version), None)
+    number = next((number for number in _list_successful(secret) if number < secret.version), None)
     if number is None:
-        raise NotFound(f"release {release_name(secret)!r} has no earlier revision that worked")
+        raise NotFound(f"release {get_release_name(secret)!r} has no earlier revision that worked")
     return number
 
 
-def _worked(secret: Secret) -> Iterator[int]:
+def _list_successful(secret: Secret) -> Iterator[int]:
     """The revisions that did not fail, the newest first."""
-    progress = progress_of(secret)
+    progress = read_progress(secret)
     failed = progress.failed | ({secret.version} if progress.status == "failed" else set())
     return (number for number in reversed(secret.versions) if number not in failed)
 
 
-def release_secret(state: State, namespace: str, release: str) -> Secret | None:
-    return secret_of(state, namespace, _PREFIX + release)
+def find_release_secret(state: State, namespace: str, release: str) -> Secret | None:
+    return find_secret(state, namespace, _PREFIX + release)
 
 
-def release_secrets(state: State) -> Iterator[Secret]:
+def list_release_secrets(state: State) -> Iterator[Secret]:
     """The secrets of all releases, by key."""
-    return secrets_of(state, "release")
+    return list_secrets(state, "release")
 
 
-def release_name(secret: Secret) -> str:
+def get_release_name(secret: Secret) -> str:
     return short(secret.name).removeprefix(_PREFIX)
 
 
-def opened(call: Call, secret: Secret, number: int) -> Revision:
+def load_revision(call: Call, secret: Secret, number: int) -> Revision:
     """Raises NotFound."""
     if number not in secret.versions:
         known = ", ".join(map(str, secret.versions))
-        raise NotFound(f"release {release_name(secret)!r} has no revision {number}; there are: {known}")
+        raise NotFound(f"release {get_release_name(secret)!r} has no revision {number}; there are: {known}")
     value = call.deps.secret_values.open(call.state, secret.name, number)
     return msgspec.msgpack.decode(zstandard.decompress(value), type=Revision)
 
 
-def storing(
+def plan_storage(
     before: Secret | None, namespace: str, release: str, revision: Revision, progress: Progress, *, is_new: bool
 ) -> Operation:
     """The operation that stores `progress`, and `revision` as a new one if it `is_new`."""
@@ -172,4 +172,4 @@ def storing(
     if is_new:
         value = base64.b64encode(zstandard.compress(msgspec.msgpack.encode(revision))).decode()
         content |= {"value": value, "encoding": "base64"}
-    return writing(before, namespace, _PREFIX + release, content)
+    return plan_write(before, namespace, _PREFIX + release, content)

@@ -10,7 +10,7 @@ from api.batch import Operation
 from api.call import Call
 from api.errors import InvalidRequest
 from api.helm.charts import ChartRepository
-from api.helm.secrets import KIND, secret_of, secrets_of, writing
+from api.helm.secrets import KIND, find_secret, list_secrets, plan_write
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.secret import Secret
 from consensus.state import State
@@ -18,34 +18,34 @@ from consensus.state import State
 _PREFIX = "helm-repository."
 
 
-def repository_secret(state: State, name: str) -> Secret | None:
-    secret = secret_of(state, DEFAULT, _PREFIX + name)
+def find_repository_secret(state: State, name: str) -> Secret | None:
+    secret = find_secret(state, DEFAULT, _PREFIX + name)
     return secret if secret is not None and secret.labels.get(KIND) == "repository" else None
 
 
-def repository_names(state: State) -> Iterator[str]:
-    for secret in secrets_of(state, "repository"):
+def list_repository_names(state: State) -> Iterator[str]:
+    for secret in list_secrets(state, "repository"):
         if secret.namespace == DEFAULT:
             yield short(secret.name).removeprefix(_PREFIX)
 
 
-def repositories(call: Call) -> list[ChartRepository]:
+def load_repositories(call: Call) -> list[ChartRepository]:
     """All repositories with their logins."""
-    return [repository_of(call, name) for name in repository_names(call.state)]
+    return [load_repository(call, name) for name in list_repository_names(call.state)]
 
 
-def storing_repository(state: State, repository: ChartRepository) -> Operation:
+def plan_repository_write(state: State, repository: ChartRepository) -> Operation:
     """The operation that adds the repository, or changes it."""
     content = {
         "value": msgspec.json.encode(repository).decode(),
         "labels": {KIND: "repository", "url": repository.url},
     }
-    return writing(repository_secret(state, repository.name), DEFAULT, _PREFIX + repository.name, content)
+    return plan_write(find_repository_secret(state, repository.name), DEFAULT, _PREFIX + repository.name, content)
 
 
-def repository_of(call: Call, name: str) -> ChartRepository:
+def load_repository(call: Call, name: str) -> ChartRepository:
     """The repository with its login. Raises InvalidRequest if there is none."""
-    secret = repository_secret(call.state, name)
+    secret = find_repository_secret(call.state, name)
     if secret is None:
         raise InvalidRequest(f"chart: there is no repository {name!r}; add it with `hivemind helm repo add {name} URL`")
     value = call.deps.secret_values.open(call.state, secret.name, secret.version)

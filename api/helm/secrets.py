@@ -8,31 +8,31 @@ from typing import Any
 from api.batch import Operation
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.state import State
 
 KIND = "hivemind.helm"
 """Label of the secrets; its value is `release` or `repository`."""
 
 
-def secret_of(state: State, namespace: str, name: str) -> Secret | None:
-    return state.secrets.get(key_for(homes(state, "secrets"), namespace, name))
+def find_secret(state: State, namespace: str, name: str) -> Secret | None:
+    return state.secrets.get(find_or_make_key(map_homes(state, "secrets"), namespace, name))
 
 
-def secrets_of(state: State, kind: str) -> Iterator[Secret]:
+def list_secrets(state: State, kind: str) -> Iterator[Secret]:
     """All secrets of this kind, by key."""
     for key in sorted(state.secrets):
         if state.secrets[key].labels.get(KIND) == kind:
             yield state.secrets[key]
 
 
-def writing(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> Operation:
+def plan_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> Operation:
     """The operation that creates the secret, or changes it if there is one."""
     if before is None:
         return Operation("POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace})
     return Operation("PUT", f"/security/secrets/{name}?namespace={namespace}", content)
 
 
-def deleting(secret: Secret) -> Operation:
+def plan_deletion(secret: Secret) -> Operation:
     return Operation("DELETE", f"/security/secrets/{short(secret.name)}?namespace={secret.namespace}")

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.call import Call, refuse_problems
 from api.errors import InvalidRequest
 from api.helm.charts import ChartError, ChartRepository, ChartRequest, RenderedChart
-from api.helm.repositories import repositories, repository_of
+from api.helm.repositories import load_repositories, load_repository
 from consensus.model.urls import url_problems, without_login
 from hivemind.helm.service import HelmCharts
 
@@ -56,37 +56,37 @@ async def attempt(work: Awaitable[T], field: str = "chart") -> T:
         raise InvalidRequest(f"{field}: {error}") from None
 
 
-async def archive_of(call: Call, source: ChartSource, namespace: str) -> bytes:
+async def fetch_archive(call: Call, source: ChartSource, namespace: str) -> bytes:
     """The chart as ``.tgz``, for apps of `namespace`. Raises ApiError."""
     if source.archive is not None:
         return source.archive
-    repository, chart = _place(call, source)
+    repository, chart = _locate_chart(call, source)
     repository = replace(repository, namespace=namespace)
     return await attempt(
         call.services.get_shared(HelmCharts).fetch(repository, chart, source.version, devel=source.devel)
     )
 
 
-def _place(call: Call, source: ChartSource) -> tuple[ChartRepository, str]:
+def _locate_chart(call: Call, source: ChartSource) -> tuple[ChartRepository, str]:
     """The repository of the chart, and its name there."""
     chart = source.chart
     if source.repo is not None:
-        url = checked_url(source.repo, "repo")
+        url = check_url(source.repo, "repo")
         return ChartRepository(url=url, username=source.username, password=source.password), chart
     if "://" in chart:
-        url = checked_url(chart, "chart")
+        url = check_url(chart, "chart")
         place, name = (url.rpartition("/")[0], url.rpartition("/")[2]) if url.startswith("oci://") else (url, "")
         login: ChartSource | ChartRepository = source
         if source.username is None:
-            login = next((each for each in repositories(call) if url.startswith(f"{each.url}/")), login)
+            login = next((each for each in load_repositories(call) if url.startswith(f"{each.url}/")), login)
         return ChartRepository(url=place, username=login.username, password=login.password), name
     name, slash, rest = chart.partition("/")
     if not slash or not rest:
         raise InvalidRequest(f"chart: expected REPOSITORY/CHART, oci://… or the URL of an archive, got {chart!r}")
-    return repository_of(call, name), rest
+    return load_repository(call, name), rest
 
 
-def checked_url(text: str, field: str) -> str:
+def check_url(text: str, field: str) -> str:
     """Raises InvalidRequest."""
     url = text.strip().rstrip("/")
     if not url.startswith(("https://", "http://", "oci://")) or not url.partition("://")[2].strip("/"):
@@ -95,7 +95,7 @@ def checked_url(text: str, field: str) -> str:
     return url
 
 
-async def rendered(
+async def render_chart(
     call: Call,
     source: ChartSource,
     *,
@@ -107,9 +107,9 @@ async def rendered(
 ) -> RenderedChart:
     """Raises ApiError."""
     charts = call.services.get_shared(HelmCharts)
-    archive = await archive_of(call, source, namespace)
+    archive = await fetch_archive(call, source, namespace)
     if source.archive is not None:
-        added = repositories(call)
+        added = load_repositories(call)
 
         def repository_at(place: str) -> ChartRepository | None:
             if place.startswith(("@", "alias:")):

@@ -15,7 +15,7 @@ from api.host_access.programs import PERMISSION, Author, authorise_control, auth
 from api.host_access.quota import refuse_replica_volumes
 from api.host_access.values import Scene
 from consensus import commands, data_uses
-from consensus.domains import answered_ports, has_domains
+from consensus.domains import get_domain_ports, has_domains
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.host_access import host_access
 from consensus.model.image import image_fields
@@ -25,8 +25,8 @@ from consensus.model.service import ServiceChange
 from consensus.model.strategy import Strategy
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.names import key_for
-from consensus.namespaces import homes, touched
+from consensus.names import find_or_make_key
+from consensus.namespaces import list_touched, map_homes
 from consensus.state import State
 
 
@@ -43,7 +43,7 @@ def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
         return
     check = CHECKS.get(type(command))
     # The cluster refuses commands for other namespaces, and a refusal here would tell what is in them.
-    if check is not None and (author.reach.everywhere or all(map(author.reach.holds, touched(state, command)))):
+    if check is not None and (author.reach.everywhere or all(map(author.reach.holds, list_touched(state, command)))):
         check(state, author, command)
 
 
@@ -51,7 +51,7 @@ def authorise_values(
     state: State, author: Author, namespace: str, value: Struct, before: Struct | None = None, *, prefix: str = ""
 ) -> None:
     """Checks the restricted values that `value` has and `before` has not. Raises PermissionDenied, Conflict."""
-    tenant = state.tenant_of(namespace)
+    tenant = state.find_tenant(namespace)
     hard = tenant if tenant is not None and tenant.isolation_level == "hard" else None
     if author.may_change_nodes and hard is None:
         return
@@ -97,7 +97,7 @@ def authorise_spec(
         authorise_program(state, author, spec, before, strategy)
         spec = replace(spec, name=before.name)
     else:
-        spec = replace(spec, name=key_for(homes(state, "apps", "jobs"), spec.namespace, short(spec.name)))
+        spec = replace(spec, name=find_or_make_key(map_homes(state, "apps", "jobs"), spec.namespace, short(spec.name)))
     # The app's own hooks also run in deployments that nobody asks for, as after a new version of a secret.
     has_hooks = any(each is not None and each.hooks for each in (strategy, getattr(spec, "update_strategy", None)))
     authorise_engine(state, author, spec, "command", has_hooks=has_hooks)
@@ -138,7 +138,7 @@ def _change_app(state: State, author: Author, name: str, change: Change, strateg
     authorise_spec(state, author, spec, app.spec, strategy or spec.update_strategy)
     refuse_replica_volumes(state, spec if change.replicas is None else replace(spec, replicas=change.replicas))
     # A deployment that gives the app power may end before this one is applied.
-    running = state.deployment_of(app)
+    running = state.find_deployment(app)
     for revision in running.new_revisions if running is not None and change.spec is None else ():
         coming = state.specs[name, revision]
         authorise_program(state, author, replace(coming, **image_fields(spec), env=spec.env), coming, strategy)
@@ -180,9 +180,9 @@ def _authorise_data(state: State, author: Author, table: str, key: str, field: s
     """A mounted file or variable can be a script, or name a library to load."""
     if author.may_change_nodes and author.reach.everywhere:
         return
-    for name in data_uses.users(state, table, key):
+    for name in data_uses.list_users(state, table, key):
         row = state.apps.get(name) or state.jobs.get(name)
-        mounts = () if row is None else data_uses.mounts(row.spec, table)
+        mounts = () if row is None else data_uses.list_data_mounts(row.spec, table)
         if row is not None and any(mount.name == key and mount.version is None for mount in mounts):
             authorise_control(state, author, row.spec, field)
             authorise_indirect_change(state, author, row.spec, field)
@@ -199,7 +199,7 @@ def _update_pipeline(state: State, author: Author, command: commands.UpdatePipel
 
 def _authorise_pipeline(state: State, author: Author, pipeline: Pipeline) -> None:
     authorise_values(state, author, pipeline.namespace, pipeline.spec)
-    app = state.apps.get(key_for(homes(state, "apps"), pipeline.namespace, pipeline.app))
+    app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
     if app is not None and pipeline.spec.deployment_config is not None:
         authorise_control(state, author, app.spec, "deployment_config")
 
@@ -215,7 +215,7 @@ def _write_schedule(
     state: State, author: Author, command: commands.CreateBackupSchedule | commands.UpdateBackupSchedule
 ) -> None:
     """A target that stays is checked, too: other fields decide what is written there, and what is deleted."""
-    authorise_values(state, author, homes(state, "volumes")(command.spec.volume) or "", command.spec)
+    authorise_values(state, author, map_homes(state, "volumes")(command.spec.volume) or "", command.spec)
 
 
 def _write_service(state: State, author: Author, command: commands.CreateService | commands.UpdateService) -> None:
@@ -228,7 +228,7 @@ def _write_service(state: State, author: Author, command: commands.CreateService
         change = replace(change, endpoints=known.endpoints if change.endpoints is None else change.endpoints)
         before = ServiceChange(ports=ports)
     for i, port in enumerate(change.ports or ()):
-        is_answered = has_domains(state) and port.protocol == "tcp" and port.host_port in answered_ports(state)
+        is_answered = has_domains(state) and port.protocol == "tcp" and port.host_port in get_domain_ports(state)
         if is_answered and (known is None or (port.host_port, "tcp") not in known.host_ports):
             raise Conflict(
                 f"ports[{i}].host_port: every node answers domains at port {port.host_port}; give an app a domain"

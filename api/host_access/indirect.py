@@ -15,8 +15,8 @@ from consensus.model.host_access import TRUST_LABEL, is_delegated, is_open_to_ro
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.workload import WorkloadSpec
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.state import State
 
 
@@ -56,7 +56,10 @@ def refuse_inherited_commands(state: State, author: Author, spec: WorkloadSpec, 
 def _find_services_with_commands(state: State, spec: AppSpec) -> set[str]:
     """The keys of the app's services whose health checks run a command in its containers."""
     names = {spec.service or spec.name, *spec.aliases, *filter(None, spec.ports_by_service)}
-    found = (state.services.get(key_for(homes(state, "services"), spec.namespace, short(name))) for name in names)
+    found = (
+        state.services.get(find_or_make_key(map_homes(state, "services"), spec.namespace, short(name)))
+        for name in names
+    )
     return {each.name for each in found if each and each.health_check and each.health_check.command}
 
 
@@ -64,7 +67,7 @@ def _find_untrusting_node(state: State, spec: WorkloadSpec) -> Node | None:
     """A node with the process engine that may get replicas of `spec`, although it does not trust their namespace."""
     if is_confined(state, spec.name) or state.is_isolated(spec.namespace) or process_lacks(spec):
         return None
-    tenant = state.node_tenant(spec.namespace)
+    tenant = state.find_node_tenant(spec.namespace)
     nodes = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant))
     closed = {node.id: node for node in nodes if not is_open_to_roles(node, spec.namespace)}
     return closed[min(closed)] if closed else None
@@ -73,4 +76,4 @@ def _find_untrusting_node(state: State, spec: WorkloadSpec) -> Node | None:
 def _has_members(state: State, namespace: str) -> bool:
     """Whether a tenant or a role gives rights that are limited to `namespace`."""
     scopes = (permission.scope for role in state.roles.values() for permission in role.permissions)
-    return state.tenant_of(namespace) is not None or f"namespace/{namespace}" in scopes
+    return state.find_tenant(namespace) is not None or f"namespace/{namespace}" in scopes

@@ -103,7 +103,7 @@ def authorise_control(state: State, author: Author, spec: WorkloadSpec, what: st
 
 def authorise_entry(state: State, author: Author, task: Task, what: str) -> None:
     """Raises PermissionDenied unless the user may run commands in the containers of `task`, copy files or connect."""
-    spec, node = state.spec_of(task), state.nodes.get(task.node_id or "")
+    spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
     _authorise_power(state, author, spec, what)
     if not author.reach.everywhere and node is not None and not is_open_to_roles(node, spec.namespace):
         raise _unconfined(what, node, spec.namespace)
@@ -128,12 +128,12 @@ def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str
     """
     if author.reach.everywhere:
         return
-    namespace, tenant = spec.namespace, state.node_tenant(spec.namespace)
+    namespace, tenant = spec.namespace, state.find_node_tenant(spec.namespace)
     nodes = [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant)]
     closed = {node.id: node for node in nodes if not is_open_to_roles(node, namespace)}
     if not closed:
         return
-    tasks = (task for task in state.tasks_of_app(spec.name) if not task.ended) if _is_stored(state, spec) else ()
+    tasks = (task for task in state.list_app_tasks(spec.name) if not task.ended) if _is_stored(state, spec) else ()
     used = next((closed[task.node_id] for task in tasks if task.node_id in closed), None)
     # Older leaders do not keep it off these nodes.
     may_get_there = state.feature_level < CONFINED_WORKLOADS and not state.is_isolated(namespace)

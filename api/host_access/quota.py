@@ -9,18 +9,18 @@ from api.errors import Conflict
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.tenant import Use
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.state import State
-from consensus.tenancy import over_quota
+from consensus.tenancy import describe_overdraft
 
 
 def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
     """Raises Conflict if the replicas of `spec` need more volumes than before, and the tenant has no room for them."""
-    tenant = state.tenant_of(spec.namespace)
+    tenant = state.find_tenant(spec.namespace)
     if tenant is None or tenant.resource_quotas.storage_limit is None or not spec.has_own_volumes:
         return
-    key = key_for(homes(state, "apps"), spec.namespace, short(spec.name))
+    key = find_or_make_key(map_homes(state, "apps"), spec.namespace, short(spec.name))
     coming = {
         name: _count_missing(state, app.spec)
         for name, app in state.apps.items()
@@ -28,7 +28,7 @@ def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
     }
     before, wanted = coming.pop(key, 0), _count_missing(state, spec)
     if wanted > before and (
-        exceeded := over_quota(state, spec.namespace, Use(without_size=wanted + sum(coming.values())))
+        exceeded := describe_overdraft(state, spec.namespace, Use(without_size=wanted + sum(coming.values())))
     ):
         raise Conflict(f"volumes: those with per_replica exceed a quota of tenant {tenant.id!r}: {exceeded}")
 

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from api.auth.reach import Reach
-from consensus.domains import answered_ports
+from consensus.domains import get_domain_ports
 from consensus.model.app_spec import Port
 from consensus.model.backup import S3Target
 from consensus.model.container_settings import Ulimit
@@ -28,8 +28,8 @@ from consensus.model.service import ServicePort
 from consensus.model.urls import server_problems
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.names import key_for
-from consensus.namespaces import homes, of_scope
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes, resolve_scope
 from consensus.node_addresses import is_of_node
 from consensus.state import State
 
@@ -71,7 +71,7 @@ class Scene(Struct, frozen=True):
         """Whether `namespace` is neither the author's nor one of the same tenant."""
         if namespace == self.namespace or self.reach.holds(namespace):
             return False
-        tenant = self.state.tenant_of(self.namespace)
+        tenant = self.state.find_tenant(self.namespace)
         return tenant is None or namespace not in tenant.namespaces
 
 
@@ -136,7 +136,7 @@ def host_sub_path(path: str, mount: VolumeMount, scene: Scene) -> Objections:
 
 
 def _volume(name: str, scene: Scene) -> Volume | None:
-    return scene.state.volumes.get(key_for(homes(scene.state, "volumes"), scene.namespace, short(name)))
+    return scene.state.volumes.get(find_or_make_key(map_homes(scene.state, "volumes"), scene.namespace, short(name)))
 
 
 # -- networks
@@ -169,7 +169,7 @@ def _workloads(state: State) -> Iterator[WorkloadSpec]:
     yield from (row.spec for row in state.apps.values())
     yield from (row.spec for row in state.jobs.values())
     for name in state.changing_apps:
-        deployment = state.deployment_of(state.apps[name])
+        deployment = state.find_deployment(state.apps[name])
         yield from (state.specs[name, revision] for revision in (deployment.new_revisions if deployment else ()))
 
 
@@ -178,7 +178,7 @@ def _is_known(state: State, namespace: str) -> bool:
     return (
         namespace in state.tenant_by_namespace
         or namespace in state.use_by_namespace
-        or any(namespace in (of_scope(state, scope) or ()) for scope in scopes)
+        or any(namespace in (resolve_scope(state, scope) or ()) for scope in scopes)
     )
 
 
@@ -190,7 +190,7 @@ def host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: Scene)
         kept[facts.peer_port, "tcp"] = kept[facts.peer_port, "udp"] = "the cluster"
     # Once there are domains, their ports are refused to everybody.
     if not scene.reach.everywhere and not state.apps_by_domain:
-        kept |= {(number, "tcp"): "the domains of all namespaces" for number in answered_ports(state)}
+        kept |= {(number, "tcp"): "the domains of all namespaces" for number in get_domain_ports(state)}
     for port in ports:
         if (key := (port.host_port or 0, port.protocol)) in kept:
             yield key, f"nodes keep host_port {port.host_port}/{port.protocol} for {kept[key]}"

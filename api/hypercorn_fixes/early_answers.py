@@ -24,7 +24,7 @@ from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import AppWrapper, ConnectionState, H11SendableEvent
 
 from api.answer import JSON, encode_error
-from api.errors import of_status
+from api.errors import translate_status
 
 MAX_DRAINED_BYTES = 256 * 1024 * 1024
 BodyLimit = Callable[[str, str], int | None]
@@ -222,13 +222,13 @@ class Http11(H11Protocol):
             await stream.handle(StreamClosed(stream_id=STREAM_ID))
 
     async def _send_error_response(self, status_code: int) -> None:
-        body = encode_error(of_status(status_code))
+        body = encode_error(translate_status(status_code))
         headers = [
             (b"content-type", JSON.encode()),
             (b"content-length", str(len(body)).encode()),
             (b"connection", b"close"),
             *self.config.response_headers("h11"),
         ]
-        await self._send_h11_event(h11.Response(status_code=of_status(status_code).status, headers=headers))
+        await self._send_h11_event(h11.Response(status_code=translate_status(status_code).status, headers=headers))
         await self._send_h11_event(h11.Data(data=body))
         await self._send_h11_event(h11.EndOfMessage())

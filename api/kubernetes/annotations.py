@@ -109,7 +109,7 @@ _NO_SYNTAX = re.compile(r"""(?<![^\s;{}(])(?:"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*
 _WAY_OUT = f"remove it, and guard the app by {NGINX}allowlist-source-range or auth-type: basic if it needs that"
 
 
-def name_at_controller(annotation: str) -> str | None:
+def strip_controller_prefix(annotation: str) -> str | None:
     """The name of a controller's annotation without its prefix; None for an annotation of another program."""
     found = None if _OF_OTHERS.fullmatch(annotation) else _CONTROLLER.fullmatch(annotation)
     return None if found is None else found["name"] or found["own"] or found["skipper"] or ""
@@ -117,7 +117,7 @@ def name_at_controller(annotation: str) -> str | None:
 
 def note_untranslated(where: str, annotation: str, value: str) -> Note | None:
     """The refusal or warning for an annotation that no route has a setting for; None if it needs neither."""
-    name = name_at_controller(annotation)
+    name = strip_controller_prefix(annotation)
     if _OF_OTHERS.fullmatch(annotation) or not value.strip():
         return None
     if name is None:
@@ -140,6 +140,8 @@ def refuse(where: str, reason: str = "") -> Note:
 
 def refuse_on_service(place: str, annotations: Mapping[str, object]) -> list[Note]:
     """The refusals for a Service behind an Ingress, on which some controllers read guards, too."""
-    names = (name for name in annotations if name_at_controller(name) and not name.startswith("networking.gke.io/"))
+    names = (
+        name for name in annotations if strip_controller_prefix(name) and not name.startswith("networking.gke.io/")
+    )
     notes = (note_untranslated(f"{place}.annotations.{name}", name, str(annotations[name])) for name in names)
     return [note for note in notes if note is not None and note.refused]

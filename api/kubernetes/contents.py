@@ -38,16 +38,16 @@ Contents = Mapping[tuple[Kind, str], Mapping[str, Content]]
 """The values of ConfigMaps and Secrets by kind and name."""
 
 
-def contents_of(kind: Kind, owner: str, given: Keys) -> dict[str, Content]:
+def read_contents(kind: Kind, owner: str, given: Keys) -> dict[str, Content]:
     """The values of the ConfigMap or Secret `owner` by their keys. Raises ValueError for malformed base64."""
     plain = (given.data if kind == "ConfigMap" else given.string_data) or {}
     encoded = (given.binary_data if kind == "ConfigMap" else given.data) or {}
     values = {key: base64.b64decode("".join(str(value or "").split()), validate=True) for key, value in encoded.items()}
     values |= {key: str("" if value is None else value).encode() for key, value in plain.items()}
-    return {key: _content(owner, key, value) for key, value in values.items()}
+    return {key: _make_content(owner, key, value) for key, value in values.items()}
 
 
-def _content(owner: str, key: str, value: bytes) -> Content:
+def _make_content(owner: str, key: str, value: bytes) -> Content:
     name = name_from(f"{owner}.{key}")
     labels: dict[str, str | None] = {OBJECT: owner, KEY: key}
     text, encoding = written(value)
@@ -55,7 +55,7 @@ def _content(owner: str, key: str, value: bytes) -> Content:
     return Content(name, content, text if encoding == "text" else None, is_unset=not value)
 
 
-def existing_contents(state: State, namespace: str) -> Contents:
+def list_existing_contents(state: State, namespace: str) -> Contents:
     """The secrets and config files of `namespace`, as manifests see them: ``db.password`` is a key of Secret `db`."""
     found: dict[tuple[Kind, str], dict[str, Content]] = {}
     tables: tuple[tuple[Kind, Mapping[str, Versioned]], ...] = (

@@ -12,9 +12,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.kubernetes.ingress import ingress_routes
+from api.kubernetes.ingress import translate_ingress
 from api.kubernetes.objects import Budget, IngressSettings, Scaling
-from api.stacks.changes import coming_spec
+from api.stacks.changes import find_coming_spec
 from api.stacks.wanted import OWNER
 from api.views.stack import LABEL
 from consensus.apply.naming import as_written
@@ -28,16 +28,16 @@ _OF_SERVICES = ("service", "service_port", "host_port", "host_address")
 _OWNERS = (LABEL, OWNER)
 
 
-def earlier_apps(state: State, namespace: str) -> dict[str, AppSpec]:
+def list_earlier_apps(state: State, namespace: str) -> dict[str, AppSpec]:
     """The apps of `namespace` by their names, without those of stacks and Helm releases, which have all their files."""
     return {
-        short(app.name): as_written(state, coming_spec(state, app))
+        short(app.name): as_written(state, find_coming_spec(state, app))
         for app in state.apps.values()
         if app.spec.namespace == namespace and not any(label in app.spec.labels for label in _OWNERS)
     }
 
 
-def fields_of(app: AppSpec) -> Fields:
+def extract_fields(app: AppSpec) -> Fields:
     """The fields of `app` in the form in which manifests give them."""
     fields: Fields = msgspec.to_builtins(app)
     return {**fields, "ports": [{"protocol": "tcp", **port} for port in fields.get("ports", ())]}
@@ -81,7 +81,7 @@ def keep_others(fields: Fields, earlier: AppSpec) -> None:
             fields[name] = msgspec.to_builtins(value)
 
 
-def without_services(ports: Sequence[Fields], services: Collection[str]) -> list[Fields]:
+def drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> list[Fields]:
     """Copies of `ports` without what the `services` gave them."""
     result: list[Fields] = []
     for i, port in enumerate(ports):
@@ -94,7 +94,7 @@ def without_services(ports: Sequence[Fields], services: Collection[str]) -> list
     return result
 
 
-def without(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
+def drop_contributions(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
     """`app` without what the Services, Ingresses, autoscalers and budgets in `documents` gave it.
 
     Raises msgspec.ValidationError if one of them is malformed.
@@ -105,12 +105,12 @@ def without(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
         return ((each["metadata"]["name"], each.get("spec") or {}) for each in found)
 
     services = {name.lower() for name, _ in specs("Service")}
-    fields = fields_of(app)
-    app = replace(app, ports=msgspec.convert(without_services(fields["ports"], services), list[Port]))
+    fields = extract_fields(app)
+    app = replace(app, ports=msgspec.convert(drop_service_ports(fields["ports"], services), list[Port]))
     places = {
         (fields["domain"], fields["path"], fields.get("exact", False))
         for name, spec in specs("Ingress")
-        for _, fields in ingress_routes(name, msgspec.convert(spec, IngressSettings), {}, lambda *_: ("", 1), [])
+        for _, fields in translate_ingress(name, msgspec.convert(spec, IngressSettings), {}, lambda *_: ("", 1), [])
     }
     app = replace(app, routes=[each for each in app.routes if (each.domain, each.path, each.exact) not in places])
     scaled = {

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from api.kubernetes.annotations import NGINX, name_at_controller, note_untranslated, refuse
+from api.kubernetes.annotations import NGINX, note_untranslated, refuse, strip_controller_prefix
 from api.kubernetes.objects import IngressPath, IngressSettings
 from api.stacks.notes import Note
 from consensus.model.http_route import AUTO, OFF, WILDCARD, Redirect, ascii_domain
@@ -46,13 +46,13 @@ _PATTERN = re.compile(r"(?P<path>/[A-Za-z0-9._~!&',;=:@%/+-]*?)(\(/\|\$\)\(\.\*\
 """A path as ingress-nginx reads it: ``/api(/|$)(.*)`` is everything below ``/api``."""
 
 
-def ingress_routes(
+def translate_ingress(
     place: str, spec: IngressSettings, annotations: Mapping[str, Any], target: Target, notes: list[Note]
 ) -> Iterator[Route]:
     """The routes that the Ingress at `place` describes."""
     given = {name: str(value) for name, value in annotations.items()}
     settings = _read_settings(place, given, notes)
-    redirect = _redirect(place, given, notes)
+    redirect = _translate_redirect(place, given, notes)
     if redirect is not None:
         # ingress-nginx answers with it before all other settings have an effect.
         settings = {}
@@ -76,17 +76,17 @@ def ingress_routes(
         common = {**settings, "domain": rule.host, "tls": AUTO if is_secure else OFF}
         for j, path in enumerate(() if rule.http is None else rule.http.paths):
             try:
-                app, fields = _route(path, given, target)
+                app, fields = _translate_route(path, given, target)
                 if redirect is not None:
                     fields = {name: value for name, value in fields.items() if name in ("path", "exact")}
                     fields["redirect"] = redirect.of_path(fields["path"]) if "exact" in fields else redirect
                 yield app, common | fields
-                yield from ((app, more) for more in _more_domains(rule.host, common, fields, given))
+                yield from ((app, more) for more in _list_more_domains(rule.host, common, fields, given))
             except ValueError as error:
                 notes.append(Note(f"{where}.paths[{j}]", str(error), refused=True))
 
 
-def _route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route:
+def _translate_route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route:
     """The fields that differ between paths. Raises ValueError."""
     service = path.backend.service
     if service is None:
@@ -106,7 +106,7 @@ def _route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route
     return app, fields
 
 
-def _more_domains(
+def _list_more_domains(
     domain: str, common: Mapping[str, Any], fields: Mapping[str, Any], given: Mapping[str, str]
 ) -> Iterator[dict[str, Any]]:
     """The routes of the other names that annotations give to `domain`, and the redirects. Raises ValueError."""
@@ -122,12 +122,12 @@ def _more_domains(
                 raise ValueError(f"the annotation {NGINX}app-root: expected a path and a host without *, got {root!r}")
             redirect = Redirect(to=f"{scheme}://{name}{root}", status=302, keep_path=False)
             yield {"domain": name, "exact": True, "tls": tls, "redirect": redirect}
-    if _flag(given, "from-to-www-redirect"):
+    if _read_flag(given, "from-to-www-redirect"):
         other = domain.removeprefix("www.") if domain.startswith("www.") else f"www.{domain}"
         yield {"domain": other, "tls": tls, "redirect": f"{scheme}://{domain}"}
 
 
-def _redirect(place: str, given: Mapping[str, str], notes: list[Note]) -> Redirect | None:
+def _translate_redirect(place: str, given: Mapping[str, str], notes: list[Note]) -> Redirect | None:
     """The redirect that answers all requests. A temporary one goes first."""
     for name, statuses in _REDIRECTS.items():
         if address := given.get(NGINX + name):
@@ -146,12 +146,12 @@ def _redirect(place: str, given: Mapping[str, str], notes: list[Note]) -> Redire
     return None
 
 
-def _flag(given: Mapping[str, str], name: str) -> bool:
+def _read_flag(given: Mapping[str, str], name: str) -> bool:
     return given.get(NGINX + name, "").lower() == "true"
 
 
 def _forces_https(annotation: str, value: str) -> bool:
-    return _ONLY_HTTPS.get(name_at_controller(annotation) or "") == value.lower()
+    return _ONLY_HTTPS.get(strip_controller_prefix(annotation) or "") == value.lower()
 
 
 def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> dict[str, Any]:
@@ -175,7 +175,7 @@ def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> d
 
 def _translate_guard(annotation: str, value: str, given: Mapping[str, str]) -> dict[str, Any] | None:
     """The fields for an allow list or a login of any controller; None for other annotations."""
-    prefix, name = annotation.partition("/")[0], name_at_controller(annotation)
+    prefix, name = annotation.partition("/")[0], strip_controller_prefix(annotation)
     if name in _ALLOW_LISTS and value.strip():
         return {"allow_from": value.replace(",", " ").split() or [value]}
     if name == "auth-type" and value == "basic" and given.get(f"{prefix}/auth-secret"):
@@ -216,7 +216,7 @@ def _translate_nginx(where: str, name: str, value: str, notes: list[Note]) -> di
     return {}
 
 
-def merged(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def merge_routes(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     """One route for each domain and path: many Ingresses repeat a path with a slash at its end. A guarded one wins."""
     result: dict[tuple[str, str, bool], dict[str, Any]] = {}
     for fields in routes:

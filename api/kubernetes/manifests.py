@@ -10,9 +10,9 @@ import msgspec
 from msgspec import Struct
 
 from api.kubernetes.annotations import refuse_on_service
-from api.kubernetes.contents import Content, Contents, Kind, contents_of
-from api.kubernetes.earlier import fields_of, keep_others, keep_ports, without_services
-from api.kubernetes.ingress import VERSION, ingress_routes, merged
+from api.kubernetes.contents import Content, Contents, Kind, read_contents
+from api.kubernetes.earlier import drop_service_ports, extract_fields, keep_others, keep_ports
+from api.kubernetes.ingress import VERSION, merge_routes, translate_ingress
 from api.kubernetes.objects import (
     Budget,
     ClaimSettings,
@@ -31,12 +31,12 @@ from api.kubernetes.objects import (
     UpdateSettings,
     Workload,
 )
-from api.kubernetes.other_fields import notes_on_fields
+from api.kubernetes.other_fields import check_fields
 from api.kubernetes.pod import PodMapping
-from api.kubernetes.policies import NotCarried, policy_fields
-from api.kubernetes.storage import claimed_volumes, share_volume
+from api.kubernetes.policies import NotCarried, translate_policy
+from api.kubernetes.storage import make_claimed_volumes, make_share_volume
 from api.stacks.notes import Note
-from api.stacks.wanted import ComposeContent, Wanted, converted
+from api.stacks.wanted import ComposeContent, Wanted, convert_or_note
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import PemBundle
 from consensus.model.expansion import Allowance
@@ -63,7 +63,7 @@ _COMPARISONS_PER_VALUE = 20
 _RIGHTS = ("Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding")
 
 
-def wanted_of(
+def translate_manifests(
     documents: Iterable[Document],
     namespace: str,
     existing: Mapping[tuple[Kind, str], Mapping[str, Content]] = {},
@@ -78,27 +78,27 @@ def wanted_of(
     Raises:
         TooLarge: the objects exceed the limits of `consensus.model.expansion`.
     """
-    return _Manifests(list(listed(documents)), namespace, existing, earlier).wanted()
+    return _Manifests(list(flatten_lists(documents)), namespace, existing, earlier).wanted()
 
 
-def listed(documents: Iterable[Any]) -> Iterator[Document]:
+def flatten_lists(documents: Iterable[Any]) -> Iterator[Document]:
     """The objects, also those inside a List. What is no object at all becomes one without a kind."""
     for document in documents:
         if not isinstance(document, dict):
             yield {}
         elif str(document.get("kind", "")).endswith("List") and isinstance(document.get("items"), list):
-            yield from listed(document["items"])
+            yield from flatten_lists(document["items"])
         elif document:
             yield document
 
 
 def is_named(document: Document) -> bool:
     """Whether the object has a kind and a name."""
-    metadata = metadata_of(document)
+    metadata = read_metadata(document)
     return isinstance(document.get("kind"), str) and metadata is not None and bool(metadata.name)
 
 
-def metadata_of(document: Document) -> Metadata | None:
+def read_metadata(document: Document) -> Metadata | None:
     """None if it is malformed."""
     try:
         return msgspec.convert(document.get("metadata") or {}, Metadata)
@@ -152,27 +152,27 @@ class _Manifests:
             if not is_named(document):
                 self._notes.append(Note("object", "expected kind and metadata.name", refused=True))
         if self._notes:
-            return self._result({}, {}, {}, frozenset())
-        self._documents = list(_without_owned(self._documents))
+            return self._make_result({}, {}, {}, frozenset())
+        self._documents = list(_drop_owned(self._documents))
         for kind in ("ConfigMap", "Secret"):
-            for document in self._of(kind):
+            for document in self._list_kind(kind):
                 self._read_contents(kind, document)
         apps: dict[str, dict[str, Any]] = {}
         unsized = set()
         for kind in APPS:
-            for document in self._of(kind):
-                workload = None if _ends(document) else self._workload(document)
+            for document in self._list_kind(kind):
+                workload = None if _ends(document) else self._read_workload(document)
                 if workload is not None:
                     name = document["metadata"]["name"].lower()
-                    apps[name] = self._app(_place(document), name, kind, workload)
+                    apps[name] = self._map_app(_format_place(document), name, kind, workload)
                     self._labels[name] = apps[name]["labels"]
                     if workload.replicas is None and kind != "DaemonSet":
                         unsized.add(name)
-        others = {name: fields_of(spec) for name, spec in self._earlier.items() if name not in apps}
+        others = {name: extract_fields(spec) for name, spec in self._earlier.items() if name not in apps}
         self._labels |= {name: dict(self._earlier[name].labels) for name in others}
-        services = {document["metadata"]["name"].lower() for document in self._of("Service")}
+        services = {document["metadata"]["name"].lower() for document in self._list_kind("Service")}
         for name, fields in others.items():
-            apps[name] = {**fields, "ports": without_services(fields["ports"], services)}
+            apps[name] = {**fields, "ports": drop_service_ports(fields["ports"], services)}
         self._add_services(apps)
         for name in apps.keys() & self._earlier.keys() - others.keys():
             keep_ports(apps[name]["ports"], self._earlier[name], services)
@@ -182,18 +182,18 @@ class _Manifests:
             keep_others(apps[name], self._earlier[name])
         apps = {name: fields for name, fields in apps.items() if fields != others.get(name)}
         _free_domain_ports(apps, self._notes)
-        jobs = dict(self._jobs())
+        jobs = dict(self._map_jobs())
         self._note_others()
-        specs = {name: self._valid(fields, AppSpec, f"app {name}") for name, fields in apps.items()}
-        return self._result(
+        specs = {name: self._validate(fields, AppSpec, f"app {name}") for name, fields in apps.items()}
+        return self._make_result(
             {name: spec for name, spec in specs.items() if spec is not None},
             {name: job for name, job in jobs.items() if job is not None},
-            dict(self._volumes()),
+            dict(self._map_volumes()),
             frozenset(unsized),
-            dict(self._policies(apps)),
+            dict(self._map_policies(apps)),
         )
 
-    def _result(
+    def _make_result(
         self,
         apps: Mapping[str, AppSpec],
         jobs: Mapping[str, JobSpec],
@@ -218,61 +218,63 @@ class _Manifests:
             notes=tuple(self._notes),
         )
 
-    def _of(self, kind: str) -> Iterator[Document]:
+    def _list_kind(self, kind: str) -> Iterator[Document]:
         return (document for document in self._documents if document["kind"] == kind)
 
-    def _spec(self, document: Document, kind: type[S]) -> S | None:
-        place, spec = _place(document), document.get("spec") or {}
-        found = converted(spec, kind, place, self._notes)
+    def _read_spec(self, document: Document, kind: type[S]) -> S | None:
+        place, spec = _format_place(document), document.get("spec") or {}
+        found = convert_or_note(spec, kind, place, self._notes)
         if found is not None:
-            self._notes += notes_on_fields(place, spec, kind)
+            self._notes += check_fields(place, spec, kind)
         return found
 
-    def _specs(self, kind: str, settings: type[S]) -> dict[str, S]:
+    def _read_specs(self, kind: str, settings: type[S]) -> dict[str, S]:
         """The valid objects of `kind` by their names."""
-        found = {document["metadata"]["name"]: self._spec(document, settings) for document in self._of(kind)}
+        found = {
+            document["metadata"]["name"]: self._read_spec(document, settings) for document in self._list_kind(kind)
+        }
         return {name: spec for name, spec in found.items() if spec is not None}
 
-    def _workload(self, document: Document) -> Workload | None:
+    def _read_workload(self, document: Document) -> Workload | None:
         """The spec of an app or job. A pod is one with a single replica."""
         if document["kind"] != "Pod":
-            return self._spec(document, Workload)
-        pod = self._spec(document, Pod)
+            return self._read_spec(document, Workload)
+        pod = self._read_spec(document, Pod)
         if pod is None:
             return None
-        template = PodTemplate(metadata=metadata_of(document), spec=pod)
+        template = PodTemplate(metadata=read_metadata(document), spec=pod)
         return Workload(template=template, replicas=1, backoff_limit=0 if pod.restart_policy == "Never" else None)
 
-    def _valid(self, fields: Mapping[str, Any], kind: type[T], place: str) -> T | None:
-        spec = converted(fields, kind, place, self._notes)
+    def _validate(self, fields: Mapping[str, Any], kind: type[T], place: str) -> T | None:
+        spec = convert_or_note(fields, kind, place, self._notes)
         if isinstance(spec, AppSpec | JobSpec | NetworkPolicy):
             self._notes += [Note(f"{place}.{path}", text, refused=True) for path, text in spec.problems()]
         return spec
 
     def _read_contents(self, kind: str, document: Document) -> None:
         of: Kind = "Secret" if kind == "Secret" else "ConfigMap"
-        keys, name = converted(document, Keys, _place(document), self._notes), document["metadata"]["name"]
+        keys, name = convert_or_note(document, Keys, _format_place(document), self._notes), document["metadata"]["name"]
         try:
-            self._contents[of, name] = {} if keys is None else contents_of(of, name, keys)
+            self._contents[of, name] = {} if keys is None else read_contents(of, name, keys)
         except ValueError as error:
-            self._notes.append(Note(_place(document), f"expected base64 in `data`: {error}", refused=True))
+            self._notes.append(Note(_format_place(document), f"expected base64 in `data`: {error}", refused=True))
 
     # -- apps and jobs
 
-    def _pod(self, place: str, template: PodTemplate, claims: frozenset[str] = frozenset()) -> dict[str, Any]:
+    def _map_pod(self, place: str, template: PodTemplate, claims: frozenset[str] = frozenset()) -> dict[str, Any]:
         self._pods.append(template.spec)
         labels: Labels = (template.metadata.labels if template.metadata is not None else None) or {}
         contents = ChainMap(cast("dict[Any, Any]", self._contents), cast("dict[Any, Any]", self._existing))
         mapping = PodMapping(place, template.spec, labels, contents, claims, self._allowance)
-        fields = mapping.fields()
+        fields = mapping.make_fields()
         # Texts of ConfigMaps are shared until here, and are copied for each container when the spec is encoded.
         self._specs_allowance.spend_tree(fields)
         self._notes += mapping.notes
         return {**fields, "labels": {name: value or "" for name, value in labels.items()}}
 
-    def _app(self, place: str, name: str, kind: str, workload: Workload) -> dict[str, Any]:
+    def _map_app(self, place: str, name: str, kind: str, workload: Workload) -> dict[str, Any]:
         claims = frozenset(claim.metadata.name for claim in workload.volume_claim_templates or ())
-        fields = self._pod(place, workload.template, claims)
+        fields = self._map_pod(place, workload.template, claims)
         for mount in fields["volumes"]:
             if mount.get("per_replica"):
                 # As in Kubernetes, where data-web-0 is the claim `data` of the pod web-0.
@@ -289,14 +291,14 @@ class _Manifests:
             **_update_strategy(workload, stateful=stateful or is_global),
         }
 
-    def _jobs(self) -> Iterator[tuple[str, JobSpec | None]]:
-        for document in (*self._of("Job"), *filter(_ends, self._of("Pod"))):
-            workload = self._workload(document)
+    def _map_jobs(self) -> Iterator[tuple[str, JobSpec | None]]:
+        for document in (*self._list_kind("Job"), *filter(_ends, self._list_kind("Pod"))):
+            workload = self._read_workload(document)
             if workload is not None:
                 name = document["metadata"]["name"].lower()
-                yield name, self._job(_place(document), name, workload, {})
-        for document in self._of("CronJob"):
-            cron = self._spec(document, CronJobSettings)
+                yield name, self._map_job(_format_place(document), name, workload, {})
+        for document in self._list_kind("CronJob"):
+            cron = self._read_spec(document, CronJobSettings)
             if cron is None:
                 continue
             name = document["metadata"]["name"].lower()
@@ -312,10 +314,10 @@ class _Manifests:
                 "history": {key: value for key, value in kept.items() if value is not None},
                 **{key: value for key, value in given.items() if value is not None},
             }
-            yield name, self._job(_place(document), name, cron.job_template.spec, schedule)
+            yield name, self._map_job(_format_place(document), name, cron.job_template.spec, schedule)
 
-    def _job(self, place: str, name: str, workload: Workload, schedule: Mapping[str, Any]) -> JobSpec | None:
-        fields = self._pod(place, workload.template)
+    def _map_job(self, place: str, name: str, workload: Workload, schedule: Mapping[str, Any]) -> JobSpec | None:
+        fields = self._map_pod(place, workload.template)
         del fields["ports"]
         given = {
             "completions": workload.completions,
@@ -331,30 +333,30 @@ class _Manifests:
             **{key: value for key, value in given.items() if value is not None},
             **schedule,
         }
-        return self._valid(spec, JobSpec, f"job {name}")
+        return self._validate(spec, JobSpec, f"job {name}")
 
     # -- objects that belong to apps
 
-    def _selected(self, selector: Labels) -> list[str]:
+    def _select_apps(self, selector: Labels) -> list[str]:
         """The apps whose pods have the labels of `selector`."""
         self._allowance.spend(values=len(self._labels) // _COMPARISONS_PER_VALUE)
         return [name for name, labels in self._labels.items() if selector.items() <= labels.items()]
 
     def _add_services(self, apps: Mapping[str, dict[str, Any]]) -> None:
-        for document in self._of("Service"):
-            service = self._spec(document, ServiceSettings)
+        for document in self._list_kind("Service"):
+            service = self._read_spec(document, ServiceSettings)
             if service is None:
                 continue
             name = document["metadata"]["name"].lower()
-            selected = self._selected(service.selector) if service.selector else []
+            selected = self._select_apps(service.selector) if service.selector else []
             self._services[document["metadata"]["name"]] = selected, service
             if not selected:
-                self._notes.append(Note(_place(document), "selects none of the apps"))
+                self._notes.append(Note(_format_place(document), "selects none of the apps"))
             for app in selected:
                 known = _PortIndex(apps[app]["ports"])
                 self._allowance.spend(values=len(known.ports) // 10 + 5 * len(service.ports or ()))
                 for port in service.ports or ():
-                    self._add_port(known, name, service, port, _place(document))
+                    self._add_port(known, name, service, port, _format_place(document))
 
     def _add_port(
         self, ports: _PortIndex, name: str, service: ServiceSettings, port: ServicePortSettings, place: str
@@ -388,29 +390,31 @@ class _Manifests:
 
         def target(service: str, port: int | str | None) -> tuple[str, int]:
             behind.add(service)
-            return self._behind(apps, service, port)
+            return self._find_backend(apps, service, port)
 
-        for document in self._of("Ingress"):
-            place, metadata = _place(document), metadata_of(document)
+        for document in self._list_kind("Ingress"):
+            place, metadata = _format_place(document), read_metadata(document)
             if document.get("apiVersion") != VERSION:
                 problem = f"expected {VERSION}, got {document.get('apiVersion')!r}"
                 self._notes.append(Note(f"{place}.apiVersion", problem, refused=True))
                 continue
-            spec = self._spec(document, IngressSettings)
+            spec = self._read_spec(document, IngressSettings)
             if spec is None:
                 continue
             annotations = (metadata.annotations if metadata is not None else None) or {}
-            for app, fields in ingress_routes(place, spec, annotations, target, self._notes):
+            for app, fields in translate_ingress(place, spec, annotations, target, self._notes):
                 routes.setdefault(app, []).append(fields)
             self._add_certificates(spec)
         for app, given in routes.items():
-            apps[app]["routes"] = merged(given)
-        for document in self._of("Service"):
-            metadata = metadata_of(document)
+            apps[app]["routes"] = merge_routes(given)
+        for document in self._list_kind("Service"):
+            metadata = read_metadata(document)
             if metadata is not None and document["metadata"]["name"] in behind:
-                self._notes += refuse_on_service(_place(document), metadata.annotations or {})
+                self._notes += refuse_on_service(_format_place(document), metadata.annotations or {})
 
-    def _behind(self, apps: Mapping[str, Mapping[str, Any]], service: str, port: int | str | None) -> tuple[str, int]:
+    def _find_backend(
+        self, apps: Mapping[str, Mapping[str, Any]], service: str, port: int | str | None
+    ) -> tuple[str, int]:
         """The app and the container port behind a port of a service. Raises ValueError."""
         if service not in self._services:
             known = [
@@ -447,52 +451,56 @@ class _Manifests:
                 self._certificates[name.lower()] = PemBundle(chain=chain, key=key)
 
     def _add_budgets_and_scaling(self, apps: Mapping[str, dict[str, Any]]) -> None:
-        for document in self._of("PodDisruptionBudget"):
-            budget = self._spec(document, Budget)
-            for app in [] if budget is None else self._selected(budget.selector.match_labels):
+        for document in self._list_kind("PodDisruptionBudget"):
+            budget = self._read_spec(document, Budget)
+            for app in [] if budget is None else self._select_apps(budget.selector.match_labels):
                 if budget is not None and budget.min_available is not None:
                     apps[app]["min_available"] = budget.min_available
                 elif apps[app].get("keep_lost") and apps[app]["replicas"] > 1:
                     # Of other apps, successors start first.
-                    self._notes.append(Note(f"{_place(document)}.maxUnavailable", "ignored: use minAvailable"))
-        for document in self._of("HorizontalPodAutoscaler"):
-            scaling = self._spec(document, Scaling)
+                    self._notes.append(Note(f"{_format_place(document)}.maxUnavailable", "ignored: use minAvailable"))
+        for document in self._list_kind("HorizontalPodAutoscaler"):
+            scaling = self._read_spec(document, Scaling)
             if scaling is None:
                 continue
             app, least = scaling.scale_target_ref.name.lower(), scaling.min_replicas
             if app not in apps or scaling.cpu_target is None:
-                self._notes.append(Note(_place(document), "expected a target of CPU use for an app", refused=True))
+                self._notes.append(
+                    Note(_format_place(document), "expected a target of CPU use for an app", refused=True)
+                )
                 continue
             most = least if scaling.max_replicas is None else scaling.max_replicas
             apps[app]["autoscale"] = {"min": least, "max": most, "cpu_target": scaling.cpu_target}
 
-    def _volumes(self) -> Iterator[tuple[str, Volume]]:
-        claims = self._specs("PersistentVolumeClaim", ClaimSettings)
-        persistent = self._specs("PersistentVolume", PersistentVolumeSettings)
-        yield from ((each.name, each) for each in claimed_volumes(self._namespace, claims, persistent, self._notes))
+    def _map_volumes(self) -> Iterator[tuple[str, Volume]]:
+        claims = self._read_specs("PersistentVolumeClaim", ClaimSettings)
+        persistent = self._read_specs("PersistentVolume", PersistentVolumeSettings)
+        yield from (
+            (each.name, each) for each in make_claimed_volumes(self._namespace, claims, persistent, self._notes)
+        )
         for pod in self._pods:
             for volume in pod.volumes or ():
                 if volume.nfs is not None:
-                    share = share_volume(self._namespace, volume.nfs)
+                    share = make_share_volume(self._namespace, volume.nfs)
                     yield share.name, share
 
-    def _policies(self, apps: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, NetworkPolicy]]:
+    def _map_policies(self, apps: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, NetworkPolicy]]:
         def port_numbers(protocol: str, name: str) -> list[int]:
             ports = (port for app in apps.values() for port in app["ports"])
             return sorted(
                 {port["container_port"] for port in ports if (port["protocol"], port.get("name")) == (protocol, name)}
             )
 
-        for document in self._of("NetworkPolicy"):
-            settings = self._spec(document, PolicySettings)
+        for document in self._list_kind("NetworkPolicy"):
+            settings = self._read_spec(document, PolicySettings)
             if settings is None:
                 continue
             try:
-                fields = policy_fields(self._namespace, document["metadata"]["name"], settings, port_numbers)
+                fields = translate_policy(self._namespace, document["metadata"]["name"], settings, port_numbers)
             except NotCarried as error:
-                self._notes.append(Note(_place(document), f"ignored: {error}"))
+                self._notes.append(Note(_format_place(document), f"ignored: {error}"))
                 continue
-            policy = self._valid(fields, NetworkPolicy, _place(document))
+            policy = self._validate(fields, NetworkPolicy, _format_place(document))
             if policy is not None:
                 yield policy.name, policy
 
@@ -502,7 +510,7 @@ class _Manifests:
         known |= {"PersistentVolume", "Ingress", "PodDisruptionBudget", "HorizontalPodAutoscaler", "NetworkPolicy"}
         without_token = {
             document["metadata"]["name"]
-            for document in self._of("ServiceAccount")
+            for document in self._list_kind("ServiceAccount")
             if document.get("automountServiceAccountToken") is False
         }
         uses_api = any(_has_token(pod, without_token) for pod in self._pods)
@@ -511,20 +519,22 @@ class _Manifests:
             if kind in known:
                 continue
             if kind in _IGNORED:
-                self._notes.append(Note(_place(document), _IGNORED[kind]))
+                self._notes.append(Note(_format_place(document), _IGNORED[kind]))
             elif kind in _RIGHTS and not uses_api:
-                self._notes.append(Note(_place(document), _NO_EFFECT))
+                self._notes.append(Note(_format_place(document), _NO_EFFECT))
             elif kind in _RIGHTS:
-                self._notes.append(Note(_place(document), "not supported: there is no Kubernetes API", refused=True))
+                self._notes.append(
+                    Note(_format_place(document), "not supported: there is no Kubernetes API", refused=True)
+                )
             else:
-                self._notes.append(Note(_place(document), "not supported", refused=True))
+                self._notes.append(Note(_format_place(document), "not supported", refused=True))
 
 
-def _without_owned(documents: Sequence[Document]) -> Iterator[Document]:
+def _drop_owned(documents: Sequence[Document]) -> Iterator[Document]:
     """Without the objects that Kubernetes made for others of `documents`: `kubectl get all -o yaml` prints both."""
     present = {(document["kind"], document["metadata"]["name"]) for document in documents}
     for document in documents:
-        metadata = metadata_of(document)
+        metadata = read_metadata(document)
         owners = (metadata.owner_references if metadata is not None else None) or ()
         # Endpoints name no owner.
         is_of_service = document["kind"] == "Endpoints" and ("Service", document["metadata"]["name"]) in present
@@ -545,7 +555,7 @@ def _has_token(pod: Pod, without_token: Collection[str]) -> bool:
     return pod.service_account_name not in without_token
 
 
-def _place(document: Document) -> str:
+def _format_place(document: Document) -> str:
     return f"{document['kind']} {document['metadata']['name']}"
 
 

@@ -34,10 +34,10 @@ _REFUSED: Mapping[str, str] = {
 _ADVICE: Mapping[str, str] = {"imagePullSecrets": "use `hivemind registry login`"}
 
 
-def notes_on_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
+def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
     """Notes on what `value`, the object at `place`, has beyond the fields of `kind`. It is valid for `kind`."""
     ignored = []
-    for path, name, given in _others(value, inspect.type_info(kind), ""):
+    for path, name, given in _find_unknown(value, inspect.type_info(kind), ""):
         if name in _WITHOUT_EFFECT or given == _DEFAULTS.get(name):
             continue
         if name in _REFUSED:
@@ -50,26 +50,26 @@ def notes_on_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note
         yield Note(place, f"ignored: {', '.join(ignored)}")
 
 
-def _others(value: Any, info: inspect.Type, path: str) -> Iterator[tuple[str, str, Any]]:
+def _find_unknown(value: Any, info: inspect.Type, path: str) -> Iterator[tuple[str, str, Any]]:
     """Path, name and value of each unknown field. Empty values are as if they were missing."""
     for each in info.types if isinstance(info, inspect.UnionType) else (info,):
         each = each.type if isinstance(each, inspect.Metadata) else each
         if isinstance(each, inspect.StructType) and isinstance(value, Mapping):
-            known = _fields(each.cls)
+            known = _map_fields(each.cls)
             for name, item in value.items():
                 inner = f"{path}.{name}".lstrip(".")
                 if name in known:
-                    yield from _others(item, known[name], inner)
+                    yield from _find_unknown(item, known[name], inner)
                 elif item not in (None, False, "", [], {}):
                     yield inner, name, item
         elif isinstance(each, inspect.ListType) and isinstance(value, list):
             for i, item in enumerate(value):
                 key = item.get("name", i) if isinstance(item, Mapping) else i
-                yield from _others(item, each.item_type, f"{path}[{key}]")
+                yield from _find_unknown(item, each.item_type, f"{path}[{key}]")
 
 
 @cache
-def _fields(kind: type[Struct]) -> Mapping[str, inspect.Type]:
+def _map_fields(kind: type[Struct]) -> Mapping[str, inspect.Type]:
     info = inspect.type_info(kind)
     assert isinstance(info, inspect.StructType)
     return {field.encode_name: field.type for field in info.fields}

@@ -27,12 +27,12 @@ class NotCarried(Exception):
     """The policy needs something that network policies do not have. The text names the field."""
 
 
-def policy_name(namespace: str, name: str) -> str:
+def make_policy_name(namespace: str, name: str) -> str:
     """Names of network policies are those of the whole cluster."""
     return name_from(f"{namespace}.{name}")
 
 
-def policy_fields(namespace: str, name: str, policy: PolicySettings, port_numbers: PortNumbers) -> dict[str, Any]:
+def translate_policy(namespace: str, name: str, policy: PolicySettings, port_numbers: PortNumbers) -> dict[str, Any]:
     """The fields of the network policy.
 
     Raises:
@@ -44,46 +44,48 @@ def policy_fields(namespace: str, name: str, policy: PolicySettings, port_number
         rules[f"{direction}_rules"] = [
             found
             for i, rule in enumerate(given or ())
-            if (found := _rule(f"{direction}[{i}]", rule, peers_field, port_numbers)) is not None
+            if (found := _translate_rule(f"{direction}[{i}]", rule, peers_field, port_numbers)) is not None
         ]
     return {
-        "name": policy_name(namespace, name),
+        "name": make_policy_name(namespace, name),
         "namespace": namespace,
-        "selector": _selector("podSelector", policy.pod_selector),
+        "selector": _translate_selector("podSelector", policy.pod_selector),
         "policy_types": [each.lower() for each in types],
         **{key: value for key, value in rules.items() if value},
     }
 
 
-def _rule(place: str, rule: PolicyRule, peers_field: str, port_numbers: PortNumbers) -> dict[str, Any] | None:
+def _translate_rule(place: str, rule: PolicyRule, peers_field: str, port_numbers: PortNumbers) -> dict[str, Any] | None:
     """None for a rule whose peers select nothing, because it allows nothing."""
     given = (rule.from_ if peers_field == "from" else rule.to) or ()
-    peers = [found for i, peer in enumerate(given) for found in _peers(f"{place}.{peers_field}[{i}]", peer)]
+    peers = [found for i, peer in enumerate(given) for found in _translate_peers(f"{place}.{peers_field}[{i}]", peer)]
     if given and not peers:
         return None
     ports = [
-        found for i, port in enumerate(rule.ports or ()) for found in _ports(f"{place}.ports[{i}]", port, port_numbers)
+        found
+        for i, port in enumerate(rule.ports or ())
+        for found in _translate_ports(f"{place}.ports[{i}]", port, port_numbers)
     ]
     return {**({"ports": ports} if ports else {}), **({peers_field: peers} if peers else {})}
 
 
-def _peers(place: str, peer: PolicyPeer) -> Iterator[Mapping[str, Any]]:
+def _translate_peers(place: str, peer: PolicyPeer) -> Iterator[Mapping[str, Any]]:
     if peer.ip_block is not None:
-        yield from ({"ip_block": block} for block in _blocks(f"{place}.ipBlock", peer.ip_block))
+        yield from ({"ip_block": block} for block in _split_blocks(f"{place}.ipBlock", peer.ip_block))
         return
-    pods = {} if peer.pod_selector is None else _selector(f"{place}.podSelector", peer.pod_selector)
+    pods = {} if peer.pod_selector is None else _translate_selector(f"{place}.podSelector", peer.pod_selector)
     if peer.namespace_selector is None:
         yield {"selector": pods}
         return
-    conditions = list(_expressions(f"{place}.namespaceSelector", peer.namespace_selector))
+    conditions = list(_translate_expressions(f"{place}.namespaceSelector", peer.namespace_selector))
     conditions += [_is(key, value) for key, value in (peer.namespace_selector.match_labels or {}).items()]
     # Namespaces have no label but their name.
     if all(each.key == NAMESPACE_LABEL or each.holds({}) for each in conditions):
         own = [each for each in conditions if each.key == NAMESPACE_LABEL]
-        yield {"selector": _in_namespaces(pods, own)}
+        yield {"selector": _select_in_namespaces(pods, own)}
 
 
-def _in_namespaces(pods: dict[str, Any], conditions: list[LabelExpression]) -> dict[str, Any]:
+def _select_in_namespaces(pods: dict[str, Any], conditions: list[LabelExpression]) -> dict[str, Any]:
     """The selector for the pods of those namespaces whose name meets the conditions."""
     match conditions:
         case [LabelExpression(operator="In", values=[name])]:
@@ -93,7 +95,7 @@ def _in_namespaces(pods: dict[str, Any], conditions: list[LabelExpression]) -> d
             return {**pods, "namespace": "*", **({"expressions": expressions} if expressions else {})}
 
 
-def _blocks(place: str, block: AddressBlock) -> Iterable[str]:
+def _split_blocks(place: str, block: AddressBlock) -> Iterable[str]:
     """The ranges that make up `block` without its exceptions."""
     try:
         ranges = [ipaddress.ip_network(block.cidr, strict=False)]
@@ -108,13 +110,13 @@ def _blocks(place: str, block: AddressBlock) -> Iterable[str]:
     return map(str, ranges)
 
 
-def _selector(place: str, selector: LabelSelector) -> dict[str, Any]:
-    expressions = msgspec.to_builtins(list(_expressions(place, selector)))
+def _translate_selector(place: str, selector: LabelSelector) -> dict[str, Any]:
+    expressions = msgspec.to_builtins(list(_translate_expressions(place, selector)))
     labels = {key: value or "" for key, value in (selector.match_labels or {}).items()}
     return {"labels": labels, **({"expressions": expressions} if expressions else {})}
 
 
-def _expressions(place: str, selector: LabelSelector) -> Iterator[LabelExpression]:
+def _translate_expressions(place: str, selector: LabelSelector) -> Iterator[LabelExpression]:
     for i, condition in enumerate(selector.match_expressions or ()):
         fields = {"key": condition.key, "operator": condition.operator, "values": condition.values or []}
         try:
@@ -127,7 +129,7 @@ def _is(key: str, value: str | None) -> LabelExpression:
     return LabelExpression(key, "In", [value or ""])
 
 
-def _ports(place: str, port: PolicyPort, port_numbers: PortNumbers) -> Iterator[dict[str, Any]]:
+def _translate_ports(place: str, port: PolicyPort, port_numbers: PortNumbers) -> Iterator[dict[str, Any]]:
     if port.protocol not in ("TCP", "UDP"):
         raise NotCarried(f"{place}.protocol: expected TCP or UDP, got {port.protocol}")
     if isinstance(port.port, str):

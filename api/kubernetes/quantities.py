@@ -19,7 +19,7 @@ _FACTORS = {
 }
 
 
-def quantity(text: str | float) -> float:
+def parse_quantity(text: str | float) -> float:
     """Raises ValueError."""
     match = _FORM.fullmatch(str(text).strip())
     if match is None:

@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from api.kubernetes.objects import ClaimSettings, PersistentVolumeSettings, Share
-from api.kubernetes.quantities import quantity
+from api.kubernetes.quantities import parse_quantity
 from api.stacks.notes import Note
 from consensus.model.namespace import name_from
 from consensus.model.volume import Volume
 
 
-def claimed_volumes(
+def make_claimed_volumes(
     namespace: str,
     claims: Mapping[str, ClaimSettings],
     persistent: Mapping[str, PersistentVolumeSettings],
@@ -23,9 +23,9 @@ def claimed_volumes(
     # Those that name a volume come first.
     for name, claim in sorted(claims.items(), key=lambda item: item[1].volume_name is None):
         place = f"PersistentVolumeClaim {name}"
-        found = _fitting(name, claim, free)
+        found = _find_fitting(name, claim, free)
         if found is not None:
-            fields = _source(free.pop(found))
+            fields = _translate_source(free.pop(found))
             if fields is None:
                 notes.append(Note(f"PersistentVolume {found}", "expected nfs, hostPath or local", refused=True))
                 continue
@@ -35,7 +35,7 @@ def claimed_volumes(
                 notes.append(Note(f"{place}.volumeName", message))
             try:
                 requested = (claim.resources.requests or {}).get("storage")
-                fields = {"size": None if requested is None else int(quantity(requested))}
+                fields = {"size": None if requested is None else int(parse_quantity(requested))}
             except ValueError as error:
                 notes.append(Note(f"{place}.storage", str(error), refused=True))
                 continue
@@ -43,13 +43,13 @@ def claimed_volumes(
     notes += [Note(f"PersistentVolume {name}", "ignored: no claim in these manifests fits") for name in free]
 
 
-def share_volume(namespace: str, share: Share) -> Volume:
+def make_share_volume(namespace: str, share: Share) -> Volume:
     """The volume for a share that pods name without a claim. All of them use the same one."""
     name = name_from(f"{share.server}{share.path}".replace("/", "."))
     return Volume(name=name, namespace=namespace, type="nfs", server=share.server, path=share.path, created_at_s=0.0)
 
 
-def _fitting(name: str, claim: ClaimSettings, free: Mapping[str, PersistentVolumeSettings]) -> str | None:
+def _find_fitting(name: str, claim: ClaimSettings, free: Mapping[str, PersistentVolumeSettings]) -> str | None:
     if claim.volume_name:
         return claim.volume_name if claim.volume_name in free else None
     reserved = (key for key, each in free.items() if each.claim_ref is not None and each.claim_ref.name == name)
@@ -61,7 +61,7 @@ def _fitting(name: str, claim: ClaimSettings, free: Mapping[str, PersistentVolum
     return next(reserved, None) or next(of_class, None)
 
 
-def _source(settings: PersistentVolumeSettings) -> dict[str, Any] | None:
+def _translate_source(settings: PersistentVolumeSettings) -> dict[str, Any] | None:
     if settings.nfs is not None:
         options = ",".join(settings.mount_options or ()) or None
         return {"type": "nfs", "server": settings.nfs.server, "path": settings.nfs.path, "mount_options": options}

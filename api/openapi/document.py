@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from api.access import Access
 from api.answer import JSON
 from api.errors import ErrorEnvelope
-from api.listing import DEFAULT_LIMIT, MAX_LIMIT, Listing, Pagination, fields_of
+from api.listing import DEFAULT_LIMIT, MAX_LIMIT, Listing, Pagination, map_fields
 from api.openapi.examples import example_of
 from api.parameter import NAMESPACE, Kind, Parameter
 from api.query import COMMON
@@ -162,7 +162,7 @@ def _parameter(parameter: Parameter) -> dict[str, Any]:
 
 
 def _listing_parameters(listing: Listing) -> list[dict[str, Any]]:
-    scalars = {name: found for name, found in fields_of(listing.item).items() if not found.open}
+    scalars = {name: found for name, found in map_fields(listing.item).items() if not found.open}
     names = sorted({*scalars, *listing.aliases})
     own: list[dict[str, Any]] = [
         {"name": "limit", "schema": {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT, "default": DEFAULT_LIMIT}},

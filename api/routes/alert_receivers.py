@@ -5,14 +5,14 @@ from __future__ import annotations
 from api.access import Access
 from api.answer import Answer
 from api.call import Call
-from api.plain_noun import plain_noun, plain_routes
+from api.plain_noun import declare_plain_noun, make_plain_routes
 from api.route import Route
 from api.routes.observability import ExportTest
 from api.subject import Subject
 from consensus.commands import CreateAlertReceiver, DeleteAlertReceiver, UpdateAlertReceiver
 from consensus.model.alert_receiver import AlertReceiver
 
-ALERT_RECEIVER = plain_noun(
+ALERT_RECEIVER = declare_plain_noun(
     AlertReceiver,
     about="Send alerts to webhooks, Slack, e-mail addresses and Alertmanager.",
     columns={
@@ -29,13 +29,15 @@ ALERT_RECEIVER = plain_noun(
 
 async def test_receiver(call: Call) -> Answer:
     """Send a test message to a receiver of alerts, and answer whether it has taken it."""
-    receiver = call.named(call.state.alert_receivers, ALERT_RECEIVER.variable, ALERT_RECEIVER.words)
+    receiver = call.require_row(call.state.alert_receivers, ALERT_RECEIVER.variable, ALERT_RECEIVER.words)
     problem = await call.deps.exports.test_receiver(receiver)
     return Answer(ExportTest(not problem, problem or "The receiver has taken a test message"))
 
 
 ROUTES = (
-    *plain_routes(ALERT_RECEIVER, CreateAlertReceiver, UpdateAlertReceiver, DeleteAlertReceiver, changes=Access.ADMIN),
+    *make_plain_routes(
+        ALERT_RECEIVER, CreateAlertReceiver, UpdateAlertReceiver, DeleteAlertReceiver, changes=Access.ADMIN
+    ),
     Route(
         method="POST",
         path=f"{ALERT_RECEIVER.path_of_one}/test",

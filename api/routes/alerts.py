@@ -15,8 +15,8 @@ from api.views.container import time_or_none
 from consensus.commands import AcknowledgeAlert
 from consensus.model.alert import Alert
 from consensus.state import State
-from consensus.tables import namespace_of_resource
-from consensus.timestamp import iso_utc
+from consensus.tables import find_resource_namespace
+from consensus.timestamp import format_utc
 
 
 class AlertItem(Struct, frozen=True, kw_only=True):
@@ -45,14 +45,14 @@ def alert_item(state: State, alert: Alert) -> AlertItem:
     kind, subject = alert.topic
     return AlertItem(
         id=alert.id,
-        namespace=namespace_of_resource(state, alert.resource),
+        namespace=find_resource_namespace(state, alert.resource),
         severity=alert.severity.value,
         resource=alert.resource,
         message=alert.message,
         kind=None if kind is None else kind.value,
         subject=subject,
         status="active" if alert.acknowledged_at_s is None else "acknowledged",
-        created_at=iso_utc(alert.created_at_s),
+        created_at=format_utc(alert.created_at_s),
         acknowledged_by=alert.acknowledged_by,
         acknowledged_at=time_or_none(alert.acknowledged_at_s),
     )
@@ -71,12 +71,12 @@ ALERT = Noun(
 
 async def list_alerts(call: Call) -> Answer:
     """List the alerts whose cause persists."""
-    return await call.list_of(ALERT)
+    return await call.list_rows(ALERT)
 
 
 async def get_alert(call: Call) -> Answer:
     """Get an alert."""
-    return call.details_of(ALERT)
+    return call.show_details(ALERT)
 
 
 async def acknowledge(call: Call) -> Answer:

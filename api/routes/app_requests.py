@@ -14,7 +14,7 @@ from api.route import Route
 from api.subject import Subject
 from consensus.model.handled_request import HandledRequest, RequestQuery
 from consensus.model.namespace import short
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from runtime.proxy.access_log import READ_REQUESTS
 
 USUAL_LIMIT, MAX_LIMIT = 100, 10_000
@@ -87,7 +87,7 @@ def _status(call: Call) -> str:
 
 def _view(request: HandledRequest, node_id: str) -> AppRequest:
     return AppRequest(
-        time=iso_utc(request.ended_at_s),
+        time=format_utc(request.ended_at_s),
         node_id=node_id,
         client=request.client,
         method=request.method,

@@ -8,14 +8,14 @@ from msgspec import Meta, Struct
 
 from api import image_checks, image_pins
 from api.access import SEE_ENV, Access, Need
-from api.anonymous_data import loss_warnings
+from api.anonymous_data import warn_of_loss
 from api.answer import Answer, Message
 from api.app_updates import update
 from api.call import Call
 from api.data_access import authorise_data_access
 from api.deps import PlannedReplica
-from api.engine_warnings import engine_warnings
-from api.errors import InternalError, refused
+from api.engine_warnings import list_engine_warnings
+from api.errors import InternalError, translate_refusal
 from api.host_access.admission import authorise_spec
 from api.host_access.quota import refuse_replica_volumes
 from api.listing import Listing
@@ -29,7 +29,7 @@ from consensus.model.app_spec import MAX_REPLICAS, AppSpec
 from consensus.model.image import known_digest
 from consensus.model.namespace import qualified, short
 from consensus.outcomes import Deployed, Refusal, Scaled
-from consensus.tables import namespace_of
+from consensus.tables import find_namespace
 
 
 class DeployAnswer(Struct, frozen=True, omit_defaults=True):
@@ -100,11 +100,11 @@ APP = Noun(
 
 async def deploy(call: Call) -> Answer:
     """Deploy a new app, or with `update` also one that exists."""
-    spec = await call.new(await call.body(AppSpec))
+    spec = await call.place_new_row(await call.decode_body(AppSpec))
     await call.refuse(spec.problems())
     updates = call.query.boolean(_UPDATE.name)
     looks = updates and call.reach.holds(spec.namespace)
-    name = call.key("apps", qualified(spec.namespace, spec.name)) if looks else ""
+    name = call.resolve_key("apps", qualified(spec.namespace, spec.name)) if looks else ""
     before = call.state.apps.get(name)
     if before is not None and not call.query.boolean(_DRY_RUN.name):
         call.identity.authorise_in(_TO_UPDATE, spec.namespace)
@@ -112,9 +112,9 @@ async def deploy(call: Call) -> Answer:
         message, service = "Application update started", short(before.service_name)
         return Answer(DeployAnswer(short(name), [], service, message, done.warnings, done.deployment_id), status=201)
     authorise_data_access(call, spec)
-    pins = await image_pins.resolve(call, image_pins.images_of(spec), spec.namespace)
-    spec, warnings = pins.spec(spec), [*pins.warnings, *engine_warnings(call, spec)]
-    warnings += await loss_warnings(call, [spec])
+    pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
+    spec, warnings = pins.pin_spec(spec), [*pins.warnings, *list_engine_warnings(call, spec)]
+    warnings += await warn_of_loss(call, [spec])
     if call.query.boolean(_DRY_RUN.name):
         return await _dry_run(call, spec, warnings, updates=updates)
     outcome = await call.propose(DeployApp(spec=spec))
@@ -127,16 +127,16 @@ async def deploy(call: Call) -> Answer:
 
 async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: bool) -> Answer:
     call.require(spec.namespace)
-    before = call.state.apps.get(call.key("apps", qualified(spec.namespace, spec.name))) if updates else None
+    before = call.state.apps.get(call.resolve_key("apps", qualified(spec.namespace, spec.name))) if updates else None
     authorise_spec(call.state, call.author, spec, None if before is None else before.spec, spec.update_strategy)
     refuse_replica_volumes(call.state, spec)
     plan = call.deps.plan_deploy
     planned = await plan(spec, call.reach.namespaces, updates)
     if isinstance(planned, Refusal):
-        raise refused(planned)
+        raise translate_refusal(planned)
     warnings = [*warnings, *await image_checks.check(call.deps, call.state, [call.origin_reach], DeployApp(spec))]
     # Preempted containers may be in namespaces that the client must not see.
-    preempted = [i for i in planned.preempted if call.reach.holds(namespace_of(call.state, "tasks", i))]
+    preempted = [i for i in planned.preempted if call.reach.holds(find_namespace(call.state, "tasks", i))]
     placed = sum(one.node_id is not None for one in planned.placements)
     message = f"{placed} of {len(planned.placements)} replicas would be placed"
     if planned.preempted:
@@ -147,18 +147,18 @@ async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: b
 
 async def list_apps(call: Call) -> Answer:
     """List the apps."""
-    return await call.list_of(APP)
+    return await call.list_rows(APP)
 
 
 async def get_app(call: Call) -> Answer:
     """Get an app with its settings and containers."""
-    return call.details_of(APP)
+    return call.show_details(APP)
 
 
 async def scale(call: Call) -> Answer:
     """Change the number of replicas of an app."""
-    body = await call.body(ScaleBody)
-    name = call.key("apps", body.name)
+    body = await call.decode_body(ScaleBody)
+    name = call.resolve_key("apps", body.name)
     outcome = await call.propose(ScaleApp(name=name, replicas=body.replicas), about=("apps", name))
     if not isinstance(outcome, Scaled):
         raise InternalError(f"unexpected outcome of a scale: {type(outcome).__name__}")
@@ -168,8 +168,8 @@ async def scale(call: Call) -> Answer:
 
 async def restart(call: Call) -> Answer:
     """Replace the replicas of an app one after the other."""
-    body = await call.body(NameBody)
-    name = call.key("apps", body.name)
+    body = await call.decode_body(NameBody)
+    name = call.resolve_key("apps", body.name)
     await call.propose(RestartApp(name=name), about=("apps", name))
     return Answer(Message(name=short(name), message="Application restarted successfully"))
 

@@ -12,7 +12,7 @@ from api.noun import Noun
 from api.route import Route
 from consensus.model.audit import AuditRecord
 from consensus.model.quantity import is_count
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class AuditItem(Struct, frozen=True, kw_only=True):
@@ -40,7 +40,7 @@ class AuditItem(Struct, frozen=True, kw_only=True):
 def audit_item(record: AuditRecord) -> AuditItem:
     return AuditItem(
         id=record.number,
-        timestamp=iso_utc(record.time_s),
+        timestamp=format_utc(record.time_s),
         user_id=record.user_id,
         address=record.address,
         action=record.action,
@@ -67,7 +67,7 @@ AUDIT_RECORD = Noun(
 
 async def list_records(call: Call) -> Answer:
     """List the audit log."""
-    return await call.list_of(AUDIT_RECORD)
+    return await call.list_rows(AUDIT_RECORD)
 
 
 ROUTES = (

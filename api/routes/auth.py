@@ -26,7 +26,7 @@ from consensus.commands import CreateApiKey, DeleteApiKey, RevokeToken, RotateTo
 from consensus.features import BOUND_CREDENTIALS
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.user import ApiKey, Role, trace_lineage
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 MAX_GENERATIONS = 16
 """The longest chain of keys that created each other. Each of them is checked in every request of the last one."""
@@ -106,7 +106,7 @@ API_KEY = Noun(
 
 async def login(call: Call) -> Answer:
     """Log in with a username and a password."""
-    body = await call.body(LoginBody)
+    body = await call.decode_body(LoginBody)
     user = await call.services.authenticator.check_password(body.username, body.password, call.address)
     call.services.journal.note(
         user_id=user.id, address=call.address, action=call.route.name, target=call.target, outcome="done"
@@ -124,7 +124,7 @@ async def login(call: Call) -> Answer:
             user_id=user.id,
             username=user.username,
             role=user.role,
-            expires_at=iso_utc(expires_at_s),
+            expires_at=format_utc(expires_at_s),
         )
     )
 
@@ -144,7 +144,7 @@ def key_item(key: ApiKey) -> KeyItem:
         name=key.name,
         role=key.role,
         created_by=key.created_by,
-        created_at=iso_utc(key.created_at_s),
+        created_at=format_utc(key.created_at_s),
         expires_at=time_or_none(key.expires_at_s),
         last_used=time_or_none(key.last_used_s),
         parent_id=key.parent_id or None,
@@ -170,12 +170,12 @@ def may_see_key(context: ReadContext, key: ApiKey) -> bool:
 
 async def list_keys(call: Call) -> Answer:
     """List your API keys, or all for an admin. A restricted key sees only itself and the keys that it created."""
-    return await call.list_of(API_KEY)
+    return await call.list_rows(API_KEY)
 
 
 async def create_key(call: Call) -> Answer:
     """Create an API key. Only this response contains the secret."""
-    body, identity = await call.body(KeyBody), call.identity
+    body, identity = await call.decode_body(KeyBody), call.identity
     if len(identity.keys) >= MAX_GENERATIONS:
         raise PermissionDenied(f"this API key ends a chain of {MAX_GENERATIONS} keys that created each other: log in")
     role, is_bound = body.role or identity.role, call.state.feature_level >= BOUND_CREDENTIALS

@@ -65,7 +65,7 @@ class StartedAnswer(Struct, frozen=True):
 
 
 def _schedule(call: Call) -> BackupSchedule:
-    return call.named(call.state.backup_schedules, "name", "backup schedule")
+    return call.require_row(call.state.backup_schedules, "name", "backup schedule")
 
 
 def _seal(call: Call) -> Callable[[bytes], bytes]:
@@ -132,28 +132,28 @@ BACKUP_SCHEDULE = Noun(
 
 async def list_schedules(call: Call) -> Answer:
     """List the backup schedules."""
-    return await call.list_of(BACKUP_SCHEDULE)
+    return await call.list_rows(BACKUP_SCHEDULE)
 
 
 async def get_schedule(call: Call) -> Answer:
     """Get a backup schedule with its spec and its last backup."""
-    return call.details_of(BACKUP_SCHEDULE)
+    return call.show_details(BACKUP_SCHEDULE)
 
 
 async def create(call: Call) -> Answer:
     """Create a backup schedule of a volume."""
-    body = await call.body(ScheduleBody)
+    body = await call.decode_body(ScheduleBody)
     namespace, volume = split(body.name)[0], body.volume
     if namespace is not None and "/" not in volume:
         volume = qualified(namespace, volume)
-    spec = replace(_spec(call, body), volume=call.key("volumes", volume))
+    spec = replace(_spec(call, body), volume=call.resolve_key("volumes", volume))
     await call.propose(CreateBackupSchedule(spec))
     return Answer(Message(name=short(body.name), message="Backup schedule created successfully"), status=201)
 
 
 async def update(call: Call) -> Answer:
     """Replace the spec of a backup schedule. Secrets that are left out stay as they are."""
-    known, body = _schedule(call), await call.body(ScheduleBody)
+    known, body = _schedule(call), await call.decode_body(ScheduleBody)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
     spec = replace(_spec(call, body, known.spec), name=known.name)
@@ -182,7 +182,7 @@ async def list_backups(call: Call) -> Answer:
     schedule = _schedule(call)
     node_id = reader_of(call, call.state.volumes[schedule.spec.volume], call.query.text("node"))
     backups = await call.deps.nodes.call(node_id, STORED, schedule.name)
-    return await call.listed(backups, _stored_item)
+    return await call.paginate(backups, _stored_item)
 
 
 def _stored_item(backup: StoredBackup) -> StoredItem:

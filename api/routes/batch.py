@@ -31,9 +31,9 @@ class BatchAnswer(Struct, frozen=True):
 
 async def batch(call: Call) -> Answer:
     """Perform several operations. With `atomic`, which allows only changes, all of them succeed or none is done."""
-    body = await call.body(BatchBody)
+    body = await call.decode_body(BatchBody)
     limits = call.services.limits
-    enforce(limits.of_identity(call.identity, call.now_s, cost=len(body.operations)))
+    enforce(limits.charge_identity(call.identity, call.now_s, cost=len(body.operations)))
     results = await (run_atomically if body.atomic else run)(call, body.operations)
     return Answer(BatchAnswer(results))
 

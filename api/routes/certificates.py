@@ -17,7 +17,7 @@ from api.route import Route
 from api.subject import Subject
 from api.views.certificate import CertificateDetail, CertificateItem, certificate_detail, certificate_item
 from consensus.commands import CreateCertificate, DeleteCertificate, RenewCertificate, ReplaceCertificate
-from consensus.domains import api_domain
+from consensus.domains import get_api_domain
 from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import DataKey
@@ -59,17 +59,17 @@ CERTIFICATE = Noun(
 
 async def list_certificates(call: Call) -> Answer:
     """List the certificates of domains."""
-    return await call.list_of(CERTIFICATE)
+    return await call.list_rows(CERTIFICATE)
 
 
 async def get_certificate(call: Call) -> Answer:
     """Get a certificate, without its private key."""
-    return call.details_of(CERTIFICATE)
+    return call.show_details(CERTIFICATE)
 
 
 async def create(call: Call) -> Answer:
     """Upload a certificate. Its private key is encrypted before it is stored."""
-    body = await call.new(await call.body(CertificateBody))
+    body = await call.place_new_row(await call.decode_body(CertificateBody))
     _guard_api_domain(call, body.name)
     issued, data_key = await _read(call, body)
     row = Certificate(
@@ -81,7 +81,7 @@ async def create(call: Call) -> Answer:
 
 def _guard_api_domain(call: Call, key: str) -> None:
     """Raise PermissionDenied if `key` names the certificate of the API's domain, and the client may not set that."""
-    if short(key) == api_domain(call.state) and not call.identity.reach(_CHANGE_SETTINGS).everywhere:
+    if short(key) == get_api_domain(call.state) and not call.identity.reach(_CHANGE_SETTINGS).everywhere:
         raise PermissionDenied(
             f"certificate {short(key)!r} serves the dashboard and the API: only admins of the cluster may change it"
         )
@@ -97,9 +97,9 @@ async def _read(call: Call, body: CertificateContents) -> tuple[IssuedCertificat
 
 async def update(call: Call) -> Answer:
     """Replace an uploaded certificate, as before it expires. Its routes serve the new one at once."""
-    row = call.named(call.state.certificates, "certificate_name", "certificate")
+    row = call.require_row(call.state.certificates, "certificate_name", "certificate")
     _guard_api_domain(call, row.name)
-    issued, data_key = await _read(call, await call.body(CertificateContents, answer=CertificateDetail))
+    issued, data_key = await _read(call, await call.decode_body(CertificateContents, answer=CertificateDetail))
     await call.propose(ReplaceCertificate(name=row.name, issued=issued, data_key=data_key))
     return Answer(Message(name=short(row.name), message="Certificate updated successfully"))
 

@@ -20,7 +20,7 @@ from api.route import Route
 from api.subject import Subject
 from api.views.cloud_instance import CloudInstanceItem, instance_item, instance_items, own_item
 from consensus.commands import DeleteCloudMachine
-from consensus.machine_order import UnreachableCluster, machine_order
+from consensus.machine_order import UnreachableCluster, make_machine_order
 from consensus.model.cloud_instance import CloudRefusal, FoundInstances
 from consensus.model.cloud_machine import CloudMachine, MachineName, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import Place, Word
@@ -72,13 +72,13 @@ async def list_cloud_instances(call: Call) -> Answer:
     else:
         found = await call.deps.cloud.instances(chosen)
     items = sorted(instance_items(call.state, found, chosen), key=lambda item: (item.provider, item.name, item.id))
-    answer = await call.listed(items, lambda item: item)
+    answer = await call.paginate(items, lambda item: item)
     return replace(answer, data={**answer.data, "problems": found.troubles}) if found.troubles else answer
 
 
 async def create_cloud_instance(call: Call) -> Answer:
     """Create a machine at a cloud provider. It installs the cluster's version of Hivemind, and becomes a node."""
-    body = await call.body(CloudInstanceBody)
+    body = await call.decode_body(CloudInstanceBody)
     provider = call.state.cloud_providers.get(body.provider)
     if provider is None:
         known = ", ".join(sorted(call.state.cloud_providers)) or "none"
@@ -100,7 +100,7 @@ async def create_cloud_instance(call: Call) -> Answer:
         labels=body.labels,
     )
     try:
-        command = machine_order(
+        command = make_machine_order(
             call.state,
             body.name,
             spec,
@@ -128,7 +128,7 @@ async def _created(call: Call, name: str) -> CloudInstanceItem:
     replica = call.deps.replica
     with trio.move_on_after(CREATED_WITHIN_S):
         while (row := replica.state.cloud_machines.get(name)) is not None and row.phase is MachinePhase.PENDING:
-            await replica.watch.changed(replica.watch.index)
+            await replica.watch.wait_past(replica.watch.index)
     if row is None:
         raise Conflict(f"machine {name!r} was deleted meanwhile")
     if row.phase is MachinePhase.FAILED:
@@ -139,7 +139,7 @@ async def _created(call: Call, name: str) -> CloudInstanceItem:
 
 
 def _machine(call: Call) -> CloudMachine:
-    return call.named(call.state.cloud_machines, _INSTANCE, "machine of this cluster")
+    return call.require_row(call.state.cloud_machines, _INSTANCE, "machine of this cluster")
 
 
 async def get_cloud_instance(call: Call) -> Answer:

@@ -9,13 +9,13 @@ from api.answer import Answer
 from api.call import Call
 from api.errors import InvalidRequest, NotFound
 from api.listing import Listing
-from api.plain_noun import plain_noun, plain_routes
+from api.plain_noun import declare_plain_noun, make_plain_routes
 from api.route import Route
 from consensus.commands import CreateCloudProvider, DeleteCloudProvider, UpdateCloudProvider
 from consensus.model.cloud_instance import CloudNetwork, CloudRefusal, InstanceType, ProviderTrouble, SshKey
 from consensus.model.cloud_provider import CloudProvider
 
-CLOUD_PROVIDER = plain_noun(
+CLOUD_PROVIDER = declare_plain_noun(
     CloudProvider,
     about="Configure cloud providers, where the cluster creates machines.",
     columns={"NAME": "name", "TYPE": "provider_type", "REGION": "region", "SECRET": "secret", "PROJECT": "project"},
@@ -47,7 +47,7 @@ async def list_instance_types(call: Call) -> Answer:
     provider = _provider(call)
     offered = await call.deps.cloud.types(provider)
     # Providers have no order of their own, and the next page comes from another answer.
-    answer = await call.listed(sorted(offered.types, key=_cheapest_first), lambda item: item)
+    answer = await call.paginate(sorted(offered.types, key=_cheapest_first), lambda item: item)
     if not offered.price_problem:
         return answer
     return replace(answer, data={**answer.data, "problems": [ProviderTrouble(provider, offered.price_problem)]})
@@ -60,16 +60,16 @@ def _cheapest_first(kind: InstanceType) -> tuple[float, float, int, str]:
 
 async def list_ssh_keys(call: Call) -> Answer:
     """List the SSH keys that a provider knows."""
-    return await call.listed(await call.deps.cloud.ssh_keys(_provider(call)), lambda item: item)
+    return await call.paginate(await call.deps.cloud.ssh_keys(_provider(call)), lambda item: item)
 
 
 async def list_cloud_networks(call: Call) -> Answer:
     """List the networks and subnets of a provider's region."""
-    return await call.listed(await call.deps.cloud.networks(_provider(call)), lambda item: item)
+    return await call.paginate(await call.deps.cloud.networks(_provider(call)), lambda item: item)
 
 
 ROUTES = (
-    *plain_routes(
+    *make_plain_routes(
         CLOUD_PROVIDER,
         CreateCloudProvider,
         UpdateCloudProvider,

@@ -12,7 +12,7 @@ from api.errors import NotFound
 from api.route import Route
 from consensus.model.node import NodeStatus
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class ClusterAnswer(Struct, frozen=True, kw_only=True):
@@ -55,7 +55,7 @@ def cluster_answer(state: State, deps: Deps) -> ClusterAnswer:
         ready_nodes=sum(node.status is NodeStatus.READY for node in state.nodes.values()),
         version=deps.settings.version,
         feature_level=state.feature_level,
-        created_at=iso_utc(state.cluster.created_at_s),
+        created_at=format_utc(state.cluster.created_at_s),
         public_key_pin=deps.public_key_pin(),
     )
 

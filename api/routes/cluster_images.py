@@ -26,7 +26,7 @@ from consensus.model.image_build import BuildEvent, BuildOptions, BuildRequest, 
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 EVENTS = "application/x-ndjson"
 
@@ -70,7 +70,7 @@ def _item(state: State, image: ClusterImage) -> ClusterImageItem:
         status="available" if any(node.holds_tasks for node in holders) else "unavailable" if holders else "lost",
         made_from=version.made_from,
         older=len(image.versions) - 1,
-        pushed_at=iso_utc(version.pushed_at_s),
+        pushed_at=format_utc(version.pushed_at_s),
     )
 
 
@@ -88,7 +88,7 @@ IMAGE = Noun(
 
 async def list_images(call: Call) -> Answer:
     """List the images that the cluster holds."""
-    return await call.list_of(IMAGE)
+    return await call.list_rows(IMAGE)
 
 
 class RemoveImageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -100,7 +100,7 @@ class RemoveImageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 async def remove(call: Call) -> Answer:
     """Remove the name of an image. The image itself stays while revisions of apps use it."""
-    body = await call.body(RemoveImageBody)
+    body = await call.decode_body(RemoveImageBody)
     await call.propose(RemoveImageName(namespace=body.namespace, image=body.image))
     return Answer(Message(name=tagged(body.image), message="Image removed successfully"))
 

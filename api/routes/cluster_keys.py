@@ -86,12 +86,12 @@ def _done(call: Call, fingerprint: str, message: str, *, status: int = 200) -> A
 
 async def list_keys(call: Call) -> Answer:
     """List the gossip keys, those in use first."""
-    return await call.listed(items_of(await call.deps.gossip_keys.list()), lambda item: item)
+    return await call.paginate(items_of(await call.deps.gossip_keys.list()), lambda item: item)
 
 
 async def install_key(call: Call) -> Answer:
     """Install a gossip key (32 bytes in base64) on all members, by default a new one."""
-    body = await call.body(InstallBody) if await call.has_body() else InstallBody()
+    body = await call.decode_body(InstallBody) if await call.has_body() else InstallBody()
     fingerprint = await call.deps.gossip_keys.install(_key_of(body))
     return _done(call, fingerprint, "Key installed at every member", status=201)
 

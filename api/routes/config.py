@@ -7,15 +7,15 @@ from msgspec import Struct
 from api.access import Access
 from api.answer import Answer, Message
 from api.call import Call
-from api.errors import InvalidRequest, NotFound, refused
+from api.errors import InvalidRequest, NotFound, translate_refusal
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
 from consensus.commands import SetSetting, UnsetSetting
 from consensus.model.setting import SettingKind, Value, kinds
-from consensus.outcomes import beyond
+from consensus.outcomes import refuse_level
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class SettingItem(Struct, frozen=True):
@@ -47,7 +47,7 @@ def setting_item(state: State, kind: SettingKind) -> SettingItem:
         default=kind.default,
         expected=kind.expected,
         description=kind.description,
-        set_at=None if stored is None else iso_utc(stored.set_at_s),
+        set_at=None if stored is None else format_utc(stored.set_at_s),
     )
 
 
@@ -64,7 +64,7 @@ SETTING = Noun(
 
 async def list_settings(call: Call) -> Answer:
     """List the settings of the cluster."""
-    return await call.list_of(SETTING)
+    return await call.list_rows(SETTING)
 
 
 async def get_setting(call: Call) -> Answer:
@@ -75,7 +75,7 @@ async def get_setting(call: Call) -> Answer:
 async def set_setting(call: Call) -> Answer:
     """Set a setting of the cluster."""
     kind = _kind(call)
-    body = await call.body(SettingBody)
+    body = await call.decode_body(SettingBody)
     try:
         kind.checked(body.value)
     except ValueError as error:
@@ -101,7 +101,7 @@ def _require_level(call: Call, key: str) -> None:
     """
     kind = kinds().get(key)
     if kind is not None and kind.level > call.state.feature_level:
-        raise refused(beyond(call.state.feature_level, kind.level))
+        raise translate_refusal(refuse_level(call.state.feature_level, kind.level))
 
 
 def _kind(call: Call) -> SettingKind:

@@ -97,17 +97,17 @@ def content_of(state: State, row: ConfigFile, version: int | None) -> ContentAns
 
 
 def _file(call: Call) -> ConfigFile:
-    return call.named(call.state.config_files, "config_file_name", "config file")
+    return call.require_row(call.state.config_files, "config_file_name", "config file")
 
 
 async def list_config_files(call: Call) -> Answer:
     """List the config files."""
-    return await call.list_of(CONFIG_FILE)
+    return await call.list_rows(CONFIG_FILE)
 
 
 async def get_config_file(call: Call) -> Answer:
     """Get a config file and its users, without its contents."""
-    return call.details_of(CONFIG_FILE)
+    return call.show_details(CONFIG_FILE)
 
 
 async def get_config_file_content(call: Call) -> Answer:
@@ -117,7 +117,7 @@ async def get_config_file_content(call: Call) -> Answer:
 
 async def create(call: Call) -> Answer:
     """Create a config file."""
-    body = await call.new(await call.body(ConfigFileBody))
+    body = await call.place_new_row(await call.decode_body(ConfigFileBody))
     content, by = await data_body.read("content", body.content, body.encoding), call.identity.username
     row = ConfigFile(
         name=body.name,
@@ -139,7 +139,7 @@ async def update(call: Call) -> Answer:
     Apps and jobs that did not choose a version get the new one. Contents that the file has already change nothing.
     """
     key = call.path["config_file_name"]
-    body = await call.body(ConfigFileChange, answer=ConfigFileDetail)
+    body = await call.decode_body(ConfigFileChange, answer=ConfigFileDetail)
     content = None if body.content is None else await data_body.read("content", body.content, body.encoding)
     await call.propose(
         UpdateConfigFile(
@@ -160,7 +160,7 @@ async def delete(call: Call) -> Answer:
 
 async def list_config_versions(call: Call) -> Answer:
     """List the versions of a config file, newest first."""
-    return await call.listed(version_items(call.state, "config_files", _file(call)), lambda item: item)
+    return await call.paginate(version_items(call.state, "config_files", _file(call)), lambda item: item)
 
 
 _FILE = Subject("config_files", "config_file_name")

@@ -9,7 +9,7 @@ from api.call import Call
 from api.errors import InvalidRequest
 from api.host_access.programs import authorise_entry
 from api.parameter import Parameter
-from api.replica_containers import CONTAINER, chosen
+from api.replica_containers import CONTAINER, choose_container
 from api.route import Route
 from api.routes.containers import find_placed
 from api.subject import Subject
@@ -21,7 +21,7 @@ _TAR = "application/x-tar"
 async def read(call: Call) -> Stream:
     """Read a file or directory of a container as a tar archive."""
     task, path = _find(call), _path(call)
-    container = chosen(call.state.spec_of(task), call.query.text("container"))
+    container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     pieces = call.deps.containers.read_files(task, path, container=container)
     call.note(f"files copied from {path}")
     return Stream(Archive(pieces, call.services.closing), _TAR)
@@ -30,7 +30,7 @@ async def read(call: Call) -> Stream:
 async def write(call: Call) -> Answer:
     """Unpack a tar archive into an existing directory of a container."""
     task, path = _find(call), _path(call)
-    container = chosen(call.state.spec_of(task), call.query.text("container"))
+    container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     await call.deps.containers.write_files(task, path, call.pieces, container=container)
     call.note(f"files copied to {path}")
     return Answer(Message(name=task.id, message=f"Files copied to {path}"))

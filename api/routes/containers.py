@@ -13,15 +13,26 @@ from msgspec.structs import replace
 from api import former_containers
 from api.access import Access, Need
 from api.answer import Answer, Raw, Stream
-from api.app_logs import LogQuery, LogSource, merged, of_app
+from api.app_logs import LogQuery, LogSource, make_app_source, merge_logs
 from api.call import Call
 from api.errors import InvalidRequest, NotFound
 from api.listing import Listing
-from api.log_stream import EVENTS, FRAMES, MULTIPLEXED, TEXT, LogBody, LogForm, as_frames, as_text, stamped, with_times
+from api.log_stream import (
+    EVENTS,
+    FRAMES,
+    MULTIPLEXED,
+    TEXT,
+    LogBody,
+    LogForm,
+    add_times,
+    encode_frames,
+    format_text,
+    prefix_times,
+)
 from api.noun import Noun
 from api.parameter import Kind, Parameter
 from api.replica_containers import CONTAINER as CONTAINER_NAME
-from api.replica_containers import chosen
+from api.replica_containers import choose_container
 from api.route import Route
 from api.subject import Subject
 from api.views.container import (
@@ -37,7 +48,7 @@ from consensus.model.container_access import GatewayError, LogLine, LogSearch
 from consensus.model.namespace import short, split
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import WorkloadSpec
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 MAX_LOG_BYTES = 8 * 1024 * 1024
 LAST_CHECK_WAIT_S = 1.0
@@ -74,7 +85,7 @@ class StatsAnswer(Struct, frozen=True, kw_only=True):
 
 def find(call: Call) -> Task:
     """The task that the path names. Raises NotFound."""
-    return call.named(call.state.tasks, "container_id", "container")
+    return call.require_row(call.state.tasks, "container_id", "container")
 
 
 def find_placed(call: Call) -> Task:
@@ -112,14 +123,14 @@ async def list_containers(call: Call) -> Answer:
         derived = (out_of_sight(state, task), revision_number(state, task))
         return items.get((task.id, *derived), task, lambda: container_item(state, task))
 
-    return await call.listed(tasks, item)
+    return await call.paginate(tasks, item)
 
 
 async def get_container(call: Call) -> Answer:
     """Get a container with its settings."""
     task, context = find(call), call.read_context
     detail = container_detail(context.state, task, last_check_s=await _last_check_s(call, task))
-    return Answer(CONTAINER.sifted(context, task.id, detail))
+    return Answer(CONTAINER.hide_values(context, task.id, detail))
 
 
 async def _last_check_s(call: Call, task: Task) -> float | None:
@@ -169,7 +180,7 @@ def _log_form(call: Call) -> LogForm | None:
 def log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]]) -> Stream:
     form = _log_form(call) or TEXT
     if call.query.boolean("timestamps"):
-        form = with_times(form)
+        form = add_times(form)
     body = LogBody(
         lines, form, call.services.closing, check_s=call.deps.settings.heartbeat_s, still_allowed=call.still_allowed
     )
@@ -194,13 +205,13 @@ async def collected(
 
 def _written(call: Call, lines: list[LogLine], left_out: int) -> Answer | Raw:
     if call.query.boolean("timestamps"):
-        lines = stamped(lines)
+        lines = prefix_times(lines)
     if _log_form(call) is not FRAMES:
-        return Answer(LogsAnswer(as_text(lines), left_out > 0))
+        return Answer(LogsAnswer(format_text(lines), left_out > 0))
     if left_out:
         words = f"[hivemind: {left_out} older lines are left out: --tail or --since show fewer, and --follow all]"
         lines = [LogLine("stderr", lines[0].timestamp_s, words.encode()), *lines]
-    return Raw(as_frames(lines), MULTIPLEXED)
+    return Raw(encode_frames(lines), MULTIPLEXED)
 
 
 async def _find_written(call: Call) -> Task:
@@ -219,7 +230,7 @@ async def _find_written(call: Call) -> Task:
                         created_at_s=deployment.created_at_s,
                         node_id=replica.node_id,
                     )
-        if (former := await former_containers.with_id(call, container_id)) is not None:
+        if (former := await former_containers.find_by_id(call, container_id)) is not None:
             return former
     return find_placed(call)
 
@@ -236,7 +247,7 @@ async def get_logs(call: Call) -> Answer | Raw | Stream:
         until_s=query.until_s,
         follow=query.follow,
         search=query.search,
-        container="" if spec is None else chosen(spec, call.query.text("container")),
+        container="" if spec is None else choose_container(spec, call.query.text("container")),
     )
     if query.follow:
         return log_stream(call, lines)
@@ -248,16 +259,16 @@ async def get_app_logs(call: Call) -> Answer | Raw | Stream:
     name = call.path["app_name"]
     app = call.state.apps.get(name)
     if app is not None:
-        return await answer_logs(call, of_app(name), app.spec, apps=[(app.spec.namespace, short(name))])
+        return await answer_logs(call, make_app_source(name), app.spec, apps=[(app.spec.namespace, short(name))])
     namespace = split(name)[0] or call.usual_namespace
     if call.query.boolean("previous") and call.reach.holds(namespace):
-        apps, stopping = [(namespace, short(name))], call.state.tasks_of_app(name)
-        former, notices = await former_containers.of_apps(call, apps)
-        if stopping and not call.state.tasks_of_app(name):
+        apps, stopping = [(namespace, short(name))], call.state.list_app_tasks(name)
+        former, notices = await former_containers.find_by_apps(call, apps)
+        if stopping and not call.state.list_app_tasks(name):
             # Its last containers were removed while the nodes answered.
-            former, notices = await former_containers.of_apps(call, apps)
-        if former or call.state.tasks_of_app(name):
-            return await _answer_merged(call, of_app(name), log_query(call), former, notices)
+            former, notices = await former_containers.find_by_apps(call, apps)
+        if former or call.state.list_app_tasks(name):
+            return await _answer_merged(call, make_app_source(name), log_query(call), former, notices)
     raise NotFound(f"there is no app {name!r}")
 
 
@@ -271,15 +282,15 @@ async def answer_logs(
     """
     query = log_query(call)
     if spec is not None:
-        query = replace(query, container=chosen(spec, call.query.text("container")))
-    former, notices = await former_containers.of_apps(call, apps) if call.query.boolean("previous") else ([], [])
+        query = replace(query, container=choose_container(spec, call.query.text("container")))
+    former, notices = await former_containers.find_by_apps(call, apps) if call.query.boolean("previous") else ([], [])
     return await _answer_merged(call, source, query, former, notices)
 
 
 async def _answer_merged(
     call: Call, source: LogSource, query: LogQuery, former: Sequence[Task], notices: Sequence[LogLine]
 ) -> Answer | Raw | Stream:
-    lines = merged(
+    lines = merge_logs(
         call.deps.replica, call.deps.containers, source, query, now_s=call.now_s, former=former, notices=notices
     )
     if query.follow:
@@ -293,7 +304,7 @@ async def _answer_merged(
 async def get_stats(call: Call) -> Answer:
     """Get the resource usage of a container."""
     task = find_placed(call)
-    container = chosen(call.state.spec_of(task), call.query.text("container"))
+    container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     stats = await call.deps.containers.stats(task, container=container)
     return Answer(
         StatsAnswer(
@@ -304,7 +315,7 @@ async def get_stats(call: Call) -> Answer:
             network_tx=stats.network_tx_bytes,
             block_read=stats.block_read_bytes,
             block_write=stats.block_write_bytes,
-            timestamp=iso_utc(stats.timestamp_s),
+            timestamp=format_utc(stats.timestamp_s),
         )
     )
 

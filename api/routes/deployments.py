@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api import image_pins
 from api.access import SEE_ENV, Access
 from api.answer import Answer, Message
-from api.app_updates import record, update, warnings_of
+from api.app_updates import list_update_warnings, record, update
 from api.call import Call, refuse_problems
 from api.data_access import authorise_data_access
 from api.errors import InvalidRequest, NotFound
@@ -119,11 +119,11 @@ class UpdateAnswer(Struct, frozen=True, omit_defaults=True):
 
 
 def _deployment(call: Call) -> Deployment:
-    return call.named(call.state.deployments, "id", "deployment")
+    return call.require_row(call.state.deployments, "id", "deployment")
 
 
 def _app(call: Call) -> App:
-    return call.named(call.state.apps, "app_name", "app")
+    return call.require_row(call.state.apps, "app_name", "app")
 
 
 DEPLOYMENT = Noun(
@@ -142,14 +142,14 @@ DEPLOYMENT = Noun(
 
 async def list_deployments(call: Call) -> Answer:
     """List the deployments, newest first."""
-    return await call.list_of(DEPLOYMENT)
+    return await call.list_rows(DEPLOYMENT)
 
 
 async def create(call: Call) -> Answer:
     """Create a deployment of an app without starting it. Fields that are left out stay as the app has them."""
-    body = await call.body(DeploymentBody)
+    body = await call.decode_body(DeploymentBody)
     refuse_problems(body.problems())
-    name = call.key("apps", body.app_name)
+    name = call.resolve_key("apps", body.app_name)
     app = call.state.apps.get(name)
     before = None if app is None else app.spec
     if before is not None:
@@ -165,16 +165,16 @@ async def create(call: Call) -> Answer:
         environment=body.environment,
         labels=body.labels,
     )
-    strategy = pins.strategy(body.strategy, default)
+    strategy = pins.pin_strategy(body.strategy, default)
     recorded = await record(call, CreateDeployment(app=name, change=change, strategy=strategy))
-    warnings = warnings_of(call, recorded, pins)
+    warnings = list_update_warnings(call, recorded, pins)
     answer = DeploymentAnswer(recorded.deployment_id, short(recorded.app), "Deployment created successfully", warnings)
     return Answer(answer, status=201)
 
 
 async def get_deployment(call: Call) -> Answer:
     """Get a deployment with its strategy, hooks and failed replicas."""
-    return call.details_of(DEPLOYMENT)
+    return call.show_details(DEPLOYMENT)
 
 
 async def get_status(call: Call) -> Answer:
@@ -199,7 +199,7 @@ async def rollback(call: Call) -> Answer:
 
 async def promote(call: Call) -> Answer:
     """Continue a deployment that waits for promotion. An A/B test needs the name of the winning `variant`."""
-    body = await call.body(PromoteBody) if await call.has_body() else PromoteBody()
+    body = await call.decode_body(PromoteBody) if await call.has_body() else PromoteBody()
     return await _act(call, PromoteDeployment(call.path["id"], body.variant), "Deployment promoted")
 
 
@@ -211,9 +211,9 @@ async def update_app(call: Call) -> Answer:
     name = call.path["app_name"]
     app = call.state.apps.get(name)
     before = None if app is None else app.spec
-    body = await call.body(AppSpec)
+    body = await call.decode_body(AppSpec)
     await call.refuse(body.problems())
-    spec = await call.renewed(body, "app_name", before)
+    spec = await call.place_replacement(body, "app_name", before)
     done = await update(call, name, spec, before)
     return Answer(UpdateAnswer(short(name), done.deployment_id, "Application update started", done.warnings))
 
@@ -221,15 +221,15 @@ async def update_app(call: Call) -> Answer:
 async def history(call: Call) -> Answer:
     """List the revisions of an app, newest first."""
     context, app = call.read_context, _app(call)
-    return await call.listed(
-        app.history[::-1], lambda entry: APP.sifted(context, app.name, revision_item(context.state, app, entry))
+    return await call.paginate(
+        app.history[::-1], lambda entry: APP.hide_values(context, app.name, revision_item(context.state, app, entry))
     )
 
 
 async def revert(call: Call) -> Answer:
     """Roll an app back to a revision of its history, by default to the previous one."""
     app = _app(call)
-    body = await call.body(RevertBody) if await call.has_body() else RevertBody()
+    body = await call.decode_body(RevertBody) if await call.has_body() else RevertBody()
     if body.strategy is not None:
         refuse_problems((f"strategy.{name}", expected) for name, expected in body.strategy.problems())
     if isinstance(body.strategy, ABTesting):
@@ -251,9 +251,11 @@ async def revert(call: Call) -> Answer:
     strategy = body.strategy or _way_back(app, entry)
     images = images_without_digest(strategy) if app.spec.resolve_image else []
     pins = await image_pins.resolve(call, images, spec.namespace)
-    command = CreateDeployment(app=app.name, change=Change(spec=spec), strategy=pins.strategy(strategy), execute=True)
+    command = CreateDeployment(
+        app=app.name, change=Change(spec=spec), strategy=pins.pin_strategy(strategy), execute=True
+    )
     recorded = await record(call, command)
-    message, warnings = f"Rollback to revision {number} started", warnings_of(call, recorded, pins, strategy)
+    message, warnings = f"Rollback to revision {number} started", list_update_warnings(call, recorded, pins, strategy)
     return Answer(UpdateAnswer(short(app.name), recorded.deployment_id, message, warnings))
 
 

@@ -11,7 +11,7 @@ from api.noun import Noun, ReadContext
 from api.parameter import NAMESPACE
 from api.route import Route
 from api.views.domain import DomainDetail, DomainItem, domain_detail, domain_item
-from consensus.domains import api_domain
+from consensus.domains import get_api_domain
 from consensus.model.http_route import ascii_domain
 from consensus.model.namespace import DEFAULT
 
@@ -29,8 +29,8 @@ DOMAIN = Noun(
     plural="domains",
     permission="",
     access=Access.SELF,
-    has=lambda state, key: key in state.apps_by_domain or key == api_domain(state),
-    order=lambda state: sorted(filter(None, {*state.apps_by_domain, api_domain(state)})),
+    has=lambda state, key: key in state.apps_by_domain or key == get_api_domain(state),
+    order=lambda state: sorted(filter(None, {*state.apps_by_domain, get_api_domain(state)})),
     item=_item,
     detail=_detail,
     visible=lambda context, key: key in context.domains,
@@ -52,7 +52,7 @@ async def list_domains(call: Call) -> Answer:
     def item(domain: str) -> DomainItem:
         return domain_item(context.state, context.certificate_choice, domain, domains[domain], context.now_s)
 
-    return await call.listed(list(domains), item)
+    return await call.paginate(list(domains), item)
 
 
 async def get_domain(call: Call) -> Answer:

@@ -6,15 +6,15 @@ import msgspec
 
 from api import exec_socket
 from api.access import Access
-from api.errors import InvalidRequest, NotFound, refused
+from api.errors import InvalidRequest, NotFound, translate_refusal
 from api.host_access.programs import Author, authorise_entry
 from api.parameter import Kind, Parameter
-from api.replica_containers import CONTAINER, chosen
+from api.replica_containers import CONTAINER, choose_container
 from api.sockets import SocketCall, SocketRoute
 from api.subject import Subject
 from consensus.model.container_access import ExecStream
 from consensus.model.task import Task
-from consensus.outcomes import beyond
+from consensus.outcomes import refuse_level
 
 _SETTINGS_SINCE = 3
 """The feature level from which on all nodes honour the settings of a command."""
@@ -23,12 +23,12 @@ _SETTINGS_SINCE = 3
 async def exec_in_container(call: SocketCall) -> None:
     query, deps, task = call.query, call.services.deps, _find(call)
     command, tty = exec_socket.parse_command(query.text("command")), query.boolean("tty")
-    container = chosen(deps.replica.state.spec_of(task), query.text("container"))
+    container = choose_container(deps.replica.state.resolve_spec(task), query.text("container"))
     columns = query.integer("columns", least=1, most=exec_socket.MAX_SIZE)
     rows = query.integer("rows", least=1, most=exec_socket.MAX_SIZE)
     user, workdir, env = query.text("user") or "", query.text("workdir") or "", _env(query.text("env"))
     if (user or workdir or env) and deps.replica.state.feature_level < _SETTINGS_SINCE:
-        raise refused(beyond(deps.replica.state.feature_level, _SETTINGS_SINCE))
+        raise translate_refusal(refuse_level(deps.replica.state.feature_level, _SETTINGS_SINCE))
     _note(call, task, "exec", " ".join(command))
     opened = deps.containers.exec(task, command, tty=tty, container=container, env=env, user=user, workdir=workdir)
     async with opened as stream:

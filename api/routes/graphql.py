@@ -43,7 +43,7 @@ async def graphql(call: Call) -> Raw:
     """Answer a GraphQL query."""
     from api.graphql.execution import AnswerTooLarge, Rejected, Request, execute, prepare
 
-    body = await call.body(GraphQLBody)
+    body = await call.decode_body(GraphQLBody)
     try:
         prepared = prepare(Request(body.query, body.variables, body.operationName))
         if prepared.subscribes:

@@ -19,7 +19,7 @@ from api.routes.roles import RoleName
 from api.subject import Subject
 from consensus.commands import CreateGroup, DeleteGroup, UpdateGroup
 from consensus.model.access import Group
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 Names = Annotated[list[str], Meta(max_length=1000)]
 
@@ -51,7 +51,9 @@ class GroupItem(Struct, frozen=True, kw_only=True):
 
 
 def group_item(group: Group) -> GroupItem:
-    return GroupItem(name=group.name, roles=group.roles, members=group.members, created_at=iso_utc(group.created_at_s))
+    return GroupItem(
+        name=group.name, roles=group.roles, members=group.members, created_at=format_utc(group.created_at_s)
+    )
 
 
 GROUP = Noun(
@@ -67,12 +69,12 @@ GROUP = Noun(
 
 async def list_groups(call: Call) -> Answer:
     """List the groups."""
-    return await call.list_of(GROUP)
+    return await call.list_rows(GROUP)
 
 
 async def get_group(call: Call) -> Answer:
     """Get a group."""
-    return call.details_of(GROUP)
+    return call.show_details(GROUP)
 
 
 async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
@@ -99,7 +101,7 @@ def _require_rights_of(call: Call, name: str) -> None:
 
 async def create_group(call: Call) -> Answer:
     """Create a group."""
-    body = await call.body(GroupBody)
+    body = await call.decode_body(GroupBody)
     group = Group(name=body.name, roles=body.roles, members=body.members, created_at_s=call.now_s)
     await _propose(call, CreateGroup(group=group))
     return Answer(Message(name=body.name, message="Group created successfully"), status=201)
@@ -107,7 +109,7 @@ async def create_group(call: Call) -> Answer:
 
 async def update_group(call: Call) -> Answer:
     """Replace the roles and members of a group."""
-    name, body = call.path["group_name"], await call.body(GroupUpdate, answer=GroupItem)
+    name, body = call.path["group_name"], await call.decode_body(GroupUpdate, answer=GroupItem)
     group = Group(name=name, roles=body.roles, members=body.members, created_at_s=call.now_s)
     _require_rights_of(call, name)
     await _propose(call, UpdateGroup(group=group))

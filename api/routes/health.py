@@ -17,7 +17,7 @@ from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from api.call import Call
 from api.deps import ClusterView
 from api.errors import ApiError
-from api.replica_containers import CONTAINER, chosen
+from api.replica_containers import CONTAINER, choose_container
 from api.route import Route
 from api.routes.containers import find as find_container
 from api.routes.nodes import find as find_node
@@ -29,8 +29,8 @@ from consensus.model.container_access import ContainerGone, HealthReport
 from consensus.model.part_alerts import list_failing_parts
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.state import State
-from consensus.tables import namespace_of
-from consensus.timestamp import iso_utc
+from consensus.tables import find_namespace
+from consensus.timestamp import format_utc
 from runtime.gateway.local import NODE_HISTORY
 
 
@@ -173,7 +173,7 @@ def _components(state: State, reach: Reach) -> Components:
     failing = {
         service
         for app in apps
-        if any(_unhealthy(task) for task in state.tasks_of_app(app.name) if task.wanted)
+        if any(_unhealthy(task) for task in state.list_app_tasks(app.name) if task.wanted)
         for service in app.service_names
     }
     answered = sum(expected.get(service.name, True) for service in services)
@@ -205,7 +205,7 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach) -> HealthAns
     severities = Counter(
         alert.severity
         for alert in state.alerts.values()
-        if reach.everywhere or reach.holds(namespace_of(state, "alerts", alert.id))
+        if reach.everywhere or reach.holds(find_namespace(state, "alerts", alert.id))
     )
     # This node knows its own parts best, also while it has no leader to report them to.
     failing = [each for each in list_failing_parts(state.alerts.values()) if each[0] != cluster.node_id]
@@ -243,7 +243,7 @@ async def _counted(call: Call) -> Reach:
 async def get_container_health(call: Call) -> Answer:
     """Get the health of a container with its history."""
     task = find_container(call)
-    container = chosen(call.state.spec_of(task), call.query.text("container"))
+    container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     status = task.containers.get(container, TaskStatus()) if container else task.status
     health = status.worst_health if container else task.health
     report = HealthReport(health=health)
@@ -258,7 +258,7 @@ async def get_container_health(call: Call) -> Answer:
             consecutive_failures=report.consecutive_failures,
             restart_count=task.status.restart_count,
             health_history=[
-                HistoryEntry(iso_utc(record.timestamp_s), record.health.value, record.message or None)
+                HistoryEntry(format_utc(record.timestamp_s), record.health.value, record.message or None)
                 for record in report.history
             ],
         )
@@ -283,10 +283,10 @@ async def get_node_health(call: Call) -> Answer:
             memory_usage=vitals.memory_percent if vitals else None,
             disk_usage=vitals.disk_percent if vitals else None,
             network_status="connected" if alive else "disconnected",
-            container_count=vitals.container_count if vitals else len(list(call.state.tasks_on_node(node.id))),
+            container_count=vitals.container_count if vitals else len(list(call.state.list_node_tasks(node.id))),
             health_history=[
                 NodeHistoryEntry(
-                    timestamp=iso_utc(sample.timestamp_s),
+                    timestamp=format_utc(sample.timestamp_s),
                     cpu_usage=sample.cpu_percent,
                     memory_usage=sample.memory_percent,
                     disk_usage=sample.disk_percent,

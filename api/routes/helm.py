@@ -15,26 +15,26 @@ from api.call import Call
 from api.errors import Conflict, InvalidRequest, NotFound, Timeout
 from api.helm import hiding
 from api.helm.changes import Change, Options
-from api.helm.charts import RenderedChart, overlaid
-from api.helm.hooks import Hook, hooks_of
-from api.helm.keeping import left_behind
+from api.helm.charts import RenderedChart, overlay_values
+from api.helm.hooks import Hook, list_hooks
+from api.helm.keeping import find_leftover_secrets
 from api.helm.releases import (
     SEE_VALUES,
     Revision,
-    deployed_number,
-    earlier_number,
+    find_deployed_number,
+    find_earlier_number,
+    find_release_secret,
+    get_release_name,
     is_under_way,
-    opened,
-    progress_of,
-    release_name,
-    release_secret,
-    release_secrets,
-    status_of,
+    list_release_secrets,
+    load_revision,
+    read_progress,
+    read_status,
 )
 from api.helm.secrets import KIND
-from api.helm.sources import ChartSource, rendered
+from api.helm.sources import ChartSource, render_chart
 from api.listing import Listing
-from api.names import need_to_read
+from api.names import get_read_need
 from api.noun import Noun, ReadContext
 from api.parameter import Kind, Parameter
 from api.route import Route
@@ -46,10 +46,10 @@ from consensus.model.quantity import Duration, duration_s
 from consensus.model.secret import Secret
 from consensus.model.urls import without_login
 from consensus.model.versions import version_id
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 _ANSWER_S = 25.0
 """After this time, a change whose hooks still run is answered. Proxies often cut connections after 30 or 60 s."""
@@ -204,20 +204,20 @@ class HelmReleaseAnswer(Struct, frozen=True, kw_only=True):
 # -- reading
 
 
-def _item(state: State, secret: Secret) -> HelmReleaseItem:
+def _make_item(state: State, secret: Secret) -> HelmReleaseItem:
     return HelmReleaseItem(
-        name=release_name(secret),
+        name=get_release_name(secret),
         namespace=secret.namespace,
         chart=without_login(secret.labels.get("chart", "")),
         version=secret.labels.get("version", ""),
-        status=status_of(state, secret),
+        status=read_status(state, secret),
         revision=secret.version,
-        updated=iso_utc(secret.updated_at_s),
+        updated=format_utc(secret.updated_at_s),
     )
 
 
-def _visible(context: ReadContext, key: str) -> bool:
-    return context.identity.reach(need_to_read("apps")).holds(context.state.secrets[key].namespace)
+def _is_visible(context: ReadContext, key: str) -> bool:
+    return context.identity.reach(get_read_need("apps")).holds(context.state.secrets[key].namespace)
 
 
 HELM_RELEASE = Noun(
@@ -226,22 +226,22 @@ HELM_RELEASE = Noun(
     permission="",
     access=Access.SELF,
     has=lambda state, key: key in state.secrets and state.secrets[key].labels.get(KIND) == "release",
-    order=lambda state: [secret.name for secret in release_secrets(state)],
-    item=lambda context, key: _item(context.state, context.state.secrets[key]),
-    visible=_visible,
+    order=lambda state: [secret.name for secret in list_release_secrets(state)],
+    item=lambda context, key: _make_item(context.state, context.state.secrets[key]),
+    visible=_is_visible,
     listing=Listing("releases", HelmReleaseItem),
 )
 
 
 async def list_releases(call: Call) -> Answer:
     """List the Helm releases that you may see."""
-    return await call.list_of(HELM_RELEASE)
+    return await call.list_rows(HELM_RELEASE)
 
 
-def _release(call: Call) -> Secret:
+def _require_release(call: Call) -> Secret:
     """The release in the path. Raises NotFound, and PermissionDenied for others' values."""
     namespace, name = call.query.text(NAMESPACE.name) or DEFAULT, call.path["release_name"]
-    secret, visible = release_secret(call.state, namespace, name), call.identity.reach(need_to_read("apps"))
+    secret, visible = find_release_secret(call.state, namespace, name), call.identity.reach(get_read_need("apps"))
     if secret is None or not (visible | call.identity.reach(SEE_VALUES)).holds(namespace):
         raise NotFound(f"there is no release {name!r} in namespace {namespace!r}")
     call.identity.authorise_in(SEE_VALUES, namespace)
@@ -250,11 +250,11 @@ def _release(call: Call) -> Secret:
 
 async def get_release(call: Call) -> Answer:
     """Get a release with its values, notes and objects, by default those of the newest revision."""
-    secret = _release(call)
+    secret = _require_release(call)
     number = call.query.integer("revision", least=1) or secret.version
-    revision = opened(call, secret, number)
-    name, namespace, state = release_name(secret), secret.namespace, call.state
-    progress = progress_of(secret)
+    revision = load_revision(call, secret, number)
+    name, namespace, state = get_release_name(secret), secret.namespace, call.state
+    progress = read_progress(secret)
     is_over = number == secret.version and not is_under_way(state, progress)
     secrets = hiding.find_secret_values(revision.objects)
     answer = HelmReleaseDetail(
@@ -262,7 +262,7 @@ async def get_release(call: Call) -> Answer:
         namespace=namespace,
         chart=without_login(revision.chart),
         version=revision.version,
-        status=status_of(state, secret, number),
+        status=read_status(state, secret, number),
         revision=number,
         updated=revision.updated_at,
         app_version=revision.app_version,
@@ -272,14 +272,16 @@ async def get_release(call: Call) -> Answer:
         revisions=secret.versions,
         description=revision.description or revision.reason,
         message=progress.message if is_over else "",
-        hooks=[_hook(state, namespace, each) for each in hooks_of(revision.objects)],
-        apps=list(_apps(state, secret)),
+        hooks=[_describe_hook(state, namespace, each) for each in list_hooks(revision.objects)],
+        apps=list(_list_apps(state, secret)),
     )
     return Answer(answer)
 
 
-def _hook(state: State, namespace: str, hook: Hook) -> HelmHook:
-    runs = state.runs_of(key_for(homes(state, "jobs"), namespace, hook.name.lower())) if hook.runs else []
+def _describe_hook(state: State, namespace: str, hook: Hook) -> HelmHook:
+    runs = (
+        state.list_runs(find_or_make_key(map_homes(state, "jobs"), namespace, hook.name.lower())) if hook.runs else []
+    )
     run = runs[-1] if runs else None
     finished_at_s = None if run is None else run.finished_at_s
     return HelmHook(
@@ -289,15 +291,15 @@ def _hook(state: State, namespace: str, hook: Hook) -> HelmHook:
         weight=hook.weight,
         status="" if run is None else run.status.value,
         run_id=None if run is None else run.id,
-        started_at=None if run is None else iso_utc(run.created_at_s),
-        finished_at=None if finished_at_s is None else iso_utc(finished_at_s),
+        started_at=None if run is None else format_utc(run.created_at_s),
+        finished_at=None if finished_at_s is None else format_utc(finished_at_s),
     )
 
 
-def _apps(state: State, secret: Secret) -> Iterator[DeployedObject]:
+def _list_apps(state: State, secret: Secret) -> Iterator[DeployedObject]:
     since_s = state.secret_versions[version_id(secret.name, secret.version)].created_at_s
     for app in state.apps.values():
-        if app.spec.namespace == secret.namespace and app.spec.labels.get(OWNER) == release_name(secret):
+        if app.spec.namespace == secret.namespace and app.spec.labels.get(OWNER) == get_release_name(secret):
             deployment = state.deployments.get(app.rollout or app.failed_rollout)
             # One that failed under an earlier revision does not concern this one.
             if deployment is not None and deployment.created_at_s < since_s:
@@ -316,88 +318,88 @@ def _apps(state: State, secret: Secret) -> Iterator[DeployedObject]:
 
 async def install(call: Call) -> Answer:
     """Install a Helm chart as a release."""
-    body = await call.body(HelmReleaseBody)
+    body = await call.decode_body(HelmReleaseBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
     # Before the chart is rendered, which may take a minute of CPU time and the login of its repository.
     call.identity.authorise_in(SEE_ENV, namespace)
-    if release_secret(call.state, namespace, body.name) is not None:
+    if find_release_secret(call.state, namespace, body.name) is not None:
         path = f"/helm/releases/{body.name}?namespace={namespace}"
         raise Conflict(f"release {body.name!r} exists already; PUT {path} upgrades it")
-    known, values = left_behind(call, namespace, body.name), hiding.restore_hidden(body.values, {})
-    made = await rendered(call, body, name=body.name, namespace=namespace, values=values, revision=1, known=known)
-    revision = _revision(call, body, values, made, "install", 1)
-    change = Change(call, None, namespace, body.name, revision, "install", _options(body))
-    return await _changed(call, change, body, "Chart installed successfully", status=201)
+    known, values = find_leftover_secrets(call, namespace, body.name), hiding.restore_hidden(body.values, {})
+    made = await render_chart(call, body, name=body.name, namespace=namespace, values=values, revision=1, known=known)
+    revision = _make_revision(call, body, values, made, "install", 1)
+    change = Change(call, None, namespace, body.name, revision, "install", _make_options(body))
+    return await _change_release(call, change, body, "Chart installed successfully", status=201)
 
 
 async def upgrade(call: Call) -> Answer:
     """Upgrade a release to another version or other values of its chart."""
-    body = await call.body(HelmUpgradeBody)
-    secret = _release(call)
-    present = opened(call, secret, deployed_number(secret))
+    body = await call.decode_body(HelmUpgradeBody)
+    secret = _require_release(call)
+    present = load_revision(call, secret, find_deployed_number(secret))
     keeps = body.reuse_values or not (body.values or body.reset_values)
     given = hiding.restore_hidden(body.values, present.values)
-    values = overlaid(present.values, given) if keeps else given
-    name, namespace, number = release_name(secret), secret.namespace, secret.version + 1
-    made = await rendered(
+    values = overlay_values(present.values, given) if keeps else given
+    name, namespace, number = get_release_name(secret), secret.namespace, secret.version + 1
+    made = await render_chart(
         call, body, name=name, namespace=namespace, values=values, revision=number, known=present.objects
     )
-    revision = _revision(call, body, values, made, "upgrade", number)
-    change = Change(call, secret, namespace, name, revision, "upgrade", _options(body))
-    return await _changed(call, change, body, "Release upgraded successfully")
+    revision = _make_revision(call, body, values, made, "upgrade", number)
+    change = Change(call, secret, namespace, name, revision, "upgrade", _make_options(body))
+    return await _change_release(call, change, body, "Release upgraded successfully")
 
 
 async def rollback(call: Call) -> Answer:
     """Install the objects of an earlier revision again, as a new revision."""
-    body = await call.body(HelmRollbackBody) if await call.has_body() else HelmRollbackBody()
-    secret = _release(call)
-    number = body.revision or earlier_number(secret)
-    earlier = opened(call, secret, number)
+    body = await call.decode_body(HelmRollbackBody) if await call.has_body() else HelmRollbackBody()
+    secret = _require_release(call)
+    number = body.revision or find_earlier_number(secret)
+    earlier = load_revision(call, secret, number)
     revision = replace(
         earlier,
         number=secret.version + 1,
-        updated_at=iso_utc(call.now_s),
+        updated_at=format_utc(call.now_s),
         reason=f"rollback to {number}",
         description="",
     )
-    change = Change(call, secret, secret.namespace, release_name(secret), revision, "rollback", _options(body))
-    return await _changed(call, change, body, f"Release rolled back to revision {number}")
+    change = Change(call, secret, secret.namespace, get_release_name(secret), revision, "rollback", _make_options(body))
+    return await _change_release(call, change, body, f"Release rolled back to revision {number}")
 
 
 async def uninstall(call: Call) -> Answer:
     """Delete the apps, jobs, secrets and config files of a release. Its volumes stay."""
-    secret = _release(call)
+    secret = _require_release(call)
     # Secrets and config files that left the chart stay until now, so that a rollback finds them.
-    revisions = {number: opened(call, secret, number) for number in secret.versions}
+    revisions = {number: load_revision(call, secret, number) for number in secret.versions}
     options = Options(
         hooks=not call.query.boolean("no_hooks"),
-        hook_timeout_s=_seconds(call.query.text("timeout") or "5m"),
+        hook_timeout_s=_parse_seconds(call.query.text("timeout") or "5m"),
     )
-    name, present = release_name(secret), revisions[deployed_number(secret)]
+    name, present = get_release_name(secret), revisions[find_deployed_number(secret)]
     change = Change(call, secret, secret.namespace, name, present, "delete", options, unwanted=list(revisions.values()))
-    over = await _carried_out(call, change, detach=call.query.boolean("detach"))
+    over = await _carry_out(call, change, detach=call.query.boolean("detach"))
     message = "Release uninstalled successfully" if over else "Release is being uninstalled: its hooks run"
     return Answer(Message(name=name, message=message))
 
 
 async def test(call: Call) -> Answer:
     """Run the tests of a release: the hooks of its chart for the event `test`."""
-    body = await call.body(HelmTestBody) if await call.has_body() else HelmTestBody()
-    secret = _release(call)
-    name, revision = release_name(secret), opened(call, secret, deployed_number(secret))
-    tests = {hook.name: hook for hook in hooks_of(revision.objects, ["test"])}
+    body = await call.decode_body(HelmTestBody) if await call.has_body() else HelmTestBody()
+    secret = _require_release(call)
+    name, revision = get_release_name(secret), load_revision(call, secret, find_deployed_number(secret))
+    tests = {hook.name: hook for hook in list_hooks(revision.objects, ["test"])}
     unknown = [each for each in body.names or () if each not in tests]
     if unknown or not tests:
         missing = f"no test {', '.join(unknown)}; there are: {', '.join(tests)}" if tests else "no tests"
         raise InvalidRequest(f"{'names: ' if tests else ''}release {name!r} has {missing}")
     chosen = [hook.document for hook in tests.values() if body.names is None or hook.name in body.names]
-    options = Options(hook_timeout_s=_seconds(body.timeout))
+    options = Options(hook_timeout_s=_parse_seconds(body.timeout))
     change = Change(call, secret, secret.namespace, name, replace(revision, objects=chosen), "test", options)
-    over = await _carried_out(call, change, detach=body.detach)
-    return _answer(call, change, "Tests succeeded" if over else "Tests are running")
+    over = await _carry_out(call, change, detach=body.detach)
+    return _make_response(call, change, "Tests succeeded" if over else "Tests are running")
 
 
-def _revision(
+def _make_revision(
     call: Call, body: HelmChangeBody, values: dict[str, Any], made: RenderedChart, reason: str, number: int
 ) -> Revision:
     return Revision(
@@ -408,13 +410,13 @@ def _revision(
         values=values,
         objects=made.objects,
         notes=made.notes,
-        updated_at=iso_utc(call.now_s),
+        updated_at=format_utc(call.now_s),
         reason=reason,
         description=body.description,
     )
 
 
-def _seconds(timeout: Duration) -> float:
+def _parse_seconds(timeout: Duration) -> float:
     """Raises InvalidRequest."""
     try:
         return duration_s(timeout)
@@ -422,11 +424,11 @@ def _seconds(timeout: Duration) -> float:
         raise InvalidRequest(f"timeout: {error}") from None
 
 
-def _options(body: HelmChangeBody | HelmRollbackBody) -> Options:
-    return Options(hooks=body.hooks, hook_timeout_s=_seconds(body.timeout), wait=body.wait)
+def _make_options(body: HelmChangeBody | HelmRollbackBody) -> Options:
+    return Options(hooks=body.hooks, hook_timeout_s=_parse_seconds(body.timeout), wait=body.wait)
 
 
-async def _changed(
+async def _change_release(
     call: Call,
     change: Change,
     body: HelmChangeBody | HelmRollbackBody,
@@ -437,12 +439,12 @@ async def _changed(
     if body.dry_run:
         await trio.to_thread.run_sync(change.check)
         await change.plan()
-        return _answer(call, change, "Nothing was changed")
-    over = await _carried_out(call, change, detach=body.detach)
-    return _answer(call, change, message if over else "Hooks are running", status=status)
+        return _make_response(call, change, "Nothing was changed")
+    over = await _carry_out(call, change, detach=body.detach)
+    return _make_response(call, change, message if over else "Hooks are running", status=status)
 
 
-async def _carried_out(call: Call, change: Change, *, detach: bool) -> bool:
+async def _carry_out(call: Call, change: Change, *, detach: bool) -> bool:
     """Whether the change is over. One with slow hooks goes on without the client. Raises ApiError."""
     await trio.to_thread.run_sync(change.check)
     if change.is_long:
@@ -459,15 +461,15 @@ async def _carried_out(call: Call, change: Change, *, detach: bool) -> bool:
     return change.done.is_set()
 
 
-def _answer(call: Call, change: Change, message: str, *, status: int = 200) -> Answer:
-    secret, revision = release_secret(call.state, change.namespace, change.name), change.revision
+def _make_response(call: Call, change: Change, message: str, *, status: int = 200) -> Answer:
+    secret, revision = find_release_secret(call.state, change.namespace, change.name), change.revision
     answer = HelmReleaseAnswer(
         name=change.name,
         namespace=change.namespace,
         chart=without_login(revision.chart),
         version=revision.version,
         revision=change.number,
-        status="" if secret is None else status_of(call.state, secret),
+        status="" if secret is None else read_status(call.state, secret),
         message=message,
         notes=revision.notes,
         objects=change.objects,
@@ -476,7 +478,9 @@ def _answer(call: Call, change: Change, message: str, *, status: int = 200) -> A
     return Answer(answer, status=status)
 
 
-def _route(method: str, handler: Any, path: str = "", parameters: Sequence[Parameter] = (), **more: Any) -> Route[Call]:
+def _make_route(
+    method: str, handler: Any, path: str = "", parameters: Sequence[Parameter] = (), **more: Any
+) -> Route[Call]:
     return Route(
         method=method,
         path=f"/helm/releases/{{release_name}}{path}",
@@ -503,16 +507,16 @@ ROUTES = (
         batchable=False,
         replicated=False,
     ),
-    _route(
+    _make_route(
         "GET",
         get_release,
         parameters=(Parameter("revision", Kind.INTEGER, "a revision; by default the newest"),),
         answer=HelmReleaseDetail,
     ),
-    _route("PUT", upgrade, body=HelmUpgradeBody, answer=HelmReleaseAnswer),
-    _route("POST", rollback, "/rollback", body=HelmRollbackBody, answer=HelmReleaseAnswer),
-    _route("POST", test, "/test", body=HelmTestBody, answer=HelmReleaseAnswer),
-    _route(
+    _make_route("PUT", upgrade, body=HelmUpgradeBody, answer=HelmReleaseAnswer),
+    _make_route("POST", rollback, "/rollback", body=HelmRollbackBody, answer=HelmReleaseAnswer),
+    _make_route("POST", test, "/test", body=HelmTestBody, answer=HelmReleaseAnswer),
+    _make_route(
         "DELETE",
         uninstall,
         parameters=(

@@ -14,9 +14,9 @@ from api.call import Call
 from api.errors import ApiError
 from api.helm import hiding
 from api.helm.charts import ChartRepository, ChartSearch, ChartVersion
-from api.helm.releases import SEE_VALUES, deployed_number, opened, release_secret
-from api.helm.repositories import repositories, repository_of
-from api.helm.sources import ChartSource, archive_of, attempt, rendered
+from api.helm.releases import SEE_VALUES, find_deployed_number, find_release_secret, load_revision
+from api.helm.repositories import load_repositories, load_repository
+from api.helm.sources import ChartSource, attempt, fetch_archive, render_chart
 from api.parameter import Kind, Parameter
 from api.route import Route
 from consensus.model.namespace import DEFAULT, Name
@@ -112,7 +112,7 @@ async def search_charts(call: Call) -> Answer:
         found[repository.name] = await trio.to_thread.run_sync(_items, repository, versions)
 
     async with trio.open_nursery() as nursery:
-        for repository in repositories(call) if chosen is None else [repository_of(call, chosen)]:
+        for repository in load_repositories(call) if chosen is None else [load_repository(call, chosen)]:
             nursery.start_soon(look, repository)
     answer = HelmChartsAnswer(charts=[each for name in sorted(found) for each in found[name]], warnings=warnings)
     return Answer(answer)
@@ -120,25 +120,27 @@ async def search_charts(call: Call) -> Answer:
 
 async def fetch_chart(call: Call) -> Answer:
     """Get a Helm chart itself."""
-    body = await call.body(HelmChartBody)
+    body = await call.decode_body(HelmChartBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
     call.identity.authorise_in(SEE_ENV, namespace)
-    return Answer(HelmChartAnswer(archive=await archive_of(call, body, namespace)))
+    return Answer(HelmChartAnswer(archive=await fetch_archive(call, body, namespace)))
 
 
 async def template(call: Call) -> Answer:
     """Render a Helm chart without installing it."""
-    body = await call.body(HelmTemplateBody)
+    body = await call.decode_body(HelmTemplateBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
     call.identity.authorise_in(SEE_ENV, namespace)
-    secret = release_secret(call.state, namespace, body.name)
+    secret = find_release_secret(call.state, namespace, body.name)
     number, known, present = 1, [], {}
     if secret is not None:
         call.identity.authorise_in(SEE_VALUES, namespace)
-        deployed = opened(call, secret, deployed_number(secret))
+        deployed = load_revision(call, secret, find_deployed_number(secret))
         number, known, present = secret.version + 1, deployed.objects, deployed.values
     values = hiding.restore_hidden(body.values, present)
-    made = await rendered(call, body, name=body.name, namespace=namespace, values=values, revision=number, known=known)
+    made = await render_chart(
+        call, body, name=body.name, namespace=namespace, values=values, revision=number, known=known
+    )
     # A chart keeps the passwords of the installed release by looking them up.
     secrets = hiding.find_generated(known, body.values)
     answer = HelmTemplateAnswer(

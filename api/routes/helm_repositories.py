@@ -10,11 +10,11 @@ from api.batch import run_atomically
 from api.call import Call
 from api.errors import NotFound
 from api.helm.charts import ChartRepository
-from api.helm.repositories import repository_names, repository_secret, storing_repository
-from api.helm.secrets import deleting
-from api.helm.sources import checked_url
+from api.helm.repositories import find_repository_secret, list_repository_names, plan_repository_write
+from api.helm.secrets import plan_deletion
+from api.helm.sources import check_url
 from api.listing import Listing
-from api.names import need_to_read
+from api.names import get_read_need
 from api.noun import Noun
 from api.route import Route
 from consensus.model.namespace import DEFAULT, Name
@@ -45,7 +45,7 @@ class HelmRepositoryAnswer(HelmRepositoryItem, frozen=True, kw_only=True):
 
 
 def _item(state: State, name: str) -> HelmRepositoryItem:
-    secret = repository_secret(state, name)
+    secret = find_repository_secret(state, name)
     url = "" if secret is None else without_login(secret.labels["url"])
     return HelmRepositoryItem(name=name, url=url, is_oci=ChartRepository(url=url).is_oci)
 
@@ -55,26 +55,26 @@ HELM_REPOSITORY = Noun(
     plural="helm_repositories",
     permission="",
     access=Access.SELF,
-    has=lambda state, key: repository_secret(state, key) is not None,
-    order=repository_names,
+    has=lambda state, key: find_repository_secret(state, key) is not None,
+    order=list_repository_names,
     item=lambda context, key: _item(context.state, key),
-    visible=lambda context, key: context.identity.reach(need_to_read("secrets")).holds(DEFAULT),
+    visible=lambda context, key: context.identity.reach(get_read_need("secrets")).holds(DEFAULT),
     listing=Listing("repositories", HelmRepositoryItem),
 )
 
 
 async def list_repositories(call: Call) -> Answer:
     """List the Helm repositories."""
-    return await call.list_of(HELM_REPOSITORY)
+    return await call.list_rows(HELM_REPOSITORY)
 
 
 async def add_repository(call: Call) -> Answer:
     """Add a Helm repository, or change its login. The login is stored as a secret in namespace `default`."""
-    body = await call.body(HelmRepositoryBody)
-    url = checked_url(f"oci://{body.url}" if body.is_oci and "://" not in body.url else body.url, "url")
+    body = await call.decode_body(HelmRepositoryBody)
+    url = check_url(f"oci://{body.url}" if body.is_oci and "://" not in body.url else body.url, "url")
     repository = ChartRepository(name=body.name, url=url, username=body.username, password=body.password)
-    is_known = repository_secret(call.state, body.name) is not None
-    await run_atomically(call, [storing_repository(call.state, repository)], titles=[f"repository {body.name}"])
+    is_known = find_repository_secret(call.state, body.name) is not None
+    await run_atomically(call, [plan_repository_write(call.state, repository)], titles=[f"repository {body.name}"])
     answer = HelmRepositoryAnswer(
         name=body.name, url=repository.url, is_oci=repository.is_oci, message="Repository added successfully"
     )
@@ -84,10 +84,10 @@ async def add_repository(call: Call) -> Answer:
 async def remove_repository(call: Call) -> Answer:
     """Remove a Helm repository. Its releases stay."""
     name = call.path["repository_name"]
-    secret = repository_secret(call.state, name)
+    secret = find_repository_secret(call.state, name)
     if secret is None:
         raise NotFound(f"there is no repository {name!r}")
-    await run_atomically(call, [deleting(secret)], titles=[f"repository {name}"])
+    await run_atomically(call, [plan_deletion(secret)], titles=[f"repository {name}"])
     return Answer(Message(name=name, message="Repository removed successfully"))
 
 

@@ -13,13 +13,13 @@ from api.each_node import NodeProblem, call_nodes
 from api.errors import InvalidRequest, NotFound
 from api.parameter import Kind, Parameter
 from api.route import Route
-from api.usage_sums import UsageSum, summed
+from api.usage_sums import UsageSum, sum_usage
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
 from consensus.model.quantity import duration_s
 from consensus.model.usage import Grouping, UsageQuery
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from runtime.history.sampler import READ_USAGE
 
 SHORTEST_STEP_S = 15
@@ -59,7 +59,7 @@ async def get_history(call: Call) -> Answer:
     if query.app and not any(answers.values()) and not problems and _owner(call, query.app) is None:
         raise NotFound(f"there is no app or job {query.app!r}, and there was none in the last hours")
     start_s = int(query.since_s // query.step_s) * query.step_s
-    return Answer(History(start=iso_utc(start_s), step_s=query.step_s, series=summed(answers), problems=problems))
+    return Answer(History(start=format_utc(start_s), step_s=query.step_s, series=sum_usage(answers), problems=problems))
 
 
 def _query(call: Call) -> UsageQuery:
@@ -92,7 +92,7 @@ def _usual_grouping(call: Call, app: str | None) -> Grouping:
 
 def _owner(call: Call, name: str) -> App | Job | None:
     """The app or job that the client means by `name`; None if there is none now. Raises InvalidRequest."""
-    return call.state.apps.get(call.key("apps", name)) or call.state.jobs.get(call.key("jobs", name))
+    return call.state.apps.get(call.resolve_key("apps", name)) or call.state.jobs.get(call.resolve_key("jobs", name))
 
 
 def _step_s(call: Call, range_s: float) -> int:

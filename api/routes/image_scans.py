@@ -15,7 +15,7 @@ from api.views.image_scan import SeveritiesView, VulnerabilityItem, objections, 
 from consensus.model.container import image_problems
 from consensus.model.image import digest_in, pinned
 from consensus.model.namespace import Name
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class ScanBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -55,7 +55,7 @@ class ScanAnswer(Struct, frozen=True, kw_only=True):
 
 async def scan_image(call: Call) -> Answer:
     """Scan an image for vulnerabilities. The first scan of an image takes some seconds, or minutes if it is large."""
-    body = await call.body(ScanBody)
+    body = await call.decode_body(ScanBody)
     refuse_problems(image_problems("image", body.image))
     namespace = body.namespace or call.usual_namespace
     call.require(namespace)
@@ -66,7 +66,7 @@ async def scan_image(call: Call) -> Answer:
     return Answer(
         ScanAnswer(
             image=body.image,
-            scan_time=iso_utc(result.scanned_at_s),
+            scan_time=format_utc(result.scanned_at_s),
             vulnerabilities=[vulnerability_item(one) for one in report.vulnerabilities],
             compliant=not against,
             scan_status="Completed",
@@ -74,7 +74,7 @@ async def scan_image(call: Call) -> Answer:
             severities=severities(result),
             image_digest=digest_in(image) or None,
             node_id=result.node_id,
-            database_updated_at=iso_utc(result.data_updated_at_s),
+            database_updated_at=format_utc(result.data_updated_at_s),
             system=result.system,
             packages=result.packages,
             warnings=[*([problem] if problem else []), *report.warnings],

@@ -17,7 +17,7 @@ from consensus.model.container_access import NodeUnreachable
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node_images import PullUnderWay
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from runtime.images.node import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest
 from runtime.peers.nodes import Nodes, Service
 
@@ -163,8 +163,8 @@ async def images_on(state: State, nodes: Nodes, node_id: str | None) -> list[Ima
             size=image.size_bytes,
             containers=image.containers,
             pulled=image.pulled,
-            created_at=iso_utc(image.created_at_s),
-            last_used=iso_utc(image.used_at_s),
+            created_at=format_utc(image.created_at_s),
+            last_used=format_utc(image.used_at_s),
             unanswered=unanswered,
         )
         for node_id, image in found
@@ -177,7 +177,7 @@ def _chosen(call: Call) -> str | None:
 
 async def list_images(call: Call) -> Answer:
     """List the images on the nodes."""
-    return await call.listed(await images_on(call.state, call.deps.nodes, _chosen(call)), lambda item: item)
+    return await call.paginate(await images_on(call.state, call.deps.nodes, _chosen(call)), lambda item: item)
 
 
 async def list_pulls(call: Call) -> Answer:
@@ -195,12 +195,12 @@ async def list_pulls(call: Call) -> Answer:
             unanswered=unanswered,
         )
 
-    return await call.listed(found, item)
+    return await call.paginate(found, item)
 
 
 async def pull(call: Call) -> Answer:
     """Pull an image on one node or on all. The answer comes when they have ended."""
-    body = await call.body(ImagePullBody)
+    body = await call.decode_body(ImagePullBody)
     # Whoever may run containers in the namespace may use its logins.
     call.identity.authorise_in(Need(Access.OPERATE, "apps:create"), body.namespace)
     found, problems = await call_nodes(
@@ -217,14 +217,14 @@ async def pull(call: Call) -> Answer:
 
 async def check_login(call: Call) -> Answer:
     """Check a login to an image registry, without storing it."""
-    body = await call.body(RegistryLoginBody)
+    body = await call.decode_body(RegistryLoginBody)
     await call.deps.check_login(body.host, body.username, body.password)
     return Answer(Message(name=body.host, message="Login succeeded"))
 
 
 async def prune_images(call: Call) -> Answer:
     """Remove the images that nothing needs from one node or from all."""
-    body = await call.body(ImagePruneBody)
+    body = await call.decode_body(ImagePruneBody)
     found, problems = await call_nodes(
         call.state, call.deps.nodes, body.node, PRUNE, PruneRequest(body.all, body.dry_run)
     )

@@ -9,10 +9,10 @@ from msgspec import Struct
 from api import image_pins
 from api.access import Access, Need
 from api.answer import Answer, Message, Raw, Stream
-from api.app_logs import of_run
+from api.app_logs import make_run_source
 from api.call import Call, refuse_problems
 from api.data_access import authorise_data_access
-from api.engine_warnings import engine_warnings
+from api.engine_warnings import list_engine_warnings
 from api.errors import Conflict, InternalError, NotFound
 from api.listing import Listing
 from api.noun import Noun
@@ -44,7 +44,7 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
 
 
 def _job(call: Call) -> Job:
-    return call.named(call.state.jobs, "name", "job")
+    return call.require_row(call.state.jobs, "name", "job")
 
 
 def _run(call: Call) -> Run:
@@ -90,23 +90,23 @@ RUN = Noun(
 
 async def list_jobs(call: Call) -> Answer:
     """List the jobs."""
-    return await call.list_of(JOB)
+    return await call.list_rows(JOB)
 
 
 async def create(call: Call) -> Answer:
     """Create a job. Without a schedule it runs once, now."""
-    spec = await call.new(await call.body(JobSpec))
+    spec = await call.place_new_row(await call.decode_body(JobSpec))
     refuse_problems(spec.problems())
     authorise_data_access(call, spec)
-    pins = await image_pins.resolve(call, image_pins.images_of(spec), spec.namespace)
-    outcome = await call.propose(CreateJob(pins.spec(spec)))
-    warnings = [*pins.warnings, *call.image_warnings, *engine_warnings(call, spec)]
+    pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
+    outcome = await call.propose(CreateJob(pins.pin_spec(spec)))
+    warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
     return Answer(_answer(spec.name, outcome, "Job created successfully", warnings), status=201)
 
 
 async def get_job(call: Call) -> Answer:
     """Get a job with its spec."""
-    return call.details_of(JOB)
+    return call.show_details(JOB)
 
 
 async def update(call: Call) -> Answer:
@@ -117,14 +117,14 @@ async def update(call: Call) -> Answer:
     name = call.path["name"]
     job = call.state.jobs.get(name)
     before = None if job is None else job.spec
-    body = await call.body(JobSpec)
+    body = await call.decode_body(JobSpec)
     refuse_problems(body.problems())
-    spec = await call.renewed(body, "name", before)
+    spec = await call.place_replacement(body, "name", before)
     authorise_data_access(call, spec)
-    spec = image_pins.without_stale_digest(spec, before)
-    pins = await image_pins.resolve(call, image_pins.images_of(spec), spec.namespace, before)
-    outcome = await call.propose(UpdateJob(pins.spec(spec)))
-    warnings = [*pins.warnings, *call.image_warnings, *engine_warnings(call, spec)]
+    spec = image_pins.drop_stale_digests(spec, before)
+    pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace, before)
+    outcome = await call.propose(UpdateJob(pins.pin_spec(spec)))
+    warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
     return Answer(_answer(name, outcome, "Job updated successfully", warnings))
 
 
@@ -161,7 +161,7 @@ async def trigger(call: Call) -> Answer:
 async def list_runs(call: Call) -> Answer:
     """List the runs of a job, newest first."""
     state, job = call.state, _job(call)
-    return await call.listed(state.runs_of(job.name)[::-1], lambda run: run_item(state, run))
+    return await call.paginate(state.list_runs(job.name)[::-1], lambda run: run_item(state, run))
 
 
 async def get_run(call: Call) -> Answer:
@@ -188,7 +188,7 @@ async def forget_run(call: Call) -> Answer:
 async def get_run_logs(call: Call) -> Answer | Raw | Stream:
     """Get the logs of all containers of a run."""
     run = _run(call)
-    return await answer_logs(call, of_run(run), call.state.specs[run.owner, run.revision])
+    return await answer_logs(call, make_run_source(run), call.state.specs[run.owner, run.revision])
 
 
 _JOB = Subject("jobs", "name")

@@ -24,7 +24,7 @@ from consensus.commands import CreateJoinToken, DeleteJoinToken, RotateJoinSecre
 from consensus.features import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
 from consensus.model.quantity import Duration, duration_s
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 _SECRET_BYTES = 20
 
@@ -86,7 +86,7 @@ def token_item(token: JoinToken) -> JoinTokenItem:
         id=token.id,
         description=token.description,
         created_by=token.created_by,
-        created_at=iso_utc(token.created_at_s),
+        created_at=format_utc(token.created_at_s),
         expires_at=time_or_none(token.expires_at_s),
         uses=token.uses,
         used_by=list(token.used_by),
@@ -128,12 +128,12 @@ def plan_rotation(call: Call) -> RotateJoinSecret:
 
 async def list_join_tokens(call: Call) -> Answer:
     """List the join tokens that expire or are for a few nodes."""
-    return await call.list_of(JOIN_TOKEN)
+    return await call.list_rows(JOIN_TOKEN)
 
 
 async def create_join_token(call: Call) -> Answer:
     """Create a join token that expires, or is for a few nodes. Only this response contains it."""
-    body = await call.body(JoinTokenBody)
+    body = await call.decode_body(JoinTokenBody)
     try:
         lifetime_s = None if body.expires_in is None else duration_s(body.expires_in)
     except ValueError as error:

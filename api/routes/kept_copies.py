@@ -45,17 +45,17 @@ KEPT_COPY = Noun(
 
 def _find(call: Call) -> KeptCopy:
     """Raises NotFound."""
-    return call.named(call.state.kept_copies, "copy_id", "kept copy")
+    return call.require_row(call.state.kept_copies, "copy_id", "kept copy")
 
 
 async def list_kept_copies(call: Call) -> Answer:
     """List the kept copies of volumes, oldest first."""
-    return await call.list_of(KEPT_COPY)
+    return await call.list_rows(KEPT_COPY)
 
 
 async def get_kept_copy(call: Call) -> Answer:
     """Get a kept copy."""
-    return call.details_of(KEPT_COPY)
+    return call.show_details(KEPT_COPY)
 
 
 async def backup(call: Call) -> Stream:
@@ -71,7 +71,7 @@ async def backup(call: Call) -> Stream:
 async def restore(call: Call) -> Answer:
     """Make a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept copy."""
     copy = _find(call)
-    body = await call.body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
+    body = await call.decode_body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
     name, before = body.volume or short(copy.volume), call.state.kept_copies
     await call.propose(RestoreKeptCopy(copy.id, name))
     message = f"Volume {name} has the data of the copy, on node {copy.node_id}"

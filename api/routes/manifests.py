@@ -13,9 +13,9 @@ from api.answer import Answer
 from api.batch import Operation
 from api.call import Call
 from api.errors import InvalidRequest
-from api.kubernetes.contents import existing_contents
-from api.kubernetes.earlier import earlier_apps, without
-from api.kubernetes.manifests import is_named, listed, metadata_of, wanted_of
+from api.kubernetes.contents import list_existing_contents
+from api.kubernetes.earlier import drop_contributions, list_earlier_apps
+from api.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
 from api.route import Route
 from api.stacks.deploying import DeployedObject, delete, deploy
 from consensus.model.namespace import DEFAULT, Name
@@ -49,11 +49,11 @@ async def apply_manifests(call: Call) -> Answer:
 
     All objects change together, or none does. Updates of apps then proceed by their strategies.
     """
-    body = await call.body(ManifestsBody)
+    body = await call.decode_body(ManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
-    contents, earlier = existing_contents(call.state, namespace), earlier_apps(call.state, namespace)
+    contents, earlier = list_existing_contents(call.state, namespace), list_earlier_apps(call.state, namespace)
     # In a thread, because large manifests take longer than the event loop may be held.
-    wanted = await trio.to_thread.run_sync(wanted_of, body.objects, namespace, contents, earlier)
+    wanted = await trio.to_thread.run_sync(translate_manifests, body.objects, namespace, contents, earlier)
     if not (wanted.refusals or wanted.apps or wanted.jobs or wanted.volumes or wanted.secrets or wanted.configs):
         expected = "objects: expected at least one Deployment, Job or other object with a counterpart"
         raise InvalidRequest("; ".join([expected, *map(str, wanted.notes)]))
@@ -86,16 +86,19 @@ class UnwantedManifestsAnswer(Struct, frozen=True, kw_only=True):
 
 async def delete_manifests(call: Call) -> Answer:
     """Delete the apps, jobs, secrets and config files that Kubernetes manifests describe."""
-    body = await call.body(UnwantedManifestsBody)
+    body = await call.decode_body(UnwantedManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
-    unwanted, objects = await trio.to_thread.run_sync(wanted_of, body.objects, namespace), list(listed(body.objects))
+    unwanted, objects = (
+        await trio.to_thread.run_sync(translate_manifests, body.objects, namespace),
+        list(flatten_lists(body.objects)),
+    )
     if not all(map(is_named, objects)):
         raise InvalidRequest("objects: expected kind and metadata.name in each; nothing was deleted")
     try:
         changed = {
             name: reduced
-            for name, app in earlier_apps(call.state, namespace).items()
-            if name not in unwanted.apps and (reduced := without(app, objects)) != app
+            for name, app in list_earlier_apps(call.state, namespace).items()
+            if name not in unwanted.apps and (reduced := drop_contributions(app, objects)) != app
         }
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"objects: {error}") from None
@@ -111,7 +114,7 @@ async def delete_manifests(call: Call) -> Answer:
 
 def _namespace(objects: list[dict[str, Any]]) -> str:
     """The namespace that the objects name. Raises InvalidRequest if they name several."""
-    metadata = map(metadata_of, listed(objects))
+    metadata = map(read_metadata, flatten_lists(objects))
     named = {each.namespace for each in metadata if each is not None and each.namespace}
     if len(named) > 1:
         raise InvalidRequest(f"objects: expected one namespace, got {', '.join(sorted(named))}; apply them one by one")

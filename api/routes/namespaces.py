@@ -25,7 +25,7 @@ NAMESPACE = Noun(
 
 async def list_namespaces(call: Call) -> Answer:
     """List the namespaces that you may see, with the numbers of their objects."""
-    return await call.list_of(NAMESPACE)
+    return await call.list_rows(NAMESPACE)
 
 
 ROUTES = (

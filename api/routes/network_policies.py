@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from api.listing import Listing
-from api.plain_noun import plain_noun, plain_routes
+from api.plain_noun import declare_plain_noun, make_plain_routes
 from api.views.network_policy import NetworkPolicyItem, network_policy_item
 from consensus.commands import CreateNetworkPolicy, DeleteNetworkPolicy, UpdateNetworkPolicy
 from consensus.model.network_policy import NetworkPolicy
 
-NETWORK_POLICY = plain_noun(
+NETWORK_POLICY = declare_plain_noun(
     NetworkPolicy,
     about="Manage network policies, which restrict the traffic of containers.",
     columns={
@@ -22,5 +22,5 @@ NETWORK_POLICY = plain_noun(
     listing=Listing("policies", NetworkPolicyItem),
     item=lambda context, policy: network_policy_item(context.state, policy),
 )
-ROUTES = plain_routes(NETWORK_POLICY, CreateNetworkPolicy, UpdateNetworkPolicy, DeleteNetworkPolicy)
+ROUTES = make_plain_routes(NETWORK_POLICY, CreateNetworkPolicy, UpdateNetworkPolicy, DeleteNetworkPolicy)
 NOUNS = (NETWORK_POLICY,)

@@ -8,7 +8,7 @@ from api.access import Access
 from api.call import Call
 from api.errors import InvalidRequest, NotFound
 from api.listing import Listing
-from api.plain_noun import plain_noun, plain_routes
+from api.plain_noun import declare_plain_noun, make_plain_routes
 from api.views.node_pool import NodePoolItem, node_pool_item
 from consensus.commands import CreateNodePool, DeleteNodePool, UpdateNodePool
 from consensus.model.cloud_instance import CloudRefusal, InstanceType
@@ -16,7 +16,7 @@ from consensus.model.node_pool import HOURS_A_MONTH, NodePool
 
 _SIMILAR = 10
 NODE_POOL = replace(
-    plain_noun(
+    declare_plain_noun(
         NodePool,
         about="Manage node pools, whose cloud machines follow what containers need.",
         columns={
@@ -85,5 +85,7 @@ def _check_cost(pool: NodePool, chosen: InstanceType, problem: str) -> None:
         raise InvalidRequest(f"monthly_cost_limit: expected at least {needed}, which {machines} a month, got {limit:g}")
 
 
-ROUTES = plain_routes(NODE_POOL, CreateNodePool, UpdateNodePool, DeleteNodePool, changes=Access.ADMIN, check=_possible)
+ROUTES = make_plain_routes(
+    NODE_POOL, CreateNodePool, UpdateNodePool, DeleteNodePool, changes=Access.ADMIN, check=_possible
+)
 NOUNS = (NODE_POOL,)

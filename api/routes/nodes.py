@@ -65,7 +65,7 @@ class LabelChangesBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 def find(call: Call) -> Node:
     """The node that the path names. Raises NotFound."""
-    return call.named(call.state.nodes, "node_id", "node")
+    return call.require_row(call.state.nodes, "node_id", "node")
 
 
 NODE = Noun(
@@ -85,18 +85,18 @@ NODE = Noun(
 
 async def list_nodes(call: Call) -> Answer:
     """List the nodes."""
-    return await call.list_of(NODE)
+    return await call.list_rows(NODE)
 
 
 async def get_node(call: Call) -> Answer:
     """Get a node with its containers, taints and network."""
-    return call.details_of(NODE)
+    return call.show_details(NODE)
 
 
 async def set_maintenance(call: Call) -> Answer:
     """Change the maintenance mode of a node. `drain` moves its containers to other nodes."""
     node_id = call.path["node_id"]
-    body = await call.body(MaintenanceBody)
+    body = await call.decode_body(MaintenanceBody)
     await call.propose(SetMaintenance(node_id=node_id, enable=body.enable, drain=body.drain))
     done = "Node put into maintenance mode" if body.enable else "Node taken out of maintenance mode"
     return Answer(Message(id=node_id, message=done))
@@ -105,7 +105,7 @@ async def set_maintenance(call: Call) -> Answer:
 async def set_labels(call: Call) -> Answer:
     """Replace the labels of a node and, if given, its taints."""
     node = find(call)
-    body = await call.body(LabelsBody)
+    body = await call.decode_body(LabelsBody)
     taints = node.taints if body.taints is None else body.taints
     refuse_problems(_taint_problems("taints", taints))
     await call.propose(LabelNode(node_id=node.id, labels=body.labels, taints=taints))
@@ -123,7 +123,7 @@ def _taint_problems(path: str, taints: Iterable[Taint | TaintName], *, any_effec
 async def change_labels(call: Call) -> Answer:
     """Change single labels and taints of a node."""
     node = find(call)
-    body = await call.body(LabelChangesBody)
+    body = await call.decode_body(LabelChangesBody)
     refuse_problems(_taint_problems("add_taints", body.add_taints))
     refuse_problems(_taint_problems("remove_taints", body.remove_taints, any_effect=True))
     if "" in body.labels:
@@ -150,7 +150,7 @@ async def remove_node(call: Call) -> Answer:
 async def lock_out_node(call: Call) -> Answer:
     """Remove a node if it is still a member, and replace the join token and the keys that it knows. All logins end."""
     node_id = call.path["node_id"]
-    body = await call.body(LockOutBody) if await call.has_body() else LockOutBody()
+    body = await call.decode_body(LockOutBody) if await call.has_body() else LockOutBody()
     call.identity.authorise(_ROTATE)
     if node_id == call.deps.cluster.node_id:
         raise Conflict(f"node {node_id} would learn the new keys: send this request to another node")

@@ -166,7 +166,7 @@ async def exports(call: Call) -> Answer:
 
 async def configure_metrics(call: Call) -> Answer:
     """Serve the metrics of every node at a port of their own, without a login."""
-    body = await call.body(MetricsBody, answer=MetricsAnswer)
+    body = await call.decode_body(MetricsBody, answer=MetricsAnswer)
     changes = _given(body)
     if "collectors" in changes:
         changes["collectors"] = ",".join(dict.fromkeys(changes["collectors"]))
@@ -184,7 +184,7 @@ async def end_metrics(call: Call) -> Answer:
 
 async def configure_tracing(call: Call) -> Answer:
     """Send traces of requests to another system, with the containers that they start."""
-    body = await call.body(TracingBody, answer=TracingAnswer)
+    body = await call.decode_body(TracingBody, answer=TracingAnswer)
     if not (body.endpoint or _tracing(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://jaeger:14268/api/traces")
     _check_secret(call, body.secret)
@@ -207,7 +207,7 @@ async def end_tracing(call: Call) -> Answer:
 
 async def configure_logging(call: Call) -> Answer:
     """Send the logs of all containers and nodes to another system."""
-    body = await call.body(LoggingBody, answer=LoggingAnswer)
+    body = await call.decode_body(LoggingBody, answer=LoggingAnswer)
     if not (body.endpoint or _logging(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://elasticsearch:9200")
     _check_secret(call, body.secret)
@@ -234,7 +234,7 @@ async def _test(call: Call, name: ExportName) -> Answer:
 
 
 def _check_secret(call: Call, reference: str | UnsetType) -> None:
-    if reference and data_uses.named(call.state, reference) is None:
+    if reference and data_uses.resolve_secret(call.state, reference) is None:
         raise InvalidRequest(f"secret: there is no secret {reference!r}")
 
 

@@ -30,7 +30,7 @@ async def get_overlay(call: Call) -> Answer:
 
 async def add_range(call: Call) -> Answer:
     """Add a range of addresses for the containers of more nodes."""
-    body = await call.body(RangeBody)
+    body = await call.decode_body(RangeBody)
     _refuse_node_addresses(call.state, body.range)
     await call.propose(ExtendOverlay(range=body.range, ipv6=":" in body.range))
     return Answer(Message(name=body.range, message="Range added successfully"), status=201)
@@ -53,7 +53,7 @@ def _refuse_node_addresses(state: State, text: str) -> None:
 
 async def encrypt(call: Call) -> Answer:
     """Turn the encryption of packets between nodes on (`wireguard`) or `off`."""
-    body = await call.body(OverlayBody)
+    body = await call.decode_body(OverlayBody)
     await call.propose(EncryptOverlay(encryption=body.encryption))
     return Answer(Message(name=body.encryption.value, message="Overlay updated successfully"))
 

@@ -14,9 +14,9 @@ from api import delegation, push_hooks
 from api.access import SEE_ENV, Access
 from api.answer import Answer, Message
 from api.call import Call, refuse_problems
-from api.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, refused
+from api.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, translate_refusal
 from api.listing import Listing
-from api.names import need_to_read
+from api.names import get_read_need
 from api.noun import Noun
 from api.parameter import Kind, Parameter
 from api.route import Route
@@ -160,7 +160,7 @@ PIPELINE_RUN = Noun(
 
 
 def _run(call: Call) -> PipelineRun:
-    pipeline = call.named(call.state.pipelines, "id", "pipeline")
+    pipeline = call.require_row(call.state.pipelines, "id", "pipeline")
     run = call.state.pipeline_runs.get(call.path["run_id"])
     if run is None or run.pipeline != pipeline.name:
         raise NotFound(f"pipeline {short(pipeline.name)!r} has no run {call.path['run_id']!r}")
@@ -169,7 +169,7 @@ def _run(call: Call) -> PipelineRun:
 
 async def list_pipelines(call: Call) -> Answer:
     """List the pipelines."""
-    return await call.list_of(PIPELINE)
+    return await call.list_rows(PIPELINE)
 
 
 def _spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
@@ -177,7 +177,7 @@ def _spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
     refuse_problems(body.problems())
     if body.secrets and call.identity.access < Access.VIEW:
         # Whoever names the server or the commands could read the secrets there.
-        call.identity.authorise_in(need_to_read("secrets"), namespace)
+        call.identity.authorise_in(get_read_need("secrets"), namespace)
     return PipelineSpec(**same_fields(PipelineSpec, body))
 
 
@@ -189,7 +189,7 @@ def _rights(call: Call) -> AuthorRights:
 
 async def create(call: Call) -> Answer:
     """Create a pipeline, which builds, tests and deploys an app from a git repository."""
-    body = await call.new(await call.body(PipelineBody))
+    body = await call.place_new_row(await call.decode_body(PipelineBody))
     spec = _spec(call, body, body.namespace)
     await call.propose(
         CreatePipeline(Pipeline(name=body.name, namespace=body.namespace, spec=spec, author_rights=_rights(call)))
@@ -200,13 +200,13 @@ async def create(call: Call) -> Answer:
 
 async def get_pipeline(call: Call) -> Answer:
     """Get a pipeline with its settings."""
-    return call.details_of(PIPELINE)
+    return call.show_details(PIPELINE)
 
 
 async def update(call: Call) -> Answer:
     """Replace the settings of a pipeline. Its webhook stays."""
-    known = call.named(call.state.pipelines, "id", "pipeline")
-    body = await call.body(PipelineBody, answer=PipelineDetail)
+    known = call.require_row(call.state.pipelines, "id", "pipeline")
+    body = await call.decode_body(PipelineBody, answer=PipelineDetail)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
     await call.propose(
@@ -224,7 +224,7 @@ async def delete(call: Call) -> Answer:
 
 async def trigger(call: Call) -> Answer:
     """Start a run with the newest commit of the branch, or the highest tag if the pipeline builds tags."""
-    name, tag = call.path["id"], (await call.body(TriggerBody)).tag if await call.has_body() else ""
+    name, tag = call.path["id"], (await call.decode_body(TriggerBody)).tag if await call.has_body() else ""
     if tag and not is_ref(tag):
         raise InvalidRequest(f"tag: expected the name of a tag, got {tag[:200]!r}")
     return _started(name, await call.propose(TriggerPipeline(name, tag)))
@@ -244,9 +244,9 @@ def _started(pipeline: str, outcome: AnyOutcome) -> Answer:
 
 async def list_pipeline_runs(call: Call) -> Answer:
     """List the runs of a pipeline, newest first."""
-    pipeline = call.named(call.state.pipelines, "id", "pipeline")
+    pipeline = call.require_row(call.state.pipelines, "id", "pipeline")
     state = call.state
-    return await call.listed(runs_of(state, pipeline.name)[::-1], lambda run: pipeline_run_item(state, run))
+    return await call.paginate(runs_of(state, pipeline.name)[::-1], lambda run: pipeline_run_item(state, run))
 
 
 async def get_pipeline_run(call: Call) -> Answer:
@@ -290,7 +290,7 @@ async def renew_webhook(call: Call) -> Answer:
     await call.propose(SetPipelineHook(name=call.path["id"], hook=hook))
     message = "Webhook created successfully"
     secret = _secret(call, hook)
-    answer = WebhookAnswer(f"/api/cicd/webhooks/{hook}", secret, push_hooks.signing_token(secret), message)
+    answer = WebhookAnswer(f"/api/cicd/webhooks/{hook}", secret, push_hooks.make_signing_token(secret), message)
     return Answer(answer, status=201)
 
 
@@ -299,24 +299,24 @@ async def receive_push(call: Call) -> Answer:
     pipeline = hooked(call.state, call.path["hook_id"])
     # An unknown webhook is refused like a wrong signature, so that nobody learns which ones exist. Its body, which may
     # be large, is not read.
-    body = b"" if pipeline is None else await call.raw_body()
+    body = b"" if pipeline is None else await call.read_raw_body()
     if pipeline is None or not push_hooks.is_genuine(
         call.headers, body, _secret(call, pipeline.hook), call.deps.now_s()
     ):
         raise AuthenticationFailed("the signature of this webhook is missing or wrong")
     try:
         # In a thread, because the list of changed files may be long.
-        push = await trio.to_thread.run_sync(push_hooks.push_of, call.headers, body)
+        push = await trio.to_thread.run_sync(push_hooks.parse_push, call.headers, body)
     except ValueError as error:
         raise InvalidRequest(f"expected the event of a push: {error}") from None
     if push is None:
         return Answer(PushAnswer(None, "Ignored: no push of a commit or a tag"), status=202)
-    if reason := await trio.to_thread.run_sync(push.obstacle, pipeline.spec):
+    if reason := await trio.to_thread.run_sync(push.find_obstacle, pipeline.spec):
         return Answer(PushAnswer(None, f"Ignored: {reason}"), status=202)
-    command = PushToPipeline(name=pipeline.name, delivery=push_hooks.delivery_id(call.headers), commit=push.commit)
+    command = PushToPipeline(name=pipeline.name, delivery=push_hooks.get_delivery_id(call.headers), commit=push.commit)
     outcome = (await call.deps.proposer.propose(command)).outcome
     if isinstance(outcome, Refusal):
-        raise refused(outcome)
+        raise translate_refusal(outcome)
     if not isinstance(outcome, RunStarted):
         return Answer(PushAnswer(None, "Ignored: this delivery was received before"), status=202)
     return Answer(PushAnswer(outcome.run_id, "Pipeline triggered successfully"), status=202)

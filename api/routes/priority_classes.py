@@ -35,14 +35,14 @@ def class_item(known: PriorityClass) -> PriorityClassItem:
 
 def by_value(state: State) -> list[PriorityClass]:
     """All priority classes, highest value first."""
-    return sorted(state.all_priority_classes().values(), key=lambda known: (-known.value, known.name))
+    return sorted(state.map_priority_classes().values(), key=lambda known: (-known.value, known.name))
 
 
 PRIORITY_CLASS = Noun(
     name="PriorityClass",
     plural="priority_classes",
     permission="cluster:read",
-    has=lambda state, key: key in state.all_priority_classes(),
+    has=lambda state, key: key in state.map_priority_classes(),
     order=lambda state: [known.name for known in by_value(state)],
     item=lambda context, key: class_item(BUILT_IN.get(key) or context.state.priority_classes[key]),
     listing=Listing("priority_classes", PriorityClassItem),
@@ -51,12 +51,12 @@ PRIORITY_CLASS = Noun(
 
 async def list_classes(call: Call) -> Answer:
     """List the priority classes, highest value first."""
-    return await call.list_of(PRIORITY_CLASS)
+    return await call.list_rows(PRIORITY_CLASS)
 
 
 async def create(call: Call) -> Answer:
     """Create a priority class."""
-    body = await call.body(PriorityClass)
+    body = await call.decode_body(PriorityClass)
     await call.propose(CreatePriorityClass(body))
     return Answer(Message(name=body.name, message="Priority class created successfully"), status=201)
 

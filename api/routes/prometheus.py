@@ -8,7 +8,7 @@ from api import scraping
 from api.access import Access
 from api.answer import Raw
 from api.call import Call
-from api.discovery import place_of_metrics, targets, wants_scraping
+from api.discovery import find_targets, locate_metrics, wants_scraping
 from api.errors import InvalidRequest, NotFound
 from api.route import Route
 from api.routes.containers import find_placed
@@ -17,21 +17,21 @@ from api.subject import Subject
 
 async def list_targets(call: Call) -> Raw:
     """List the nodes and the containers with metrics, for Prometheus' `http_sd_configs`."""
-    found = list(targets(call.state, call.deps.settings.scheme))
+    found = list(find_targets(call.state, call.deps.settings.scheme))
     return Raw(msgspec.json.encode(found), "application/json")
 
 
 async def get_container_metrics(call: Call) -> Raw:
     """Get the metrics of a container whose app has the label `prometheus.io/scrape: "true"`."""
     task = find_placed(call)
-    spec = call.state.spec_of(task)
+    spec = call.state.resolve_spec(task)
     if not wants_scraping(spec):
         raise NotFound(f'app {task.app!r} lacks the label prometheus.io/scrape: "true"')
     try:
-        port, path = place_of_metrics(spec)
+        port, path = locate_metrics(spec)
     except ValueError as error:
         raise InvalidRequest(str(error)) from None
-    return await scraping.page(call.deps.containers.connect(task, port), path, call.headers.get("accept", "*/*"))
+    return await scraping.fetch_page(call.deps.containers.connect(task, port), path, call.headers.get("accept", "*/*"))
 
 
 ROUTES = (

@@ -19,9 +19,9 @@ from api.subject import Subject
 from consensus.commands import CreateRole, DeleteRole, UpdateRole
 from consensus.model.access import ANY, OwnRole, Permission
 from consensus.model.user import Role
-from consensus.namespaces import of_scope
+from consensus.namespaces import resolve_scope
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 RoleName = Annotated[str, Meta(pattern=r"^[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?$", max_length=63)]
 Permissions = Annotated[list[Permission], Meta(max_length=200)]
@@ -67,7 +67,7 @@ def role_item(state: State, name: str) -> RoleItem:
         description=role.description,
         built_in=False,
         permissions=role.permissions,
-        created_at=iso_utc(role.created_at_s),
+        created_at=format_utc(role.created_at_s),
     )
 
 
@@ -98,24 +98,24 @@ ROLE = Noun(
 
 async def list_roles(call: Call) -> Answer:
     """List the roles, built-in ones included."""
-    return await call.list_of(ROLE)
+    return await call.list_rows(ROLE)
 
 
 async def get_role(call: Call) -> Answer:
     """Get a role."""
-    return call.details_of(ROLE)
+    return call.show_details(ROLE)
 
 
 def _note(call: Call, role: OwnRole) -> str:
     """What the process engine means for a role that may write in single namespaces; it continues a message."""
-    scopes = (of_scope(call.state, each.scope) for each in role.permissions if each.verb != "read")
+    scopes = (resolve_scope(call.state, each.scope) for each in role.permissions if each.verb != "read")
     note = explain_engines(call.state, {namespace for scope in scopes for namespace in scope or ()})
     return f". {note}" if note else ""
 
 
 async def create_role(call: Call) -> Answer:
     """Create a role."""
-    body = await call.body(RoleBody)
+    body = await call.decode_body(RoleBody)
     refuse_problems(_problems(body.permissions))
     role = OwnRole(name=body.name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
     delegation.require_rights(call, grants.of_permissions(call.state, body.permissions), what=f"role {body.name}")
@@ -125,7 +125,7 @@ async def create_role(call: Call) -> Answer:
 
 async def update_role(call: Call) -> Answer:
     """Replace the permissions and the description of a role."""
-    name, body = call.path["role_name"], await call.body(RoleUpdate, answer=RoleItem)
+    name, body = call.path["role_name"], await call.decode_body(RoleUpdate, answer=RoleItem)
     refuse_problems(_problems(body.permissions))
     role = OwnRole(name=name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
     if name in call.state.roles:

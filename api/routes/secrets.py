@@ -16,7 +16,7 @@ from api import data_body
 from api.access import Access
 from api.answer import Answer, Message
 from api.call import Call
-from api.errors import InvalidRequest, refused
+from api.errors import InvalidRequest, translate_refusal
 from api.listing import Listing
 from api.noun import Noun
 from api.route import Route
@@ -96,17 +96,17 @@ SECRET = Noun(
 
 async def list_secrets(call: Call) -> Answer:
     """List the secrets, without their values."""
-    return await call.list_of(SECRET)
+    return await call.list_rows(SECRET)
 
 
 async def get_secret(call: Call) -> Answer:
     """Get a secret and its users, without its value."""
-    return call.details_of(SECRET)
+    return call.show_details(SECRET)
 
 
 async def create(call: Call) -> Answer:
     """Create a secret. Its value is encrypted before it is stored."""
-    body = await call.new(await call.body(SecretBody))
+    body = await call.place_new_row(await call.decode_body(SecretBody))
     value = await data_body.read("value", body.value, body.encoding)
     if body.type == "registry" and body.host is None:
         raise InvalidRequest("host: required for type registry, but missing")
@@ -143,8 +143,8 @@ async def update(call: Call) -> Answer:
 
     Apps and jobs that did not choose a version get the new one. A value that the secret has already changes nothing.
     """
-    row = call.named(call.state.secrets, "secret_name", "secret")
-    body = await call.body(SecretChange, answer=SecretDetail)
+    row = call.require_row(call.state.secrets, "secret_name", "secret")
+    body = await call.decode_body(SecretChange, answer=SecretDetail)
     value = None if body.value is None else await data_body.read("value", body.value, body.encoding)
     command = UpdateSecret(
         name=row.name,
@@ -169,7 +169,7 @@ async def _add_version(call: Call, command: UpdateSecret, value: bytes) -> int:
     attempt = 0
     while True:
         attempt += 1
-        row = call.named(call.state.secrets, "secret_name", "secret")
+        row = call.require_row(call.state.secrets, "secret_name", "secret")
         version = row.version + 1
         sealed = await _sealed(call, value, row.namespace, short(row.name), version)
         outcome = await call.submit(replace(command, version=version, value=sealed))
@@ -178,7 +178,7 @@ async def _add_version(call: Call, command: UpdateSecret, value: bytes) -> int:
         now = call.state.secrets.get(row.name)
         overtaken = outcome.code is RefusalCode.CONFLICT and now is not None and now.version >= version
         if not overtaken or attempt == _ATTEMPTS:
-            raise refused(outcome)
+            raise translate_refusal(outcome)
 
 
 async def delete(call: Call) -> Answer:
@@ -190,8 +190,8 @@ async def delete(call: Call) -> Answer:
 
 async def list_secret_versions(call: Call) -> Answer:
     """List the versions of a secret, newest first, without their values."""
-    row = call.named(call.state.secrets, "secret_name", "secret")
-    return await call.listed(version_items(call.state, "secrets", row), lambda item: item)
+    row = call.require_row(call.state.secrets, "secret_name", "secret")
+    return await call.paginate(version_items(call.state, "secrets", row), lambda item: item)
 
 
 _SECRET = Subject("secrets", "secret_name")

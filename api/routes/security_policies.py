@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.listing import Listing
-from api.plain_noun import plain_noun, plain_routes
+from api.plain_noun import declare_plain_noun, make_plain_routes
 from api.views.security_policy import SecurityPolicyItem, security_policy_item
 from consensus.commands import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.model.security_policy import BUILT_IN, DEFAULT, SecurityPolicy
@@ -17,7 +17,7 @@ def _known(state: State) -> dict[str, SecurityPolicy]:
 
 
 SECURITY_POLICY = replace(
-    plain_noun(
+    declare_plain_noun(
         SecurityPolicy,
         about="Manage security policies, which say what images may run.",
         columns={
@@ -36,5 +36,5 @@ SECURITY_POLICY = replace(
     order=lambda state: sorted(_known(state)),
     item=lambda context, key: security_policy_item(_known(context.state)[key]),
 )
-ROUTES = plain_routes(SECURITY_POLICY, CreateSecurityPolicy, UpdateSecurityPolicy, DeleteSecurityPolicy)
+ROUTES = make_plain_routes(SECURITY_POLICY, CreateSecurityPolicy, UpdateSecurityPolicy, DeleteSecurityPolicy)
 NOUNS = (SECURITY_POLICY,)

@@ -47,17 +47,17 @@ SERVICE = Noun(
 
 async def list_services(call: Call) -> Answer:
     """List the services."""
-    return await call.list_of(SERVICE)
+    return await call.list_rows(SERVICE)
 
 
 async def get_service(call: Call) -> Answer:
     """Get a service with its endpoints and settings."""
-    return call.details_of(SERVICE)
+    return call.show_details(SERVICE)
 
 
 async def create_service(call: Call) -> Answer:
     """Create a service that belongs to no app."""
-    body = await call.new(await call.body(CreateBody))
+    body = await call.place_new_row(await call.decode_body(CreateBody))
     refuse_problems(_problems(body, Strategy.ROUND_ROBIN, _service_range(call)))
     await call.propose(CreateService(name=body.name, namespace=body.namespace, **body.given()))
     return Answer(Message(name=body.name, message="Service created successfully"), status=201)
@@ -66,7 +66,7 @@ async def create_service(call: Call) -> Answer:
 async def update_service(call: Call) -> Answer:
     """Change a service. Fields that are left out stay as they are."""
     name = call.path["service_name"]
-    body = await call.body(ServiceChange)
+    body = await call.decode_body(ServiceChange)
     if not body.given():
         raise InvalidRequest(f"expected at least one of {', '.join(ServiceChange.__struct_fields__)}")
     service = call.state.services.get(name)

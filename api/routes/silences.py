@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from api.plain_noun import plain_noun, plain_routes
+from api.plain_noun import declare_plain_noun, make_plain_routes
 from consensus.commands import CreateSilence, DeleteSilence, UpdateSilence
 from consensus.model.alert_receiver import Silence
 
-SILENCE = plain_noun(
+SILENCE = declare_plain_noun(
     Silence,
     about="Manage silences, which keep alerts from receivers for some time.",
     columns={"NAME": "name", "KIND": "kind", "SUBJECT": "subject", "UNTIL": "until", "REASON": "reason"},
 )
-ROUTES = plain_routes(SILENCE, CreateSilence, UpdateSilence, DeleteSilence)
+ROUTES = make_plain_routes(SILENCE, CreateSilence, UpdateSilence, DeleteSilence)
 NOUNS = (SILENCE,)

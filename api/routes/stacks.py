@@ -17,7 +17,7 @@ from api.batch import Operation, run_atomically
 from api.call import Call
 from api.errors import InvalidRequest, NotFound
 from api.listing import Listing
-from api.names import need_to_read
+from api.names import get_read_need
 from api.noun import Noun, ReadContext
 from api.parameter import Kind, Parameter
 from api.route import Route
@@ -26,9 +26,9 @@ from api.stacks import traefik_static
 from api.stacks.compose import ComposeProject
 from api.stacks.deploying import DeployedObject, deploy, refuse_other_users
 from api.stacks.files import ComposeAnswer, ComposeFiles
-from api.stacks.networks import notes_on_isolation
-from api.stacks.project import wanted
-from api.stacks.stored_files import own_volumes, stored, storing
+from api.stacks.networks import check_isolation
+from api.stacks.project import translate_project
+from api.stacks.stored_files import list_own_volumes, load_files, plan_storage
 from api.stacks.wanted import Owner, Wanted
 from api.views.stack import LABEL, StackDetail, StackItem, apps_by_stack, stack_detail, stack_item
 from consensus.model.app import App
@@ -69,7 +69,7 @@ class StackAnswer(Struct, frozen=True, kw_only=True):
 
 
 def _visible(context: ReadContext, name: str) -> bool:
-    return context.identity.reach(need_to_read("apps")).holds(name)
+    return context.identity.reach(get_read_need("apps")).holds(name)
 
 
 STACK = Noun(
@@ -89,7 +89,7 @@ STACK = Noun(
 
 async def list_stacks(call: Call) -> Answer:
     """List the stacks that you may see."""
-    return await call.list_of(STACK)
+    return await call.list_rows(STACK)
 
 
 async def get_stack(call: Call) -> Answer:
@@ -111,17 +111,17 @@ async def deploy_stack(call: Call) -> Answer:
 
     All objects change together, or none does. Updates of apps then proceed by their strategies.
     """
-    body = await call.body(StackBody)
+    body = await call.decode_body(StackBody)
     name = _name(call.path["stack_name"])
     # In a thread, because hundreds of services take longer than the event loop may be held.
     objects = await trio.to_thread.run_sync(_wanted, body.compose, name, _traefik(call.state, name))
     if not (objects.apps or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
-    objects = replace(objects, notes=(*objects.notes, *notes_on_isolation(call.state, objects.apps.values())))
+    objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.apps.values())))
     # As with docker compose, a deploy starts what was stopped.
     stopped = {short(app.name) for app in apps_by_stack(call.state).get(name, ()) if app.spec.replicas == 0}
     objects = replace(objects, unsized=objects.unsized - stopped)
-    more, warnings = await storing(call, name, body.source, external=objects.external)
+    more, warnings = await plan_storage(call, name, body.source, external=objects.external)
     done = await deploy(
         call, name, objects, owner=Owner(LABEL, name), prune=body.prune, dry_run=body.dry_run, more=more
     )
@@ -132,7 +132,7 @@ async def deploy_stack(call: Call) -> Answer:
 def _traefik(state: State, stack: str) -> str:
     """The app outside of `stack` that runs Traefik for the cluster; "" if none does."""
     for port in (80, 443):
-        owner = state.publisher_of(PublishedPort(port, "tcp"))
+        owner = state.find_publisher(PublishedPort(port, "tcp"))
         spec = None if owner is None else state.apps[owner].spec
         if spec is not None and spec.namespace != stack and traefik_static.IMAGE.fullmatch(spec.image):
             return spec.name
@@ -144,7 +144,7 @@ def _wanted(compose: Mapping[str, Any], stack: str, proxy: str) -> Wanted:
         project = msgspec.convert(compose, ComposeProject, strict=False)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"compose: {error}") from None
-    return wanted(project, stack, proxy=proxy)
+    return translate_project(project, stack, proxy=proxy)
 
 
 def _name(text: str) -> str:
@@ -158,7 +158,7 @@ def _name(text: str) -> str:
 
 async def read_compose_file(call: Call) -> Answer:
     """Read a compose file, without deploying it."""
-    body = await call.body(ComposeFiles)
+    body = await call.decode_body(ComposeFiles)
     name = _name(call.path["stack_name"])
     state, present = call.state, {}
     # Only those who may deploy the stack learn what it has.
@@ -175,7 +175,7 @@ async def get_stack_file(call: Call) -> Answer:
     """Get the compose file of a stack's last deploy, with the files and variables that came with it."""
     name, _ = call.path["stack_name"], _apps(call)
     call.identity.authorise_in(SEE_ENV, name)
-    files = await stored(call, name)
+    files = await load_files(call, name)
     if files is None:
         raise NotFound(f"the last deploy of stack {name!r} came without its compose file")
     return Answer(files)
@@ -186,10 +186,10 @@ async def delete_stack(call: Call) -> Answer:
     name, apps = call.path["stack_name"], _apps(call)
     names = [f"apps/{short(app.name)}" for app in apps]
     if call.query.boolean("volumes"):
-        volumes = own_volumes(call, name)
+        volumes = list_own_volumes(call, name)
         refuse_other_users(call.state, volumes, {app.name for app in apps})
         names += [f"volumes/{short(key)}" for key in volumes]
-    more, _ = await storing(call, name, None)
+    more, _ = await plan_storage(call, name, None)
     # `force`, because the containers of the apps still end.
     operations = [
         Operation("DELETE", f"/{each}?namespace={name}{'&force=true' if each.startswith('volumes/') else ''}")
@@ -205,7 +205,7 @@ async def get_stack_logs(call: Call) -> Answer | Raw | Stream:
     call.identity.authorise_in(Need(Access.VIEW, "logs:read"), name)
 
     def tasks(state: State) -> list[Task]:
-        return [task for app in apps_by_stack(state).get(name, ()) for task in state.tasks_of_app(app.name)]
+        return [task for app in apps_by_stack(state).get(name, ()) for task in state.list_app_tasks(app.name)]
 
     source = LogSource(tasks, lambda state: name not in apps_by_stack(state))
     apps = [(app.spec.namespace, short(app.name)) for app in apps_by_stack(call.state).get(name, ())]

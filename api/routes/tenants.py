@@ -50,8 +50,8 @@ from consensus.model.namespace import DEFAULT, name_from
 from consensus.model.tenant import Tenant
 from consensus.model.user import Role
 from consensus.state import State
-from consensus.tables import NAMESPACED_TABLES, namespace_of
-from consensus.timestamp import iso_utc
+from consensus.tables import NAMESPACED_TABLES, find_namespace
+from consensus.timestamp import format_utc
 
 _READ = Need(Access.VIEW, "tenants:read")
 _UPDATE = Need(Access.ADMIN, "tenants:update")
@@ -129,20 +129,22 @@ def _is_in_use(state: State, namespace: str) -> bool:
         or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
         or any(policy.namespace == namespace for policy in state.network_policies.values())
         or any(
-            namespace_of(state, table, key) == namespace for table in NAMESPACED_TABLES for key in getattr(state, table)
+            find_namespace(state, table, key) == namespace
+            for table in NAMESPACED_TABLES
+            for key in getattr(state, table)
         )
     )
 
 
 def _authorise_taking(call: Call, namespaces: Iterable[str]) -> None:
     """Raises PermissionDenied if a tenant would get a namespace in use, in which the client lacks rights."""
-    used = [name for name in namespaces if call.state.tenant_of(name) is not None or _is_in_use(call.state, name)]
+    used = [name for name in namespaces if call.state.find_tenant(name) is not None or _is_in_use(call.state, name)]
     delegation.require_rights(call, grants.of_namespaces(Role.ADMIN, used), what="the tenant's owner")
 
 
 async def list_tenants(call: Call) -> Answer:
     """List the tenants that you may see."""
-    return await call.list_of(TENANT)
+    return await call.list_rows(TENANT)
 
 
 async def get_tenant(call: Call) -> Answer:
@@ -152,7 +154,7 @@ async def get_tenant(call: Call) -> Answer:
 
 async def create_tenant(call: Call) -> Answer:
     """Create a tenant."""
-    body = await call.body(TenantBody)
+    body = await call.decode_body(TenantBody)
     refuse_problems(body.problems())
     tenant = Tenant(
         id=body.id or name_from("-".join(re.findall("[a-z0-9]+", body.name.lower())) or body.name),
@@ -169,7 +171,7 @@ async def create_tenant(call: Call) -> Answer:
         id=tenant.id,
         name=tenant.name,
         isolation_level=tenant.isolation_level,
-        created_at=iso_utc(tenant.created_at_s),
+        created_at=format_utc(tenant.created_at_s),
         owner_id=tenant.owner_id,
         status=tenant_status(tenant),
         message="Tenant created successfully",
@@ -182,7 +184,7 @@ _SAME = ("name", "isolation_level", "resource_quotas", "defaults", "namespaces",
 
 async def update_tenant(call: Call) -> Answer:
     """Change a tenant. Fields that are left out stay as they are."""
-    body = await call.body(TenantUpdate, answer=TenantDetail)
+    body = await call.decode_body(TenantUpdate, answer=TenantDetail)
     refuse_problems(body.problems())
     tenant_id = call.path["tenant_id"]
     before = call.state.tenants.get(tenant_id)
@@ -196,7 +198,7 @@ async def update_tenant(call: Call) -> Answer:
         id=tenant.id,
         name=tenant.name,
         isolation_level=tenant.isolation_level,
-        updated_at=iso_utc(tenant.updated_at_s),
+        updated_at=format_utc(tenant.updated_at_s),
         message="Tenant updated successfully",
     )
     return Answer(answer)
@@ -204,7 +206,7 @@ async def update_tenant(call: Call) -> Answer:
 
 async def delete_tenant(call: Call) -> Answer:
     """Delete a tenant. Without `cascade`, its namespaces must be empty."""
-    tenant = call.named(call.state.tenants, "tenant_id", "tenant")
+    tenant = call.require_row(call.state.tenants, "tenant_id", "tenant")
     cascade, volumes = call.query.boolean(_CASCADE.name), call.query.boolean(_VOLUMES.name)
     operations = list(deletions(call.state, tenant, volumes=volumes)) if cascade else []
     if operations:
@@ -217,8 +219,8 @@ async def delete_tenant(call: Call) -> Answer:
 
 async def add_namespace(call: Call) -> Answer:
     """Add a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any."""
-    tenant, body = _managed(call), await call.body(NamespaceBody)
-    previous = call.state.tenant_of(body.namespace)
+    tenant, body = _managed(call), await call.decode_body(NamespaceBody)
+    previous = call.state.find_tenant(body.namespace)
     if body.move:
         call.identity.authorise(_UPDATE)
     if previous is not tenant and _is_in_use(call.state, body.namespace) and call.identity.reach(_UPDATE).nowhere:
@@ -252,7 +254,7 @@ async def remove_namespace(call: Call) -> Answer:
 
 async def update_quotas(call: Call) -> Answer:
     """Change quotas of a tenant. Those that are left out stay, and null lifts one. What runs goes on."""
-    body = await call.body(QuotasBody)
+    body = await call.decode_body(QuotasBody)
     refuse_problems(body.problems())
     tenant_id = call.path["tenant_id"]
     await call.propose(UpdateTenant(tenant_id=tenant_id, quotas=body.given()))
@@ -284,7 +286,7 @@ async def _suspend(call: Call, *, suspended: bool) -> Answer:
 
 async def set_member(call: Call) -> Answer:
     """Give a user a role in a tenant, or create a user for it."""
-    tenant, body = _managed(call), await call.body(MemberBody)
+    tenant, body = _managed(call), await call.decode_body(MemberBody)
     delegation.authorise_grant(call, grants.of_namespaces(body.role, tenant.namespaces), what="a member")
     commands: list[AnyCommand] = []
     if body.password is not None:

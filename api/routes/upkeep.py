@@ -30,7 +30,7 @@ class LeaderAnswer(Struct, frozen=True):
 
 async def transfer_leader(call: Call) -> Answer:
     """Make another node the leader, by default the voter whose log is most complete."""
-    body = await call.body(TransferBody)
+    body = await call.decode_body(TransferBody)
     if body.node is not None and body.node not in call.state.nodes:
         raise NotFound(f"there is no node {body.node!r}")
     previous = call.deps.cluster.leader_id

@@ -22,7 +22,7 @@ from consensus.apply.user import find_keys, plan_password_change
 from consensus.commands import CreateUser, DeleteUser, UpdateUser
 from consensus.model.user import Role, User
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 _UPDATE = Need(Access.ADMIN, "users:update")
 Username = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$")]
@@ -69,12 +69,12 @@ def user_item(state: State, user: User) -> UserItem:
         username=user.username,
         role=user.role,
         groups=sorted(group.name for group in state.groups.values() if user.id in group.members),
-        created_at=iso_utc(user.created_at_s),
+        created_at=format_utc(user.created_at_s),
     )
 
 
 def _find(call: Call) -> User:
-    return call.named(call.state.users, "user_id", "user")
+    return call.require_row(call.state.users, "user_id", "user")
 
 
 USER = Noun(
@@ -91,12 +91,12 @@ USER = Noun(
 
 async def list_users(call: Call) -> Answer:
     """List the users."""
-    return await call.list_of(USER)
+    return await call.list_rows(USER)
 
 
 async def get_user(call: Call) -> Answer:
     """Get a user."""
-    return call.details_of(USER)
+    return call.show_details(USER)
 
 
 async def _hash_password(call: Call, username: str, password: str) -> str:
@@ -126,7 +126,7 @@ def _require_rights_of(call: Call, user: User) -> None:
 
 async def create_user(call: Call) -> Answer:
     """Create a user."""
-    body = await call.body(UserBody)
+    body = await call.decode_body(UserBody)
     delegation.authorise_grant(call, grants.of_roles(call.state, [body.role]), what=f"a user of role {body.role}")
     user = await make_user(call, body.username, body.password, role=body.role)
     await call.propose(CreateUser(user=user))
@@ -144,7 +144,7 @@ async def delete_user(call: Call) -> Answer:
 
 async def set_password(call: Call) -> Answer:
     """Set the password of a user, which revokes the user's tokens and API keys. Your own needs the current one."""
-    body = await call.body(PasswordBody)
+    body = await call.decode_body(PasswordBody)
     if call.path["user_id"] == call.identity.user_id:
         await _check_current_password(call, body.current_password)
     else:
@@ -175,7 +175,7 @@ async def _check_current_password(call: Call, password: str | None) -> None:
 
 async def set_role(call: Call) -> Answer:
     """Set the role of a user."""
-    user, body = _find(call), await call.body(RoleBody)
+    user, body = _find(call), await call.decode_body(RoleBody)
     _require_rights_of(call, user)
     delegation.authorise_grant(call, grants.of_roles(call.state, [body.role]), what=f"a user of role {body.role}")
     await call.propose(UpdateUser(user_id=user.id, role=body.role))

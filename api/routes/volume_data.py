@@ -28,10 +28,10 @@ from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_data import ArrivedData, Compression, VolumeContents, VolumeUnreachable
-from consensus.names import key_for
-from consensus.namespaces import homes
-from consensus.timestamp import iso_utc
-from consensus.volume_copies import absent_note, blocking_users, live_copy
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
+from consensus.timestamp import format_utc
+from consensus.volume_copies import describe_absent, find_live_copy, list_blocking_users
 from runtime.volumes.gateway import (
     ARRIVED,
     COPY,
@@ -97,7 +97,7 @@ class DataAnswer(Struct, frozen=True, kw_only=True):
 
 def _find(call: Call) -> Volume:
     """Raises NotFound, Conflict."""
-    volume = call.named(call.state.volumes, "volume_name", "volume")
+    volume = call.require_row(call.state.volumes, "volume_name", "volume")
     if volume.type != "local":
         limit = "the cluster manages only the data of local volumes"
         raise Conflict(f"volume {volume.name!r} is of type {volume.type}: {limit}")
@@ -113,7 +113,7 @@ def _home(volume: Volume) -> str:
 
 def _refuse_users(call: Call, volume: Volume, node_id: str | None) -> None:
     """Raises Conflict if the volume cannot get other data on `node_id` now."""
-    name, users = volume.name, blocking_users(call.state, volume, node_id)
+    name, users = volume.name, list_blocking_users(call.state, volume, node_id)
     if users:
         containers = ", ".join(task.id for task in users[:5])
         raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first")
@@ -143,7 +143,7 @@ async def usage(call: Call) -> Answer:
             bytes=contents.size_bytes,
             files=contents.files,
             limit=volume.size_bytes,
-            timestamp=iso_utc(call.now_s),
+            timestamp=format_utc(call.now_s),
         )
     )
 
@@ -177,8 +177,8 @@ async def restore(call: Call) -> Answer:
 
 async def restore_stored(call: Call) -> Answer:
     """Replace the data of a volume by a scheduled backup, by default the newest."""
-    volume, body = _find(call), await call.body(RestoreBody)
-    key = call.key("backup_schedules", body.schedule)
+    volume, body = _find(call), await call.decode_body(RestoreBody)
+    key = call.resolve_key("backup_schedules", body.schedule)
     schedule = call.state.backup_schedules.get(key)
     if schedule is None:
         raise InvalidRequest(f"schedule: there is no backup schedule {body.schedule!r}")
@@ -197,7 +197,7 @@ async def restore_stored(call: Call) -> Answer:
 async def _restored(
     call: Call, volume: Volume, node_id: str, fill: Callable[[], Awaitable[ArrivedData]], message: str
 ) -> Answer:
-    note = absent_note(call.state, volume)
+    note = describe_absent(call.state, volume)
     async with _arriving(call, node_id, volume.name):
         done = await fill()
         if volume.node_id != node_id or done.engine_name:
@@ -208,7 +208,7 @@ async def _restored(
 async def reset_volume(call: Call) -> Answer:
     """Go on with an empty volume, because its data is missing or its node is away. No data is deleted."""
     volume = _find(call)
-    note = absent_note(call.state, volume)
+    note = describe_absent(call.state, volume)
     await call.propose(ResetVolume(volume.name))
     return Answer(Message(name=short(volume.name), message=f"Volume starts empty. {note}".strip()))
 
@@ -227,7 +227,7 @@ def reader_of(call: Call, volume: Volume, requested: str | None) -> str:
     if home is None or home.status in (NodeStatus.LOST, NodeStatus.LEFT):
         return requested or call.deps.cluster.node_id
     if requested is not None and requested != home.id:
-        copy = live_copy(call.state, volume.name, home.id)
+        copy = find_live_copy(call.state, volume.name, home.id)
         if copy is not None and copy.status == "missing":
             return requested
         raise Conflict(f"volume {volume.name!r} is on node {home.id}: move it to node {requested} first")
@@ -236,13 +236,13 @@ def reader_of(call: Call, volume: Volume, requested: str | None) -> str:
 
 async def clone(call: Call) -> Answer:
     """Copy a volume to a new one on the same node."""
-    source, body = _find(call), await call.body(CopyBody)
+    source, body = _find(call), await call.decode_body(CopyBody)
     return await _copied(call, source, body, snapshot=False)
 
 
 async def take_snapshot(call: Call) -> Answer:
     """Take a snapshot of a volume."""
-    source, body = _find(call), await call.body(CopyBody)
+    source, body = _find(call), await call.decode_body(CopyBody)
     if source.snapshot:
         raise Conflict(f"volume {source.name!r} is a snapshot already")
     return await _copied(call, source, body, snapshot=True)
@@ -251,7 +251,7 @@ async def take_snapshot(call: Call) -> Answer:
 async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Answer:
     node_id = _home(source)
     # The data is copied before the volume is created in the state, so its key is needed already here.
-    name = key_for(homes(call.state, "volumes"), source.namespace, body.name)
+    name = find_or_make_key(map_homes(call.state, "volumes"), source.namespace, body.name)
     if name in call.state.volumes:
         raise Conflict(f"volume {body.name!r} already exists")
     copy = Volume(
@@ -278,14 +278,14 @@ async def list_snapshots(call: Call) -> Answer:
     users = users_by_volume(state)
     snapshots = [v for v in state.volumes.values() if v.is_snapshot_of(volume.name)]
     snapshots.sort(key=lambda v: (v.created_at_s, v.name))
-    return await call.listed(snapshots, lambda v: volume_item(state, v, users.get(v.name, [])))
+    return await call.paginate(snapshots, lambda v: volume_item(state, v, users.get(v.name, [])))
 
 
 async def roll_back(call: Call) -> Answer:
     """Restore a volume to one of its snapshots."""
-    volume, body = _find(call), await call.body(RollbackBody)
-    home = homes(call.state, "volumes")
-    snapshot = call.state.volumes.get(key_for(home, volume.namespace, short(body.snapshot)))
+    volume, body = _find(call), await call.decode_body(RollbackBody)
+    home = map_homes(call.state, "volumes")
+    snapshot = call.state.volumes.get(find_or_make_key(home, volume.namespace, short(body.snapshot)))
     if snapshot is None or not snapshot.is_snapshot_of(volume.name):
         raise InvalidRequest(f"snapshot: expected a snapshot of {volume.name!r}, got {body.snapshot!r}")
     node_id = _home(volume)
@@ -298,7 +298,7 @@ async def roll_back(call: Call) -> Answer:
 
 async def move(call: Call) -> Answer:
     """Move a volume that no container mounts to another node."""
-    volume, body = _find(call), await call.body(MoveBody)
+    volume, body = _find(call), await call.decode_body(MoveBody)
     source = _home(volume)
     node = call.state.nodes.get(body.node)
     if node is None or node.status is not NodeStatus.READY:

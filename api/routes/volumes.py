@@ -21,7 +21,7 @@ from consensus.features import FIELDS_SINCE, GUARDED_SERVERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.quantity import Memory
 from consensus.model.volume import ServerAccess, Volume
-from consensus.volume_copies import absent_note
+from consensus.volume_copies import describe_absent
 
 
 class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,17 +61,17 @@ VOLUME = Noun(
 
 async def list_volumes(call: Call) -> Answer:
     """List the volumes."""
-    return await call.list_of(VOLUME)
+    return await call.list_rows(VOLUME)
 
 
 async def get_volume(call: Call) -> Answer:
     """Get a volume."""
-    return call.details_of(VOLUME)
+    return call.show_details(VOLUME)
 
 
 async def create(call: Call) -> Answer:
     """Create a volume."""
-    body = await call.new(await call.body(CreateBody))
+    body = await call.place_new_row(await call.decode_body(CreateBody))
     volume = Volume(
         name=body.name,
         namespace=body.namespace,
@@ -103,8 +103,8 @@ def _seal_passwords(call: Call, volume: Volume) -> Volume:
 
 async def delete(call: Call) -> Answer:
     """Delete a volume. With `force`, containers may still use it."""
-    body = await call.body(DeleteBody)
-    return await _delete(call, call.key("volumes", body.name), force=body.force)
+    body = await call.decode_body(DeleteBody)
+    return await _delete(call, call.resolve_key("volumes", body.name), force=body.force)
 
 
 async def delete_by_path(call: Call) -> Answer:
@@ -114,7 +114,7 @@ async def delete_by_path(call: Call) -> Answer:
 
 async def _delete(call: Call, name: str, *, force: bool) -> Answer:
     volume, message = call.state.volumes.get(name), "Volume deleted successfully"
-    note = "" if volume is None else absent_note(call.state, volume)
+    note = "" if volume is None else describe_absent(call.state, volume)
     await call.propose(DeleteVolume(name=name, force=force), about=("volumes", name))
     return Answer(Message(name=short(name), message=f"{message}. {note}" if note else message))
 

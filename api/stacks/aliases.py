@@ -10,7 +10,7 @@ from api.stacks.notes import Note
 from consensus.model.namespace import NAME_PATTERN
 
 
-def aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, list[str]]:
+def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, list[str]]:
     """The aliases of each service, by its name. What cannot be one is in `notes`.
 
     As on Docker's networks, these are the name of the container, its host name, and the aliases in `networks` and
@@ -18,7 +18,7 @@ def aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[s
     """
     taken = {name.lower() for name in services}
     found: dict[str, list[str]] = {}
-    for service, place, alias in _given(services):
+    for service, place, alias in _list_given(services):
         name = alias.lower()
         if name in taken or service not in services:
             continue
@@ -29,7 +29,7 @@ def aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[s
     return found
 
 
-def _given(services: Mapping[str, ComposeService]) -> Iterator[tuple[str, str, str]]:
+def _list_given(services: Mapping[str, ComposeService]) -> Iterator[tuple[str, str, str]]:
     """Service, place in the file, and alias."""
     for name, service in services.items():
         place = f"services.{name}"

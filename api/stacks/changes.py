@@ -26,8 +26,8 @@ from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting
 from consensus.model.versions import version_id, written
 from consensus.model.workload import WorkloadSpec
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.state import State
 
 _POLICY, _POLICIES = "network-policy", "/security/network-policies"
@@ -52,18 +52,18 @@ class Planned(Struct, frozen=True):
     spec: AppSpec | JobSpec | None = None
     deployment_id: str | None = None
 
-    def with_body(self, complete: Callable[[Any], WorkloadSpec]) -> Planned:
+    def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> Planned:
         """With the result of `complete` for `spec` as the body of the operation."""
         if self.operation is None or self.spec is None:
             return self
-        return replace(self, operation=replace(self.operation, body=_body(complete(self.spec))))
+        return replace(self, operation=replace(self.operation, body=_make_body(complete(self.spec))))
 
 
 class Misplaced(Exception):
     """The namespace of the stack has an object of another origin. The text names it."""
 
 
-def changes(
+def plan_changes(
     state: State,
     namespace: str,
     wanted: Wanted,
@@ -93,54 +93,54 @@ def changes(
         # First, because another app may take over a published port.
         for name in present.keys() - wanted.apps.keys():
             if HOOK not in present[name].spec.labels:
-                yield Planned("app", name, "delete", _operation("DELETE", f"/apps/{name}", namespace))
-    yield from _volumes(state, namespace, wanted)
-    contents = list(_contents(state, namespace, wanted, same_secrets))
+                yield Planned("app", name, "delete", _make_operation("DELETE", f"/apps/{name}", namespace))
+    yield from _plan_volumes(state, namespace, wanted)
+    contents = list(_plan_contents(state, namespace, wanted, same_secrets))
     yield from contents
-    yield from _certificates(state, namespace, wanted)
+    yield from _plan_certificates(state, namespace, wanted)
     renewed = {(each.kind, each.name) for each in contents if each.verb == "update"}
-    yield from _policies(state, namespace, wanted, owner, prune=prune)
+    yield from _plan_policies(state, namespace, wanted, owner, prune=prune)
 
     def keeps_routes(name: str) -> bool:
         return name not in present or present[name].spec.route_keys <= wanted.apps[name].route_keys
 
     # Apps that give up a domain come first, because another one may take it over.
-    for name in sorted(_in_order(wanted.apps), key=keeps_routes):
+    for name in sorted(_sort_by_dependency(wanted.apps), key=keeps_routes):
         spec = wanted.apps[name]
         app = present.get(name)
         if app is None:
-            if _key(state, "apps", namespace, name) in state.apps:
+            if _find_key(state, "apps", namespace, name) in state.apps:
                 raise Misplaced(f"app {name!r} of namespace {namespace!r} does not belong to the {owner}")
-            yield Planned("app", name, "create", _operation("POST", "/deploy", namespace), spec)
+            yield Planned("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
             continue
-        deployment, is_unsized = _under_way(state, app), name in wanted.unsized
-        coming = coming_spec(state, app)
+        deployment, is_unsized = _find_running_deployment(state, app), name in wanted.unsized
+        coming = find_coming_spec(state, app)
         if _is_present(state, coming, spec, is_unsized=is_unsized) and not _uses(spec, renewed):
             yield Planned("app", name, "none", deployment_id=None if deployment is None else deployment.id)
         elif deployment is not None and _is_present(state, app.spec, spec, is_unsized=is_unsized):
             path = f"/deployments/{deployment.id}/rollback"
-            yield Planned("app", name, "update", _operation("POST", path, namespace))
+            yield Planned("app", name, "update", _make_operation("POST", path, namespace))
         else:
             spec = replace(spec, replicas=coming.replicas) if is_unsized else spec
-            yield Planned("app", name, "update", _operation("PUT", f"/apps/{name}", namespace), spec)
-    yield from _jobs(state, namespace, wanted, owner, prune=prune)
+            yield Planned("app", name, "update", _make_operation("PUT", f"/apps/{name}", namespace), spec)
+    yield from _plan_jobs(state, namespace, wanted, owner, prune=prune)
 
 
-def _under_way(state: State, app: App) -> Deployment | None:
+def _find_running_deployment(state: State, app: App) -> Deployment | None:
     """The deployment that is changing the app, without those that only try variants or return to the present spec."""
-    deployment = state.deployment_of(app)
+    deployment = state.find_deployment(app)
     if deployment is None or isinstance(deployment.strategy, ABTesting):
         return None
     return None if deployment.status is DeploymentStatus.ROLLING_BACK else deployment
 
 
-def coming_spec(state: State, app: App) -> AppSpec:
+def find_coming_spec(state: State, app: App) -> AppSpec:
     """The spec to which the running deployment leads, or else the present one."""
-    deployment = _under_way(state, app)
+    deployment = _find_running_deployment(state, app)
     return app.spec if deployment is None else target_spec(app, deployment)
 
 
-def deletions(state: State, namespace: str, wanted: Wanted, *, volumes: bool = False) -> Iterator[Planned]:
+def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: bool = False) -> Iterator[Planned]:
     """Deletes the objects of `wanted` that exist, volumes only if asked."""
     kinds: tuple[tuple[str, str, str, Iterable[str]], ...] = (
         ("app", "apps", "apps", wanted.apps),
@@ -152,8 +152,8 @@ def deletions(state: State, namespace: str, wanted: Wanted, *, volumes: bool = F
     )
     for kind, table, path, names in kinds:
         for name in names:
-            if _key(state, table, namespace, name) in getattr(state, table):
-                operation = _operation("DELETE", f"/{path}/{name}", namespace)
+            if _find_key(state, table, namespace, name) in getattr(state, table):
+                operation = _make_operation("DELETE", f"/{path}/{name}", namespace)
                 if kind == "volume":
                     # The containers of the apps still end.
                     operation = replace(operation, path=f"{operation.path}&force=true")
@@ -163,16 +163,18 @@ def deletions(state: State, namespace: str, wanted: Wanted, *, volumes: bool = F
             yield Planned(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
 
 
-def _policies(state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool) -> Iterator[Planned]:
+def _plan_policies(
+    state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool
+) -> Iterator[Planned]:
     """Network policies come before the apps that they protect."""
     for name, policy in wanted.policies.items():
         existing = state.network_policies.get(name)
         if existing == policy:
             yield Planned(_POLICY, name, "none")
         elif existing is None:
-            yield Planned(_POLICY, name, "create", Operation("POST", _POLICIES, _body(policy)))
+            yield Planned(_POLICY, name, "create", Operation("POST", _POLICIES, _make_body(policy)))
         else:
-            yield Planned(_POLICY, name, "update", Operation("PUT", f"{_POLICIES}/{name}", _body(policy)))
+            yield Planned(_POLICY, name, "update", Operation("PUT", f"{_POLICIES}/{name}", _make_body(policy)))
     if not prune or owner is None:
         return
     for name, policy in state.network_policies.items():
@@ -181,50 +183,50 @@ def _policies(state: State, namespace: str, wanted: Wanted, owner: Owner | None,
             yield Planned(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
 
 
-def _jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool) -> Iterator[Planned]:
+def _plan_jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool) -> Iterator[Planned]:
     present = {short(job.name): job for job in state.jobs.values() if job.spec.namespace == namespace}
     if prune and owner is not None:
         for name, each in present.items():
             labels = each.spec.labels
             if name not in wanted.jobs and labels.get(owner.label) == owner.name and HOOK not in labels:
-                yield Planned("job", name, "delete", _operation("DELETE", f"/jobs/{name}", namespace))
+                yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
     for name, spec in wanted.jobs.items():
         job = present.get(name)
         if job is not None and owner is not None and job.spec.labels.get(owner.label) != owner.name:
             raise Misplaced(f"job {name!r} of namespace {namespace!r} does not belong to the {owner}")
         if job is not None and name in wanted.repeated:
-            yield Planned("job", name, "delete", _operation("DELETE", f"/jobs/{name}", namespace))
+            yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
         if job is None or name in wanted.repeated:
-            yield Planned("job", name, "create", _operation("POST", "/jobs", namespace), spec)
+            yield Planned("job", name, "create", _make_operation("POST", "/jobs", namespace), spec)
             continue
         if _is_same(as_written(state, job.spec), spec):
             yield Planned("job", name, "none")
             continue
-        yield Planned("job", name, "update", _operation("PUT", f"/jobs/{name}", namespace), spec)
+        yield Planned("job", name, "update", _make_operation("PUT", f"/jobs/{name}", namespace), spec)
         # The update itself starts a job that was suspended and never ran.
         if not (spec.schedule or spec.suspended or job.next_number == 1):
-            yield Planned("job", name, "run", _operation("POST", f"/jobs/{name}/trigger", namespace))
+            yield Planned("job", name, "run", _make_operation("POST", f"/jobs/{name}/trigger", namespace))
 
 
-def _volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Planned]:
+def _plan_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Planned]:
     for name in sorted(wanted.external):
-        if _key(state, "volumes", namespace, name) not in state.volumes:
+        if _find_key(state, "volumes", namespace, name) not in state.volumes:
             raise Misplaced(
                 f"volumes.{name}: external, but there is none in namespace {namespace!r}; create it with"
                 f" `hivemind volume create {name} --namespace {namespace}`"
             )
     for name, volume in wanted.volumes.items():
-        if _key(state, "volumes", namespace, name) in state.volumes:
+        if _find_key(state, "volumes", namespace, name) in state.volumes:
             yield Planned("volume", name, "none")
         else:
-            body = {key: value for key, value in _body(volume).items() if key != "created_at_s"}
-            yield Planned("volume", name, "create", _operation("POST", "/volumes/create", namespace, body))
+            body = {key: value for key, value in _make_body(volume).items() if key != "created_at_s"}
+            yield Planned("volume", name, "create", _make_operation("POST", "/volumes/create", namespace, body))
 
 
-def notes_on_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Note]:
+def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Iterator[Note]:
     """Notes on settings of `wanted` that volumes do not get, because they exist with other ones."""
     for name, volume in wanted.volumes.items():
-        present = state.volumes.get(_key(state, "volumes", namespace, name))
+        present = state.volumes.get(_find_key(state, "volumes", namespace, name))
         if present is None:
             continue
         settings = [
@@ -246,11 +248,11 @@ def _uses(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
     return bool(renewed) and any(
         mount.version is None and mount.on_change != "none" and (kind, mount.name) in renewed
         for kind, table in (("secret", "secrets"), ("config-file", "config_files"))
-        for mount in data_uses.mounts(spec, table)
+        for mount in data_uses.list_data_mounts(spec, table)
     )
 
 
-def _contents(state: State, namespace: str, wanted: Wanted, same_secrets: Collection[str]) -> Iterator[Planned]:
+def _plan_contents(state: State, namespace: str, wanted: Wanted, same_secrets: Collection[str]) -> Iterator[Planned]:
     """Secrets and configs."""
     kinds = (
         ("secret", "secrets", "/security/secrets", "/security/secrets/create", "value", wanted.secrets),
@@ -259,33 +261,35 @@ def _contents(state: State, namespace: str, wanted: Wanted, same_secrets: Collec
     for kind, table, path, creation, field, contents in kinds:
         for name, content in contents.items():
             value = {field: content.content, "encoding": content.encoding}
-            row = getattr(state, table).get(_key(state, table, namespace, name))
+            row = getattr(state, table).get(_find_key(state, table, namespace, name))
             is_same = name in same_secrets if table == "secrets" else row is not None and _has(state, row, content)
             if row is not None and is_same:
                 yield Planned(kind, name, "none")
             elif row is not None:
-                operation = _operation("PUT", f"{path}/{name}", namespace, value)
+                operation = _make_operation("PUT", f"{path}/{name}", namespace, value)
                 yield Planned(kind, name, "update", operation)
             else:
                 labels = {label: text or "" for label, text in content.labels.items()}
                 body = {"name": name, "namespace": namespace, "labels": labels, **value}
-                yield Planned(kind, name, "create", _operation("POST", creation, namespace, body))
+                yield Planned(kind, name, "create", _make_operation("POST", creation, namespace, body))
 
 
-def _certificates(state: State, namespace: str, wanted: Wanted) -> Iterator[Planned]:
+def _plan_certificates(state: State, namespace: str, wanted: Wanted) -> Iterator[Planned]:
     for name, pem in wanted.certificates.items():
-        row = state.certificates.get(_key(state, "certificates", namespace, name))
+        row = state.certificates.get(_find_key(state, "certificates", namespace, name))
         body = {"certificate": pem.chain, "key": pem.key}
         if row is None or row.source != "uploaded":
             body |= {"name": name, "namespace": namespace}
-            yield Planned("certificate", name, "create", _operation("POST", "/certificates", namespace, body))
-        elif row.issued is not None and _pem_blocks(row.issued.chain) <= _pem_blocks(pem.chain):
+            yield Planned("certificate", name, "create", _make_operation("POST", "/certificates", namespace, body))
+        elif row.issued is not None and _split_pem_blocks(row.issued.chain) <= _split_pem_blocks(pem.chain):
             yield Planned("certificate", name, "none")
         else:
-            yield Planned("certificate", name, "update", _operation("PUT", f"/certificates/{name}", namespace, body))
+            yield Planned(
+                "certificate", name, "update", _make_operation("PUT", f"/certificates/{name}", namespace, body)
+            )
 
 
-def _pem_blocks(chain: str) -> frozenset[str]:
+def _split_pem_blocks(chain: str) -> frozenset[str]:
     """The certificates in a chain, whatever their order and line breaks."""
     return frozenset("".join(chain.split()).split("-----ENDCERTIFICATE-----")) - {""}
 
@@ -295,20 +299,20 @@ def _has(state: State, row: ConfigFile, content: ComposeContent) -> bool:
     return written(stored.content) == (content.content, content.encoding)
 
 
-def _key(state: State, table: str, namespace: str, name: str) -> str:
-    return key_for(homes(state, table), namespace, name)
+def _find_key(state: State, table: str, namespace: str, name: str) -> str:
+    return find_or_make_key(map_homes(state, table), namespace, name)
 
 
-def _operation(method: str, path: str, namespace: str, body: Mapping[str, Any] | None = None) -> Operation:
+def _make_operation(method: str, path: str, namespace: str, body: Mapping[str, Any] | None = None) -> Operation:
     return Operation(method, f"{path}?namespace={namespace}", body)
 
 
-def _body(row: Struct) -> dict[str, Any]:
+def _make_body(row: Struct) -> dict[str, Any]:
     body: dict[str, Any] = msgspec.to_builtins(row)
     return body
 
 
-def _in_order(apps: Mapping[str, AppSpec]) -> Iterator[str]:
+def _sort_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:
     """The names, each after the apps that it depends on."""
     started: set[str] = set()
     done: set[str] = set()
@@ -335,15 +339,15 @@ def _is_present(state: State, present: AppSpec, wanted: AppSpec, *, is_unsized: 
 
 def _is_same(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
     """Digests count only where `wanted` has them, because the cluster adds the others."""
-    digests = zip(_digests(present), _digests(wanted), strict=False)
-    return _unpinned(present) == _unpinned(wanted) and all(new in ("", old) for old, new in digests)
+    digests = zip(_list_digests(present), _list_digests(wanted), strict=False)
+    return _unpin(present) == _unpin(wanted) and all(new in ("", old) for old, new in digests)
 
 
-def _digests(spec: WorkloadSpec) -> list[str]:
+def _list_digests(spec: WorkloadSpec) -> list[str]:
     return [spec.image_digest, *(side.image_digest for side in spec.side_containers)]
 
 
-def _unpinned(spec: W) -> W:
+def _unpin(spec: W) -> W:
     """`spec` without the digests of images."""
     spec = replace(spec, image_digest="", image_architectures=[])
     return spec.with_sides(lambda side: replace(side, image_digest="", image_architectures=[]))

@@ -10,21 +10,21 @@ from msgspec.structs import replace
 
 from api import data_body, image_pins
 from api.access import SEE_ENV, Access, Need
-from api.anonymous_data import loss_warnings
+from api.anonymous_data import warn_of_loss
 from api.batch import Operation, rehearse, run_atomically
 from api.call import Call
-from api.engine_warnings import closed_to_domains, without_effect
-from api.errors import Conflict, InvalidRequest, refused
+from api.engine_warnings import warn_of_domain_ports, warn_of_ignored_settings
+from api.errors import Conflict, InvalidRequest, translate_refusal
 from api.guard_warnings import warn_of_placement
 from api.secret_values import has_value
-from api.stacks.changes import Misplaced, Planned, changes, deletions, notes_on_volumes
+from api.stacks.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
 from api.stacks.notes import Note
 from api.stacks.wanted import Owner, Wanted
 from consensus.features import ANONYMOUS_VOLUMES, NAMES_PER_NAMESPACE
 from consensus.model.anonymous_volume import downgraded
-from consensus.names import key_for
-from consensus.namespaces import homes
-from consensus.outcomes import beyond
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
+from consensus.outcomes import refuse_level
 from consensus.state import State
 
 _CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
@@ -71,7 +71,7 @@ async def deploy(
         ApiError: something that is wanted cannot be, or a change was refused. Nothing was done.
     """
     if call.state.feature_level < NAMES_PER_NAMESPACE:
-        raise refused(beyond(call.state.feature_level, NAMES_PER_NAMESPACE))
+        raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
     # The plan tells which apps there are, and whether their variables have the given values.
     call.identity.authorise_in(SEE_ENV, namespace)
     if wanted.refusals:
@@ -81,21 +81,21 @@ async def deploy(
         note = Note("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")
         wanted = replace(wanted, policies={}, notes=(*wanted.notes, note))
 
-    wanted = replace(wanted, notes=(*wanted.notes, *notes_on_volumes(call.state, namespace, wanted)))
+    wanted = replace(wanted, notes=(*wanted.notes, *note_volume_differences(call.state, namespace, wanted)))
     # A rebuilt image of the cluster is a change, although its name is the same.
-    held = image_pins.held(call.state, (*wanted.apps.values(), *wanted.jobs.values()), namespace)
+    held = image_pins.pin_held_images(call.state, (*wanted.apps.values(), *wanted.jobs.values()), namespace)
     wanted = replace(
         wanted,
-        apps={name: held.spec(spec) for name, spec in wanted.apps.items()},
-        jobs={name: held.spec(spec) for name, spec in wanted.jobs.items()},
+        apps={name: held.pin_spec(spec) for name, spec in wanted.apps.items()},
+        jobs={name: held.pin_spec(spec) for name, spec in wanted.jobs.items()},
     )
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
-    same_secrets = await _same_secrets(call, namespace, wanted)
+    same_secrets = await _find_same_secrets(call, namespace, wanted)
 
     def plan() -> list[Planned]:
         try:
-            found = changes(call.state, namespace, wanted, owner=owner, prune=prune, same_secrets=same_secrets)
+            found = plan_changes(call.state, namespace, wanted, owner=owner, prune=prune, same_secrets=same_secrets)
             return [each for each in found if each.verb != "delete" or (each.kind, each.name) not in wanted.spared]
         except Misplaced as error:
             raise Conflict(str(error)) from None
@@ -103,30 +103,32 @@ async def deploy(
     # In threads, because hundreds of apps take longer than the event loop may be held.
     planned = await trio.to_thread.run_sync(plan)
     # Look up all images at once. Otherwise, each operation would wait for its own.
-    images = [image for each in planned if each.spec is not None for image in image_pins.images_of(each.spec)]
+    images = [
+        image for each in planned if each.spec is not None for image in image_pins.list_unresolved_images(each.spec)
+    ]
     pins = await image_pins.resolve(call, images, namespace)
 
-    planned = await trio.to_thread.run_sync(lambda: [each.with_body(pins.spec) for each in planned])
+    planned = await trio.to_thread.run_sync(lambda: [each.complete_body(pins.pin_spec) for each in planned])
     if dry_run and (changing := [each for each in planned if each.operation is not None]):
         operations = [each.operation for each in changing if each.operation is not None]
         await rehearse(call, operations, [f"{each.kind} {each.name}" for each in changing], applied=not follows_hooks)
-    objects = list(map(_shown, planned)) if dry_run else await _carried_out(call, planned, more)
+    objects = list(map(_describe_object, planned)) if dry_run else await _carry_out(call, planned, more)
     specs = [each.spec for each in planned if each.spec is not None]
     # Networks that a file declares have a note; the other services are in the one of their stack.
     ignored = [
-        *without_effect(call, (replace(spec, networks=[]) for spec in specs)),
+        *warn_of_ignored_settings(call, (replace(spec, networks=[]) for spec in specs)),
         *warn_of_placement(call.state, specs),
-        *closed_to_domains(call, specs),
-        *await loss_warnings(call, map(pins.spec, wanted.apps.values())),
+        *warn_of_domain_ports(call, specs),
+        *await warn_of_loss(call, map(pins.pin_spec, wanted.apps.values())),
     ]
     return Deployed(objects, [*map(str, wanted.notes), *pins.warnings, *call.image_warnings, *ignored])
 
 
-async def _same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:
+async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:
     """The secrets that have the wanted value already."""
     same = set()
     for name, content in wanted.secrets.items():
-        row = call.state.secrets.get(key_for(homes(call.state, "secrets"), namespace, name))
+        row = call.state.secrets.get(find_or_make_key(map_homes(call.state, "secrets"), namespace, name))
         if row is not None and content.content is not None:
             value = await data_body.read(f"secrets.{name}", content.content, content.encoding)
             if has_value(call, row, value):
@@ -140,15 +142,19 @@ async def delete(
     """Deletes what exists of `unwanted`, all of it or nothing. Volumes stay unless asked."""
     if not call.identity.reach(_CHANGE_POLICIES).holds(None):
         unwanted = [replace(wanted, policies={}) for wanted in unwanted]
-    planned = [each for wanted in unwanted for each in deletions(call.state, namespace, wanted, volumes=volumes)]
+    planned = [each for wanted in unwanted for each in plan_deletions(call.state, namespace, wanted, volumes=volumes)]
     planned = list(dict.fromkeys(planned))
-    state, workloads = call.state, homes(call.state, "apps", "jobs")
+    state, workloads = call.state, map_homes(call.state, "apps", "jobs")
     refuse_other_users(
         state,
-        [key_for(homes(state, "volumes"), namespace, each.name) for each in planned if each.kind == "volume"],
-        {key_for(workloads, namespace, each.name) for each in planned if each.kind in ("app", "job")},
+        [
+            find_or_make_key(map_homes(state, "volumes"), namespace, each.name)
+            for each in planned
+            if each.kind == "volume"
+        ],
+        {find_or_make_key(workloads, namespace, each.name) for each in planned if each.kind in ("app", "job")},
     )
-    return await _carried_out(call, planned, more)
+    return await _carry_out(call, planned, more)
 
 
 def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
@@ -157,20 +163,20 @@ def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection
     Volumes that are deleted together with their apps are deleted by force, because the containers still end.
     """
     for volume in volumes:
-        owners = {task.app for task in state.volume_users(volume) if not task.ended} - set(deleted)
+        owners = {task.app for task in state.list_volume_users(volume) if not task.ended} - set(deleted)
         if users := sorted(key for key in owners if key in state.apps or key in state.jobs):
             raise Conflict(f"volume {volume!r} is also used by {', '.join(users[:5])}, which would lose its data")
 
 
-async def _carried_out(call: Call, planned: Sequence[Planned], more: Mapping[str, Operation]) -> list[DeployedObject]:
+async def _carry_out(call: Call, planned: Sequence[Planned], more: Mapping[str, Operation]) -> list[DeployedObject]:
     operations = [each.operation for each in planned if each.operation is not None]
     titles = [f"{each.kind} {each.name}" for each in planned if each.operation is not None]
     operations, titles = [*operations, *more.values()], [*titles, *more]
     results = iter(await run_atomically(call, operations, titles=titles) if operations else ())
-    return [_shown(each, None if each.operation is None else next(results).data) for each in planned]
+    return [_describe_object(each, None if each.operation is None else next(results).data) for each in planned]
 
 
-def _shown(planned: Planned, done: object = None) -> DeployedObject:
+def _describe_object(planned: Planned, done: object = None) -> DeployedObject:
     """`done`: the answer of the operation."""
     return DeployedObject(
         kind=planned.kind,

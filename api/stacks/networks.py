@@ -22,21 +22,21 @@ class Networks:
         self._project = project
         self._stack = stack
 
-    def fields(self, service: ComposeService) -> dict[str, Any]:
+    def make_fields(self, service: ComposeService) -> dict[str, Any]:
         """The fields of an app by which it is in the networks of `service`."""
         if service.network_mode not in (None, "", "bridge", "default"):
             # Those that join the network of another service become a part of its app.
             return {}
         keys = list(service.networks) or [_DEFAULT]
-        internal = all(self._declared(key).internal for key in keys)
-        return {"networks": list(dict.fromkeys(map(self._name, keys))), "internal": internal}
+        internal = all(self._get_declared(key).internal for key in keys)
+        return {"networks": list(dict.fromkeys(map(self._make_name, keys))), "internal": internal}
 
-    def _declared(self, key: str) -> ComposeNetwork:
+    def _get_declared(self, key: str) -> ComposeNetwork:
         return self._project.networks.get(key) or ComposeNetwork()
 
-    def _name(self, key: str) -> str:
+    def _make_name(self, key: str) -> str:
         """As on Docker, a network has the stack's name before its own, unless the file gives it a whole name."""
-        declared = self._declared(key)
+        declared = self._get_declared(key)
         if declared.external:
             return declared.name or key
         if declared.name and declared.name != f"{self._project.name}_{key}":
@@ -44,21 +44,21 @@ class Networks:
         return f"{self._stack}_{key}"
 
 
-def notes_on_isolation(state: State, apps: Iterable[AppSpec]) -> Iterator[Note]:
+def check_isolation(state: State, apps: Iterable[AppSpec]) -> Iterator[Note]:
     """A note if the cluster cannot keep `apps` in networks that their file declares."""
     chosen = [app for app in apps if app.internal or app.networks not in ([], [f"{app.namespace}_{_DEFAULT}"])]
     if chosen and not any(map(state.filters_packets, state.nodes)):
         yield Note("networks", "ignored: no node is in the overlay, so all containers reach each other")
 
 
-def notes_on_drivers(project: ComposeProject) -> Iterator[Note]:
+def check_drivers(project: ComposeProject) -> Iterator[Note]:
     for name, network in project.networks.items():
         if network is not None and not network.external and network.driver not in _DRIVERS:
             message = "ignored: containers have addresses of the cluster, not of the nodes' network"
             yield Note(f"networks.{name}.driver", message)
 
 
-def notes_on_addresses(name: str, service: ComposeService) -> Iterator[Note]:
+def check_addresses(name: str, service: ComposeService) -> Iterator[Note]:
     for network, options in service.networks.items() if isinstance(service.networks, dict) else ():
         if options is None:
             continue

@@ -57,7 +57,7 @@ def _note_on_build(place: str, image: str | None) -> Note:
     return Note(f"{place}.build", f"expected `image` beside it, the name of the finished image; {build}", refused=True)
 
 
-def notes_on(place: str, service: Mapping[str, Any], known: frozenset[str]) -> list[Note]:
+def check_keys(place: str, service: Mapping[str, Any], known: frozenset[str]) -> list[Note]:
     """The notes on the keys of `service` that are not `known`, without extensions. Empty values are as if they were
     missing."""
     notes = []

@@ -7,16 +7,16 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from api.stacks.aliases import aliases
+from api.stacks.aliases import map_aliases
 from api.stacks.compose import ComposeProject, ComposeService, ComposeVolume
-from api.stacks.networks import Networks, notes_on_addresses, notes_on_drivers
+from api.stacks.networks import Networks, check_addresses, check_drivers
 from api.stacks.notes import Note
-from api.stacks.other_keys import notes_on
-from api.stacks.routes import routed
+from api.stacks.other_keys import check_keys
+from api.stacks.routes import add_routes
 from api.stacks.service import ServiceMapping
-from api.stacks.shared_network import joined
+from api.stacks.shared_network import join_shared_networks
 from api.stacks.traefik_static import is_traefik
-from api.stacks.wanted import ComposeContent, Wanted, converted
+from api.stacks.wanted import ComposeContent, Wanted, convert_or_note
 from api.views.stack import LABEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.expansion import Allowance
@@ -26,19 +26,19 @@ _HONOURED = frozenset(ComposeService.__struct_fields__)
 _NFS_OPTION = "addr="
 
 
-def wanted(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
-    """The objects that `project` describes. What cannot be honoured is in `notes`. `proxy` is as in `routed`."""
-    notes = list(notes_on_drivers(project))
+def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
+    """The objects that `project` describes. What cannot be honoured is in `notes`. `proxy` is as in `add_routes`."""
+    notes = list(check_drivers(project))
     apps: dict[str, AppSpec] = {}
     unsized, allowance = set(), Allowance("ranges of ports")
-    services = _services(project, notes)
-    other_names, networks = aliases(services, notes), Networks(project, stack)
+    services = _select_services(project, notes)
+    other_names, networks = map_aliases(services, notes), Networks(project, stack)
     for name, service in services.items():
         place = f"services.{name}"
         mapping = ServiceMapping(name, service, stack, allowance)
-        spec = replace(mapping.app(), **networks.fields(service))
+        spec = replace(mapping.make_app(), **networks.make_fields(service))
         notes += mapping.notes
-        valid = converted(msgspec.to_builtins(spec), AppSpec, place, notes)
+        valid = convert_or_note(msgspec.to_builtins(spec), AppSpec, place, notes)
         if valid is None:
             continue
         if valid.name in apps:
@@ -49,40 +49,40 @@ def wanted(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
     by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
     proxies = {name: service for name, service in services.items() if is_traefik(service)}
     contents = {**project.secrets, **project.configs}
-    routes = routed(project.services, by_service, notes, proxies=proxies, contents=contents, proxy=proxy)
-    apps = joined(services, {app.name: app for app in routes.apps.values()}, notes)
+    routes = add_routes(project.services, by_service, notes, proxies=proxies, contents=contents, proxy=proxy)
+    apps = join_shared_networks(services, {app.name: app for app in routes.apps.values()}, notes)
     for name, app in apps.items():
         notes += [Note(f"services.{name}.{path}", text, refused=True) for path, text in app.problems()]
-    volumes, external = _volumes(project, stack, notes)
+    volumes, external = _translate_volumes(project, stack, notes)
     return Wanted(
         apps=apps,
         volumes=volumes,
-        secrets={**routes.secrets, **_contents(project.secrets, "secrets", notes)},
-        configs=_contents(project.configs, "configs", notes),
+        secrets={**routes.secrets, **_translate_contents(project.secrets, "secrets", notes)},
+        configs=_translate_contents(project.configs, "configs", notes),
         external=external,
         unsized=frozenset(unsized),
         notes=tuple(notes),
     )
 
 
-def _services(project: ComposeProject, notes: list[Note]) -> dict[str, ComposeService]:
+def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, ComposeService]:
     """The services that have an image."""
     services = {}
     for name, given in project.services.items():
         place = f"services.{name}"
-        notes += notes_on(place, given, _HONOURED)
+        notes += check_keys(place, given, _HONOURED)
         if given.get("image"):
             known = {key: value for key, value in given.items() if key in _HONOURED}
-            service = converted(known, ComposeService, place, notes)
+            service = convert_or_note(known, ComposeService, place, notes)
             if service is not None:
-                services[name] = _with_external_names(service, project)
-                notes += notes_on_addresses(name, service)
+                services[name] = _apply_external_names(service, project)
+                notes += check_addresses(name, service)
         elif not given.get("build"):
             notes.append(Note(f"{place}.image", "required, but missing", refused=True))
     return services
 
 
-def _with_external_names(service: ComposeService, project: ComposeProject) -> ComposeService:
+def _apply_external_names(service: ComposeService, project: ComposeProject) -> ComposeService:
     """`service` with the names that external volumes, secrets and configs have outside of the project."""
     for kind in ("volumes", "secrets", "configs"):
         declared: Mapping[str, ComposeVolume | ComposeContent | None] = getattr(project, kind)
@@ -99,7 +99,9 @@ def _with_external_names(service: ComposeService, project: ComposeProject) -> Co
     return service
 
 
-def _volumes(project: ComposeProject, stack: str, notes: list[Note]) -> tuple[dict[str, Volume], frozenset[str]]:
+def _translate_volumes(
+    project: ComposeProject, stack: str, notes: list[Note]
+) -> tuple[dict[str, Volume], frozenset[str]]:
     volumes: dict[str, Volume] = {}
     external = set()
     for key, given in project.volumes.items():
@@ -113,12 +115,12 @@ def _volumes(project: ComposeProject, stack: str, notes: list[Note]) -> tuple[di
         if declared.driver not in (None, "local", "default"):
             notes.append(Note(f"volumes.{key}.driver", f"expected local, got {declared.driver!r}", refused=True))
         elif options:
-            volume = _mounted_volume(volume, f"volumes.{key}.driver_opts", options, notes)
+            volume = _translate_mounted_volume(volume, f"volumes.{key}.driver_opts", options, notes)
         volumes[name] = volume
     return volumes, frozenset(external)
 
 
-def _mounted_volume(volume: Volume, place: str, options: Mapping[str, str], notes: list[Note]) -> Volume:
+def _translate_mounted_volume(volume: Volume, place: str, options: Mapping[str, str], notes: list[Note]) -> Volume:
     """A volume with the options of Docker's local driver, which are those of mount(8)."""
     kind, device = options.get("type", ""), options.get("device", "")
     mount_options = [option for option in options.get("o", "").split(",") if option]
@@ -135,7 +137,9 @@ def _mounted_volume(volume: Volume, place: str, options: Mapping[str, str], note
     return volume
 
 
-def _contents(declared: Mapping[str, ComposeContent], kind: str, notes: list[Note]) -> dict[str, ComposeContent]:
+def _translate_contents(
+    declared: Mapping[str, ComposeContent], kind: str, notes: list[Note]
+) -> dict[str, ComposeContent]:
     contents = {}
     for key, given in declared.items():
         if given.external:

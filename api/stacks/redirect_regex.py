@@ -21,7 +21,7 @@ _REGEX = re.compile(
 _REPLACEMENT = re.compile(r"(?P<to>https?://[^$]*)(?P<group>\$1|\$\{1\})?")
 
 
-def redirect_of(options: Mapping[str, str], domain: str) -> Redirect | None:
+def translate_redirect(options: Mapping[str, str], domain: str) -> Redirect | None:
     """How a middleware with `options` redirects the requests to `domain`; None if it does not.
 
     Raises ValueError if no redirect of a route does the same.

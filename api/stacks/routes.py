@@ -14,7 +14,7 @@ from api.stacks.notes import Note
 from api.stacks.traefik_labels import read_declared
 from api.stacks.traefik_overlaps import Claim, Translated, close_overlaps
 from api.stacks.traefik_static import Static, read_static
-from api.stacks.wanted import ComposeContent, converted
+from api.stacks.wanted import ComposeContent, convert_or_note
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute, route_fields
 
@@ -34,7 +34,7 @@ class Routed(Struct, frozen=True):
     secrets: dict[str, ComposeContent]
 
 
-def routed(
+def add_routes(
     services: Mapping[str, Mapping[str, Any]],
     apps: Mapping[str, AppSpec],
     notes: list[Note],
@@ -43,7 +43,8 @@ def routed(
     contents: Mapping[str, ComposeContent],
     proxy: str = "",
 ) -> Routed:
-    """
+    """Give the apps of a stack their routes, and collect the secrets that these need.
+
     Args:
         services: as in the file; those without an app count for nothing.
         apps: by the names of their services.
@@ -58,15 +59,17 @@ def routed(
     translated: list[Translated] = []
     for name, app in apps.items():
         place = f"services.{name}"
-        given = converted(services[name].get(EXTENSION) or {}, _Extension, f"{place}.{EXTENSION}", notes)
+        given = convert_or_note(services[name].get(EXTENSION) or {}, _Extension, f"{place}.{EXTENSION}", notes)
         if given is None:
             continue
         if given.routes is not None:
-            routes = [_route(each, f"{place}.{EXTENSION}.routes[{i}]", notes) for i, each in enumerate(given.routes)]
-            result[name] = _with_routes(app, [route for route in routes if route is not None])
+            routes = [
+                _translate_route(each, f"{place}.{EXTENSION}.routes[{i}]", notes) for i, each in enumerate(given.routes)
+            ]
+            result[name] = _attach_routes(app, [route for route in routes if route is not None])
             continue
         ports = [port.container_port for port in app.ports if port.protocol == "tcp"]
-        labelled = traefik.labelled(name, app.labels, ports, declared, static, is_proxy=name in proxies)
+        labelled = traefik.translate_labels(name, app.labels, ports, declared, static, is_proxy=name in proxies)
         if proxy and labelled.routes:
             notes.append(Note(f"{place}.labels", f"make no routes: app {proxy!r} runs Traefik"))
             continue
@@ -83,8 +86,8 @@ def routed(
     by_service: dict[str, list[HttpRoute]] = {}
     for each in close_overlaps(translated, claims, notes):
         by_service.setdefault(each.router.service, []).append(each.route)
-    result |= {name: _with_routes(apps[name], routes) for name, routes in by_service.items()}
-    return Routed(_without_traefik(result, proxies.keys() & apps.keys(), notes), secrets)
+    result |= {name: _attach_routes(apps[name], routes) for name, routes in by_service.items()}
+    return Routed(_drop_traefik(result, proxies.keys() & apps.keys(), notes), secrets)
 
 
 def _read_proxies(
@@ -102,7 +105,7 @@ def _read_proxies(
     return Static(), []
 
 
-def _route(given: HttpRoute | str, place: str, notes: list[Note]) -> HttpRoute | None:
+def _translate_route(given: HttpRoute | str, place: str, notes: list[Note]) -> HttpRoute | None:
     if isinstance(given, HttpRoute):
         return given
     try:
@@ -110,17 +113,17 @@ def _route(given: HttpRoute | str, place: str, notes: list[Note]) -> HttpRoute |
     except ValueError as error:
         notes.append(Note(place, str(error), refused=True))
         return None
-    return converted(fields, HttpRoute, place, notes)
+    return convert_or_note(fields, HttpRoute, place, notes)
 
 
-def _with_routes(app: AppSpec, routes: list[HttpRoute]) -> AppSpec:
+def _attach_routes(app: AppSpec, routes: list[HttpRoute]) -> AppSpec:
     """`app` with `routes`, and with the ports that only these name."""
     known = {port.container_port for port in app.ports if port.protocol == "tcp"}
     new = sorted({route.port for route in routes if isinstance(route.port, int)} - known)
     return replace(app, routes=routes, ports=[*app.ports, *map(Port, new)])
 
 
-def _without_traefik(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
+def _drop_traefik(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
     """The nodes answer the domains themselves, on the ports that Traefik would take."""
     for name in sorted(left_out):
         notes.append(Note(f"services.{name}", "left out: every node answers the domains in the labels itself"))

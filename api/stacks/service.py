@@ -61,7 +61,7 @@ class ServiceMapping:
             self._note(key, str(error), refused=True)
             return None
 
-    def app(self) -> AppSpec:
+    def make_app(self) -> AppSpec:
         service, deploy = self._service, self._service.deploy
         replicas = deploy.replicas if deploy.replicas is not None else service.scale
         is_global = deploy.mode == "global"
@@ -80,14 +80,14 @@ class ServiceMapping:
             "replicas": 1 if is_global or replicas is None else replicas,
             "env": {name: value for name, value in service.environment.items() if value is not None},
             "labels": {name: value or "" for name, value in {**service.labels, **deploy.labels}.items()},
-            "resources": self._resources(),
+            "resources": self._map_resources(),
             "restart": self._restart(),
-            "ports": list(self._ports()),
+            "ports": list(self._map_ports()),
             "depends_on": list(self._depends_on()),
-            "health_check": self._health_check(),
+            "health_check": self._map_health_check(),
             "update_strategy": self._update_strategy(deploy),
-            "node_affinity": ", ".join(self._affinity()) or None,
-            "spread": self._spread(),
+            "node_affinity": ", ".join(self._map_affinity()) or None,
+            "spread": self._map_spread(),
             "ulimits": {
                 name: limit if isinstance(limit, int) else Ulimit(limit.soft, limit.hard)
                 for name, limit in service.ulimits.items()
@@ -96,12 +96,12 @@ class ServiceMapping:
                 f"{device.source}:{device.target or device.source}:{device.permissions}" for device in service.devices
             ],
             "sysctls": {name: value or "" for name, value in service.sysctls.items()},
-            "extra_hosts": dict(self._extra_hosts()),
-            "logging": self._logging(),
-            "post_start": self._action("post_start"),
-            "pre_stop": self._action("pre_stop"),
-            **self._namespaces(),
-            **self._mounts(),
+            "extra_hosts": dict(self._map_extra_hosts()),
+            "logging": self._map_logging(),
+            "post_start": self._map_action("post_start"),
+            "pre_stop": self._map_action("pre_stop"),
+            **self._map_namespaces(),
+            **self._map_mounts(),
         }
         for name in _SAME:
             value = getattr(service, name)
@@ -130,7 +130,7 @@ class ServiceMapping:
         if deploy.rollback_config is not None:
             self._note("deploy.rollback_config", "ignored: a rollback proceeds as an update does")
 
-    def _resources(self) -> Resources:
+    def _map_resources(self) -> Resources:
         service = self._service
         limits, reservations = service.deploy.resources.limits, service.deploy.resources.reservations
         for name in ("devices", "generic_resources"):
@@ -148,7 +148,7 @@ class ServiceMapping:
     def _restart(self) -> RestartPolicy:
         policy = self._service.deploy.restart_policy
         if policy is not None:
-            return self._swarm_restart(policy)
+            return self._map_swarm_restart(policy)
         name, _, attempts = (self._service.restart or "no").partition(":")
         if name not in ("no", "always", "unless-stopped", "on-failure") or not is_count(attempts or "1"):
             self._note("restart", f"expected no, always, unless-stopped or on-failure, got {name!r}", refused=True)
@@ -158,7 +158,7 @@ class ServiceMapping:
             max_attempts=int(attempts) if attempts else None,
         )
 
-    def _swarm_restart(self, policy: ComposeRestartPolicy) -> RestartPolicy:
+    def _map_swarm_restart(self, policy: ComposeRestartPolicy) -> RestartPolicy:
         condition = _RESTART_CONDITIONS.get(policy.condition)
         if condition is None:
             self._note(
@@ -176,7 +176,7 @@ class ServiceMapping:
                 given["window"] = policy.window
         return RestartPolicy(**given)
 
-    def _ports(self) -> Iterator[Port]:
+    def _map_ports(self) -> Iterator[Port]:
         service, seen = self._service, set()
         for i, port in enumerate(service.ports):
             first: Any
@@ -190,15 +190,15 @@ class ServiceMapping:
             seen.add((port.target, port.protocol))
             yield Port(
                 container_port=port.target,
-                host_port=self._read(f"ports[{i}].published", first or None, _port_number) or None,
+                host_port=self._read(f"ports[{i}].published", first or None, _parse_port_number) or None,
                 protocol=port.protocol,
                 host_address=None if port.host_ip in (None, "0.0.0.0", "::") else port.host_ip,
             )
         for i, exposed in enumerate(service.expose):
             numbers, _, protocol = exposed.partition("/")
             lowest, _, highest = numbers.partition("-")
-            low = self._read(f"expose[{i}]", lowest, _port_number)
-            high = self._read(f"expose[{i}]", highest, _port_number) if highest else low
+            low = self._read(f"expose[{i}]", lowest, _parse_port_number)
+            high = self._read(f"expose[{i}]", highest, _parse_port_number) if highest else low
             exposed_ports = range(0) if low is None or high is None else range(low, high + 1)
             self._allowance.spend(values=5 * len(exposed_ports))
             for number in exposed_ports:
@@ -218,7 +218,7 @@ class ServiceMapping:
                 continue
             yield Dependency(app=name.lower(), condition=condition, restart=dependency.restart and name not in used)
 
-    def _health_check(self) -> HealthCheck | None:
+    def _map_health_check(self) -> HealthCheck | None:
         check = self._service.healthcheck
         if check is None:
             return None
@@ -258,7 +258,7 @@ class ServiceMapping:
             **{name: value for name, value in given.items() if value is not None},
         )
 
-    def _affinity(self) -> Iterator[str]:
+    def _map_affinity(self) -> Iterator[str]:
         for i, constraint in enumerate(self._service.deploy.placement.constraints):
             match = _CONSTRAINT.fullmatch(constraint.strip())
             kind, label, operator, value = match.groups() if match else ("", "", "", "")
@@ -274,18 +274,18 @@ class ServiceMapping:
                 expected = "expected node.labels.NAME, node.id or node.platform.arch with == or !="
                 self._note(f"deploy.placement.constraints[{i}]", f"{expected}, got {constraint!r}", refused=True)
 
-    def _spread(self) -> str | None:
+    def _map_spread(self) -> str | None:
         wanted = [preference.get("spread", "") for preference in self._service.deploy.placement.preferences]
         if len(wanted) > 1:
             self._note("deploy.placement.preferences", f"only the first is used: {wanted[0]}")
         return wanted[0].removeprefix("node.labels.") or None if wanted else None
 
-    def _extra_hosts(self) -> Iterator[tuple[str, str]]:
+    def _map_extra_hosts(self) -> Iterator[tuple[str, str]]:
         for host in self._service.extra_hosts:
             name, _, address = host.partition("=") if "=" in host else host.partition(":")
             yield name, address
 
-    def _logging(self) -> LogRotation:
+    def _map_logging(self) -> LogRotation:
         logging = self._service.logging
         if logging is None:
             return LogRotation()
@@ -296,11 +296,11 @@ class ServiceMapping:
         if "max-size" in options:
             given["max_size"] = options["max-size"]
         if "max-file" in options:
-            files = self._read("logging.options.max-file", options["max-file"], _whole_number)
+            files = self._read("logging.options.max-file", options["max-file"], _parse_whole_number)
             given |= {} if files is None else {"max_files": files}
         return LogRotation(**given)
 
-    def _action(self, name: str) -> LifecycleAction | None:
+    def _map_action(self, name: str) -> LifecycleAction | None:
         hooks = getattr(self._service, name)
         if len(hooks) > 1:
             self._note(name, "expected one command", refused=True)
@@ -309,7 +309,7 @@ class ServiceMapping:
                 self._note(name, "expected `command` only: it runs as the service's own process does", refused=True)
         return LifecycleAction(command=hooks[0].command) if hooks else None
 
-    def _namespaces(self) -> dict[str, Any]:
+    def _map_namespaces(self) -> dict[str, Any]:
         """The settings of the network, processes and memory that the service shares with its node."""
         fields: dict[str, Any] = {}
         for name, field in (("network_mode", "network_mode"), ("pid", "pid"), ("ipc", "ipc")):
@@ -322,9 +322,9 @@ class ServiceMapping:
                 self._note(name, f"expected host or none, got {mode!r}", refused=True)
         return fields
 
-    def _mounts(self) -> dict[str, Any]:
+    def _map_mounts(self) -> dict[str, Any]:
         service = self._service
-        scratch = [_tmpfs(text) for text in service.tmpfs]
+        scratch = [_parse_tmpfs(text) for text in service.tmpfs]
         volumes: list[VolumeMount] = []
         binds: list[BindMount] = []
         anonymous: list[str] = []
@@ -356,16 +356,16 @@ class ServiceMapping:
             "binds": binds,
             "scratch": scratch,
             "anonymous_volumes": anonymous,
-            "secrets": [self._data_mount(f"secrets[{i}]", mount) for i, mount in enumerate(service.secrets)],
-            "configs": [self._data_mount(f"configs[{i}]", mount) for i, mount in enumerate(service.configs)],
+            "secrets": [self._map_data_mount(f"secrets[{i}]", mount) for i, mount in enumerate(service.secrets)],
+            "configs": [self._map_data_mount(f"configs[{i}]", mount) for i, mount in enumerate(service.configs)],
         }
 
-    def _data_mount(self, key: str, mount: ComposeFileMount) -> DataMount:
+    def _map_data_mount(self, key: str, mount: ComposeFileMount) -> DataMount:
         name = mount.source.lower()
         given: Mapping[str, Any] = {
             "target": mount.target or (None if name == mount.source else mount.source),
-            "uid": self._read(f"{key}.uid", mount.uid, _whole_number),
-            "gid": self._read(f"{key}.gid", mount.gid, _whole_number),
+            "uid": self._read(f"{key}.uid", mount.uid, _parse_whole_number),
+            "gid": self._read(f"{key}.gid", mount.gid, _parse_whole_number),
             "mode": f"0{mount.mode:o}" if isinstance(mount.mode, int) else mount.mode,
         }
         given = {field: value for field, value in given.items() if value is not None}
@@ -396,19 +396,19 @@ _SAME = (
 """Keys that mean the same in the spec of an app."""
 
 
-def _whole_number(value: str | int) -> int:
+def _parse_whole_number(value: str | int) -> int:
     if not str(value).isdecimal():
         raise ValueError(f"expected a whole number, got {value!r}")
     return int(value)
 
 
-def _port_number(value: str | int) -> int:
+def _parse_port_number(value: str | int) -> int:
     if not str(value).isdecimal() or int(value) > _LAST_PORT:
         raise ValueError(f"expected a port, got {value!r}")
     return int(value)
 
 
-def _tmpfs(text: str) -> ScratchMount:
+def _parse_tmpfs(text: str) -> ScratchMount:
     """From ``/tmp`` or ``/tmp:size=64m,mode=1777``."""
     path, _, options = text.partition(":")
     size = _TMPFS_SIZE.search(options)

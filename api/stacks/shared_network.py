@@ -13,7 +13,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.side_container import SETTINGS, SideContainer
 
 
-def joined(
+def join_shared_networks(
     services: Mapping[str, ComposeService], apps: Mapping[str, AppSpec], notes: list[Note]
 ) -> dict[str, AppSpec]:
     """`apps` of `services`, where each group with one network is one app.
@@ -21,7 +21,7 @@ def joined(
     Containers start in the order of their dependencies. The last one is the main container, which gives the app its
     name; the others are its sidecars, and their names are aliases. What cannot be joined is in `notes`.
     """
-    owners = _owners(services, notes)
+    owners = _map_owners(services, notes)
     groups: dict[str, list[str]] = {}
     for name in apps:
         if name in owners:
@@ -29,7 +29,7 @@ def joined(
     result, main_of = dict(apps), {}
     for members in groups.values():
         if all(name in apps for name in members):
-            app = _one_app({name: apps[name] for name in members}, notes)
+            app = _merge_apps({name: apps[name] for name in members}, notes)
             for name in members:
                 del result[name]
                 main_of[name] = app.name
@@ -42,7 +42,7 @@ def joined(
     }
 
 
-def _owners(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, str]:
+def _map_owners(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, str]:
     """The service whose network each other one uses, by their names in the cluster."""
     containers = {service.container_name: name for name, service in services.items() if service.container_name}
     given: dict[str, str] = {}
@@ -63,7 +63,7 @@ def _owners(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[s
     return owners
 
 
-def _one_app(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
+def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
     """The app of `members`, the first of which has the network."""
     needed = {name: [each.app for each in app.depends_on if each.app in members] for name, app in members.items()}
     owner = next(iter(members))
@@ -96,12 +96,12 @@ def _one_app(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
         depends_on=list(
             {each.app: each for app in members.values() for each in app.depends_on if each.app not in members}.values()
         ),
-        sidecars=[_sidecar(members[name], checked=name in checked) for name in others],
+        sidecars=[_make_sidecar(members[name], checked=name in checked) for name in others],
         **{name: getattr(members[main], name) for name in SETTINGS},
     )
 
 
-def _sidecar(app: AppSpec, *, checked: bool) -> SideContainer:
+def _make_sidecar(app: AppSpec, *, checked: bool) -> SideContainer:
     """`checked`: whether the next container waits until this one is healthy."""
     side = SideContainer(name=app.name, **{name: getattr(app, name) for name in SETTINGS})
     return replace(side, startup_check=app.health_check) if checked else side

@@ -19,8 +19,8 @@ from api.views.stack import LABEL
 from consensus.model.namespace import short
 from consensus.model.secret import Secret, SecretUnavailable
 from consensus.model.versions import MAX_BYTES
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 
 NAME = LABEL
 """Of the secret."""
@@ -28,45 +28,45 @@ _EXTERNAL = "hivemind.external-volumes"
 """Label of the secret: the names of the volumes that the stack created, and that its file now declares external."""
 
 
-def _secret(call: Call, stack: str) -> Secret | None:
-    row = call.state.secrets.get(key_for(homes(call.state, "secrets"), stack, NAME))
+def _find_secret(call: Call, stack: str) -> Secret | None:
+    row = call.state.secrets.get(find_or_make_key(map_homes(call.state, "secrets"), stack, NAME))
     return None if row is None or row.labels.get(LABEL) != stack else row
 
 
-async def stored(call: Call, stack: str) -> ComposeFiles | None:
+async def load_files(call: Call, stack: str) -> ComposeFiles | None:
     """The files of the last deploy; None if it came without them. Raises Unavailable if this node cannot open them."""
-    row = _secret(call, stack)
+    row = _find_secret(call, stack)
     if row is None:
         return None
     try:
         value = call.deps.secret_values.open(call.state, row.name, row.version)
     except SecretUnavailable as error:
         raise Unavailable(str(error)) from None
-    return await trio.to_thread.run_sync(_unpacked, value)
+    return await trio.to_thread.run_sync(_unpack, value)
 
 
-def own_volumes(call: Call, stack: str) -> list[str]:
+def list_own_volumes(call: Call, stack: str) -> list[str]:
     """The keys of the volumes that the stack created, without those that its last deploy declared external."""
-    row = _secret(call, stack)
+    row = _find_secret(call, stack)
     external = [] if row is None else row.labels.get(_EXTERNAL, "").split()
-    return [key for key in _created_volumes(call, stack) if short(key) not in external]
+    return [key for key in _list_created_volumes(call, stack) if short(key) not in external]
 
 
-def _created_volumes(call: Call, stack: str) -> list[str]:
+def _list_created_volumes(call: Call, stack: str) -> list[str]:
     volumes = call.state.volumes.values()
     return sorted(each.name for each in volumes if each.namespace == stack and each.labels.get(LABEL) == stack)
 
 
-async def storing(
+async def plan_storage(
     call: Call, stack: str, files: ComposeFiles | None, *, external: Collection[str] = ()
 ) -> tuple[Mapping[str, Operation], list[str]]:
     """The operations that store `files`, or forget those of an earlier deploy, by their titles; and warnings.
 
     `external`: the names of the volumes that the files declare external.
     """
-    given_up = " ".join(short(key) for key in _created_volumes(call, stack) if short(key) in external)
-    before, path = _secret(call, stack), f"/security/secrets/{NAME}?namespace={stack}"
-    data = b"" if files is None else await trio.to_thread.run_sync(_packed, files)
+    given_up = " ".join(short(key) for key in _list_created_volumes(call, stack) if short(key) in external)
+    before, path = _find_secret(call, stack), f"/security/secrets/{NAME}?namespace={stack}"
+    data = b"" if files is None else await trio.to_thread.run_sync(_pack, files)
     problem = ""
     if len(data) > MAX_BYTES:
         problem, data = f"compressed, they exceed {MAX_BYTES // 1024} KiB", b""
@@ -92,9 +92,9 @@ async def storing(
     return {f"secret {NAME}": operation} if needed else {}, warnings
 
 
-def _packed(files: ComposeFiles) -> bytes:
+def _pack(files: ComposeFiles) -> bytes:
     return zstandard.compress(msgspec.msgpack.encode(files))
 
 
-def _unpacked(value: bytes) -> ComposeFiles:
+def _unpack(value: bytes) -> ComposeFiles:
     return msgspec.msgpack.decode(zstandard.decompress(value), type=ComposeFiles)

@@ -18,7 +18,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.stacks.notes import Note
-from api.stacks.redirect_regex import redirect_of
+from api.stacks.redirect_regex import translate_redirect
 from api.stacks.traefik_labels import Declared, Middlewares, Options, check_labels, is_enabled, read_named
 from api.stacks.traefik_overlaps import ALWAYS, Claim
 from api.stacks.traefik_rules import NotCarried, estimate_rule, read_rule
@@ -84,7 +84,7 @@ class Backends(Struct, frozen=True):
         raise NotCarried(f"service {name!r} is not in the labels of {self.name}")
 
 
-def labelled(
+def translate_labels(
     service: str, labels: Mapping[str, str], ports: Iterable[int], declared: Declared, static: Static, *, is_proxy: bool
 ) -> Labelled:
     """The routes of `service`, whose containers have the TCP `ports`. Traefik itself (`is_proxy`) has only claims."""
@@ -144,24 +144,24 @@ def _add_routes(
     result: Labelled, options: Options, tls: str, where: str, middlewares: Middlewares, backends: Backends
 ) -> None:
     """Add the routes of one router. Raises NotCarried."""
-    settings = {**_settings(options, middlewares, where, result), "tls": tls}
+    settings = {**_translate_settings(options, middlewares, where, result), "tls": tls}
     matches = read_rule(options.get("rule", ""))
     domains = dict.fromkeys(match[0] for match in matches)
     if refused := [domain for domain in domains for hosts in settings["hosts"] if domain not in hosts]:
         raise NotCarried(f"{refused[0]} is not among the `allowedHosts` of its middlewares")
-    redirects = _domain_redirects(options, middlewares, domains, where, result)
+    redirects = _find_domain_redirects(options, middlewares, domains, where, result)
     port = None
     is_served = any(domain not in redirects for domain in domains)
     if is_served:
         given = backends.choose(options)
-        port = _port(given, backends.ports)
-        settings |= {**_balancing(given), "port": port or _DEFAULT_PORT}
+        port = _choose_port(given, backends.ports)
+        settings |= {**_translate_balancing(given), "port": port or _DEFAULT_PORT}
     for domain, path, is_exact in matches:
         if domain in redirects:
             fields = {name: settings[name] for name in _OF_REDIRECTS if name in settings}
             fields["redirect"] = redirects[domain].of_path(path) if is_exact else redirects[domain]
         else:
-            fields = _stripped(settings, path)
+            fields = _apply_strip(settings, path)
         _add(result, HttpRoute(domain=domain, path=path, exact=is_exact, **fields), where)
     if is_served and port is None:
         assumed = f"port {_DEFAULT_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
@@ -216,7 +216,7 @@ def _make_claim(
     is_routed: bool,
 ) -> Claim:
     """The router's claim to all domains and paths."""
-    guards = {name.removesuffix("@docker") for name in _chain(options["middlewares"], middlewares)}
+    guards = {name.removesuffix("@docker") for name in _expand_chain(options["middlewares"], middlewares)}
     guards = {name for name in guards if _may_refuse(middlewares.get(name, {}))}
     guards |= {name for name in options if not _ROUTER_OPTION.fullmatch(name)}
     if "@" in options.get("service", "").removesuffix("@docker") and not is_routed:
@@ -285,7 +285,7 @@ def _add(result: Labelled, route: HttpRoute, where: str) -> None:
 # -- settings
 
 
-def _settings(options: Options, middlewares: Middlewares, where: str, result: Labelled) -> dict[str, Any]:
+def _translate_settings(options: Options, middlewares: Middlewares, where: str, result: Labelled) -> dict[str, Any]:
     """The fields of the router's routes. `strip` has the prefixes that are stripped, `hosts` lists of allowed ones."""
     if "tls.options" in options:
         raise NotCarried("its `tls.options` may ask for client certificates")
@@ -293,21 +293,21 @@ def _settings(options: Options, middlewares: Middlewares, where: str, result: La
         if not _ROUTER_OPTION.fullmatch(name):
             raise NotCarried(f"its `{name}` is not supported, and may protect the service")
     settings: dict[str, Any] = {"strip": [], "hosts": []}
-    for name in _chain(options.get("middlewares", ""), middlewares):
+    for name in _expand_chain(options.get("middlewares", ""), middlewares):
         _add_middleware(settings, name, middlewares.get(name.removesuffix("@docker"), {}), where, result)
     return settings
 
 
-def _domain_redirects(
+def _find_domain_redirects(
     options: Options, middlewares: Middlewares, domains: Iterable[str], where: str, result: Labelled
 ) -> dict[str, Redirect]:
     """The redirects of the router's domains by patterns. The first middleware that has one for a domain wins."""
     found: dict[str, Redirect] = {}
-    for name in _chain(options.get("middlewares", ""), middlewares):
+    for name in _expand_chain(options.get("middlewares", ""), middlewares):
         chosen = middlewares.get(name.removesuffix("@docker"), {})
         for domain in domains if "redirectregex.regex" in chosen else ():
             try:
-                redirect = redirect_of(chosen, domain.lower())
+                redirect = translate_redirect(chosen, domain.lower())
             except ValueError as error:
                 if not _KEEPS_PATH.fullmatch(chosen.get("redirectregex.replacement", "")):
                     raise NotCarried(f"middleware {name!r} may hide paths: {error}") from None
@@ -320,7 +320,7 @@ def _domain_redirects(
 
 def _redirects(options: Options, middlewares: Middlewares) -> bool:
     """Whether the router redirects all requests to HTTPS."""
-    names = _chain(options.get("middlewares", ""), middlewares)
+    names = _expand_chain(options.get("middlewares", ""), middlewares)
     chosen = (middlewares.get(name.removesuffix("@docker"), {}) for name in names)
     return any(
         each.get("redirectscheme.scheme") == "https"
@@ -329,13 +329,13 @@ def _redirects(options: Options, middlewares: Middlewares) -> bool:
     )
 
 
-def _chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterator[str]:
+def _expand_chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterator[str]:
     for name in filter(None, map(str.strip, names.split(","))):
         inner = middlewares.get(name.removesuffix("@docker"), {}).get("chain.middlewares")
         if inner is None or depth > 10:
             yield name
         else:
-            yield from _chain(inner, middlewares, depth + 1)
+            yield from _expand_chain(inner, middlewares, depth + 1)
 
 
 def _add_middleware(settings: dict[str, Any], name: str, options: Options, where: str, result: Labelled) -> None:
@@ -387,18 +387,18 @@ def _intersect(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ..
     return common
 
 
-def _stripped(settings: Mapping[str, Any], path: str) -> dict[str, Any]:
+def _apply_strip(settings: Mapping[str, Any], path: str) -> dict[str, Any]:
     fields = {name: value for name, value in settings.items() if name not in ("strip", "hosts")}
     return {**fields, "strip_path": path != "/" and path.rstrip("/") in settings["strip"]}
 
 
-def _port(service: Options, ports: Iterable[int]) -> int | None:
+def _choose_port(service: Options, ports: Iterable[int]) -> int | None:
     """As in Traefik, the lowest port of the container where no label names one."""
     given = service.get("loadbalancer.server.port", "")
     return int(given) if is_count(given) else min(ports, default=None)
 
 
-def _balancing(given: Options) -> dict[str, Any]:
+def _translate_balancing(given: Options) -> dict[str, Any]:
     scheme = given.get("loadbalancer.server.scheme", "http").lower()
     sticky = any(name.startswith("loadbalancer.sticky") and value.lower() != "false" for name, value in given.items())
     return {"scheme": scheme if scheme in ("https", "h2c") else "http", "sticky": sticky}

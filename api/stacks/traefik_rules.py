@@ -23,8 +23,8 @@ _EVERYTHING: Match = (None, "", False)
 
 def read_rule(rule: str) -> list[tuple[str, str, bool]]:
     """The domains and paths of the requests for which `rule` holds. Raises NotCarried."""
-    tokens = list(_tokens(rule))
-    matches = _either(tokens)
+    tokens = list(_tokenise(rule))
+    matches = _parse_either(tokens)
     if tokens or not matches:
         raise NotCarried(f"expected a rule such as Host(`shop.example.com`), got {rule!r}")
     found = []
@@ -38,13 +38,13 @@ def read_rule(rule: str) -> list[tuple[str, str, bool]]:
 def estimate_rule(rule: str) -> list[Match]:
     """The requests for which `rule` holds, and more than these if it is not understood."""
     try:
-        matches = _either(list(_tokens(rule, is_strict=False)))
+        matches = _parse_either(list(_tokenise(rule, is_strict=False)))
     except NotCarried:
         return [_EVERYTHING]
     return matches or [_EVERYTHING]
 
 
-def _tokens(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match]]:
+def _tokenise(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match]]:
     """Operators and brackets, and the matches of functions. Unless `is_strict`, unknown functions match everything."""
     position = 0
     while position < len(rule):
@@ -73,37 +73,37 @@ def _tokens(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match]]
                 raise NotCarried(f"{function}(…) in a rule is not supported")
 
 
-def _either(tokens: list[str | list[Match]]) -> list[Match]:
-    matches = _both(tokens)
+def _parse_either(tokens: list[str | list[Match]]) -> list[Match]:
+    matches = _parse_both(tokens)
     while tokens and tokens[0] == "||":
         tokens.pop(0)
-        matches = matches + _both(tokens)
+        matches = matches + _parse_both(tokens)
     return matches
 
 
-def _both(tokens: list[str | list[Match]]) -> list[Match]:
-    matches = _one(tokens)
+def _parse_both(tokens: list[str | list[Match]]) -> list[Match]:
+    matches = _parse_one(tokens)
     while tokens and tokens[0] == "&&":
         tokens.pop(0)
-        others = _one(tokens)
-        matches = [both for one in matches for other in others if (both := _joined(one, other)) is not None]
+        others = _parse_one(tokens)
+        matches = [both for one in matches for other in others if (both := _join_matches(one, other)) is not None]
     return matches
 
 
-def _one(tokens: list[str | list[Match]]) -> list[Match]:
+def _parse_one(tokens: list[str | list[Match]]) -> list[Match]:
     token = tokens.pop(0) if tokens else ""
     if isinstance(token, list):
         return token
     if token == "!":
-        _one(tokens)
+        _parse_one(tokens)
         return [_EVERYTHING]
-    matches = _either(tokens) if token == "(" else []
+    matches = _parse_either(tokens) if token == "(" else []
     if token != "(" or not tokens or tokens.pop(0) != ")":
         raise NotCarried("the rule is not complete")
     return matches
 
 
-def _joined(one: Match, other: Match) -> Match | None:
+def _join_matches(one: Match, other: Match) -> Match | None:
     """The match of what both match; None if that is nothing."""
     domain = one[0] or other[0]
     outer, inner = sorted((one[1:], other[1:]))

@@ -75,11 +75,11 @@ class Wanted(Struct, frozen=True, kw_only=True):
     spared: frozenset[tuple[str, str]] = frozenset()
     notes: tuple[Note, ...]
 
-    def owned(self, owner: Owner) -> Wanted:
+    def set_owner(self, owner: Owner) -> Wanted:
         """With the label of `owner` on all apps, jobs and network policies."""
-        return self.labelled({owner.label: owner.name})
+        return self.add_labels({owner.label: owner.name})
 
-    def labelled(self, labels: Mapping[str, str]) -> Wanted:
+    def add_labels(self, labels: Mapping[str, str]) -> Wanted:
         """With `labels` on all apps, jobs and network policies."""
 
         def changed(rows: Mapping[str, W]) -> dict[str, W]:
@@ -92,7 +92,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         return [note for note in self.notes if note.refused]
 
 
-def converted(value: Any, kind: type[T], place: str, notes: list[Note]) -> T | None:
+def convert_or_note(value: Any, kind: type[T], place: str, notes: list[Note]) -> T | None:
     """`value` as `kind`. If that fails, the reason is added to `notes`."""
     try:
         return msgspec.convert(value, kind, strict=False)

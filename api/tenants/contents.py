@@ -9,7 +9,7 @@ from consensus.model.namespace import short
 from consensus.model.tenant import Tenant
 from consensus.namespaces import NAMED_TABLES
 from consensus.state import State
-from consensus.tables import namespace_of
+from consensus.tables import find_namespace
 
 _PATHS = {"secrets": "security/secrets", "config_files": "config-files", "pipelines": "cicd/pipelines"}
 _TABLES = ("pipelines", "apps", "jobs", "services", "secrets", "config_files", "certificates")
@@ -22,7 +22,7 @@ def deletions(state: State, tenant: Tenant, *, volumes: bool) -> Iterator[Operat
     tables = _TABLES + _DATA if volumes else _TABLES
     for table in tables:
         for key in sorted(getattr(state, table)):
-            namespace = namespace_of(state, table, key)
+            namespace = find_namespace(state, table, key)
             if namespace not in tenant.namespaces or (table == "services" and state.apps_by_service.get(key)):
                 continue
             force = "&force=true" if table == "volumes" else ""

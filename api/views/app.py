@@ -25,7 +25,7 @@ from api.views.container import (
 from api.views.deployment import deployment_message
 from api.views.fields import same_fields
 from api.views.image_scan import ImageScanView, scans_of_app
-from consensus.anonymous_volumes import loss_warning
+from consensus.anonymous_volumes import describe_loss
 from consensus.apply.naming import as_written
 from consensus.followed_apps import awaits_restart
 from consensus.model.app import App
@@ -42,7 +42,7 @@ from consensus.model.strategy import Amount, Strategy
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import Toleration
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 V = TypeVar("V", bound=Struct)
 
@@ -105,7 +105,9 @@ def _autoscale_view(app: App) -> AutoscaleView | None:
     if rule is None:
         return None
     last = (
-        None if done is None else AutoscaledView(iso_utc(done.at_s), done.previous_replicas, done.replicas, done.reason)
+        None
+        if done is None
+        else AutoscaledView(format_utc(done.at_s), done.previous_replicas, done.replicas, done.reason)
     )
     return AutoscaleView(**same_fields(type(rule), rule), last=last)
 
@@ -145,7 +147,7 @@ def _container(state: State, task: Task) -> AppContainer:
         restart_count=task.status.restart_count,
         started_at=time_or_none(task.status.started_at_s),
         revision=revision_number(state, task),
-        standby=state.on_standby(task),
+        standby=state.is_on_standby(task),
     )
 
 
@@ -291,7 +293,7 @@ def _status(state: State, app: App, tasks: Sequence[Task], running: int) -> str:
 
 def app_item(state: State, app: App) -> AppItem:
     tasks = [state.tasks[task_id] for task_id in state.task_ids_by_app.get(app.name, ())]
-    tasks = [task for task in tasks if not state.on_standby(task)]
+    tasks = [task for task in tasks if not state.is_on_standby(task)]
     running = sum(_running(state, task) for task in tasks)
     wanted = app.spec.replicas
     return AppItem(
@@ -303,8 +305,8 @@ def app_item(state: State, app: App) -> AppItem:
         running_replicas=running,
         status=_status(state, app, tasks, running),
         service=short(app.service_name),
-        created_at=iso_utc(app.created_at_s),
-        updated_at=iso_utc(app.updated_at_s),
+        created_at=format_utc(app.created_at_s),
+        updated_at=format_utc(app.updated_at_s),
         ports=port_views(app.spec.ports),
         domains=list(dict.fromkeys(route.domain for route in app.spec.routes)),
         labels=dict(app.spec.labels),
@@ -312,9 +314,9 @@ def app_item(state: State, app: App) -> AppItem:
 
 
 def app_detail(state: State, app: App, now_s: float) -> AppDetail:
-    tasks = state.tasks_of_app(app.name)
-    wanted = [task for task in tasks if task.wanted and not state.on_standby(task)]
-    item, spec, deployment = app_item(state, app), as_written(state, app.spec), state.deployment_of(app)
+    tasks = state.list_app_tasks(app.name)
+    wanted = [task for task in tasks if task.wanted and not state.is_on_standby(task)]
+    item, spec, deployment = app_item(state, app), as_written(state, app.spec), state.find_deployment(app)
     check = spec.health_check
     settings = {name: getattr(spec, name) for name in AppDetail.__struct_fields__ if name in AppSpec.__struct_fields__}
     views = {
@@ -325,11 +327,11 @@ def app_detail(state: State, app: App, now_s: float) -> AppDetail:
         "depends_on": [_same(DependencyView, dependency) for dependency in spec.depends_on],
         "autoscale": _autoscale_view(app),
     }
-    loss = loss_warning(state, app.name, spec) if app.name in state.app_volumes else None
+    loss = describe_loss(state, app.name, spec) if app.name in state.app_volumes else None
     return AppDetail(
         **{**settings, **same_fields(AppItem, item), **views},
         containers=[_container(state, task) for task in tasks],
-        outdated_replicas=len(wanted) if awaits_restart(state, app) else sum(map(state.outdated, wanted)),
+        outdated_replicas=len(wanted) if awaits_restart(state, app) else sum(map(state.is_outdated, wanted)),
         deployment_id=app.rollout or None,
         deployment_message=None if deployment is None else deployment_message(state, app, deployment, now_s),
         revision=app.revision,

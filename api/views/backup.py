@@ -18,7 +18,7 @@ from consensus.model.backup import (
 from consensus.model.namespace import short
 from consensus.model.schedule import next_due_s
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class S3Body(S3Place, frozen=True, kw_only=True, omit_defaults=True, tag_field="type", tag="s3"):
@@ -134,15 +134,15 @@ def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupSchedu
         encrypted=spec.passphrase_sealed is not None,
         suspended=spec.suspended,
         status=_status(schedule),
-        running_since=None if schedule.running is None else iso_utc(schedule.running.started_at_s),
-        last_success_at=None if good is None else iso_utc(good.started_at_s),
+        running_since=None if schedule.running is None else format_utc(schedule.running.started_at_s),
+        last_success_at=None if good is None else format_utc(good.started_at_s),
         last_stored=None if good is None else good.stored,
         last_error=None if last is None else last.error or last.warning or None,
         failures=schedule.failures,
         skipped=schedule.skipped,
         next_backup_at=time_or_none(_next_s(schedule)),
-        created_at=iso_utc(schedule.created_at_s),
-        updated_at=iso_utc(schedule.updated_at_s),
+        created_at=format_utc(schedule.created_at_s),
+        updated_at=format_utc(schedule.updated_at_s),
     )
 
 
@@ -166,8 +166,8 @@ def _result_item(result: BackupResult) -> BackupResultItem:
     return BackupResultItem(
         number=result.number,
         node_id=result.node_id,
-        started_at=iso_utc(result.started_at_s),
-        finished_at=iso_utc(result.ended_at_s),
+        started_at=format_utc(result.started_at_s),
+        finished_at=format_utc(result.ended_at_s),
         status="failed" if result.error else "succeeded",
         stored=result.stored,
         bytes=result.size_bytes,

@@ -9,7 +9,7 @@ from msgspec import Struct
 from api.views.container import time_or_none
 from consensus.model.certificate import Certificate, Source
 from consensus.model.namespace import short
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 Status = Literal["valid", "expired", "pending"]
 
@@ -61,8 +61,8 @@ def _fields(row: Certificate, now_s: float) -> dict[str, object]:
         "issuer": None if issued is None else issued.issuer,
         "expires_at": time_or_none(None if issued is None else issued.not_after_s),
         "renews_at": time_or_none(None if row.source == "uploaded" else _renewal_s(row)),
-        "created_at": iso_utc(row.created_at_s),
-        "updated_at": iso_utc(row.updated_at_s),
+        "created_at": format_utc(row.created_at_s),
+        "updated_at": format_utc(row.updated_at_s),
     }
 
 
@@ -71,7 +71,7 @@ def _state(row: Certificate, now_s: float) -> tuple[Status, str]:
     if issued is None:
         return "pending", reason or "it is being obtained"
     if issued.not_after_s <= now_s:
-        return "expired", reason or f"it expired on {iso_utc(issued.not_after_s)[:10]}"
+        return "expired", reason or f"it expired on {format_utc(issued.not_after_s)[:10]}"
     return "valid", reason or issued.remark
 
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 from consensus.model.cloud_instance import FoundInstances, Instance
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class CloudInstanceItem(Struct, frozen=True, kw_only=True):
@@ -68,7 +68,7 @@ def own_item(state: State, machine: CloudMachine, troubles: Mapping[str, str] = 
         zone=machine.zone or machine.spec.zone,
         instance_type=machine.spec.instance_type,
         state="pending" if machine.phase is MachinePhase.PENDING else "unknown",
-        created_at=iso_utc(machine.created_at_s),
+        created_at=format_utc(machine.created_at_s),
         tags=machine.spec.tags,
     )
     return instance_item(state, machine.spec.provider, machine, instance, troubles.get(machine.spec.provider, ""))

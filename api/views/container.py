@@ -15,7 +15,7 @@ from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class PortView(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -180,7 +180,7 @@ def mount_views(spec: AppSpec) -> list[MountView]:
 
 
 def time_or_none(time_s: float | None) -> str | None:
-    return None if time_s is None else iso_utc(time_s)
+    return None if time_s is None else format_utc(time_s)
 
 
 def revision_number(state: State, task: Task) -> int | None:
@@ -190,7 +190,7 @@ def revision_number(state: State, task: Task) -> int | None:
 
 
 def container_item(state: State, task: Task) -> ContainerItem:
-    spec, status = state.spec_of(task), task.status
+    spec, status = state.resolve_spec(task), task.status
     return ContainerItem(
         id=task.id,
         name=task.name,
@@ -199,12 +199,12 @@ def container_item(state: State, task: Task) -> ContainerItem:
         image=spec.image,
         image_digest=known_digest(spec.image, spec.image_digest),
         revision=revision_number(state, task),
-        standby=state.on_standby(task),
+        standby=state.is_on_standby(task),
         status=status_word(state, task),
         message=why(state, task),
         node_id=task.node_id,
         engine_id=status.engine_id,
-        created_at=iso_utc(task.created_at_s),
+        created_at=format_utc(task.created_at_s),
         started_at=time_or_none(status.started_at_s),
         finished_at=time_or_none(status.finished_at_s),
         ip_address=status.ip_address,
@@ -217,7 +217,7 @@ def container_item(state: State, task: Task) -> ContainerItem:
 
 
 def container_detail(state: State, task: Task, *, last_check_s: float | None) -> ContainerDetail:
-    spec, item = state.spec_of(task), container_item(state, task)
+    spec, item = state.resolve_spec(task), container_item(state, task)
     same = {name: getattr(item, name) for name in ContainerItem.__struct_fields__ if name != "health"}
     return ContainerDetail(
         **same,
@@ -232,7 +232,7 @@ def container_detail(state: State, task: Task, *, last_check_s: float | None) ->
 
 def _replica_containers(state: State, task: Task) -> list[ReplicaContainer]:
     """The containers of a replica, in the order of their start."""
-    spec = state.spec_of(task)
+    spec = state.resolve_spec(task)
 
     def part(one: SideContainer | AppSpec, role: str, status: TaskStatus) -> ReplicaContainer:
         return ReplicaContainer(

@@ -14,9 +14,9 @@ from consensus.model.deployment import Deployment, DeploymentStatus, HookRun, st
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
-from consensus.progress import Progress, complaint, hindrance, progress
+from consensus.progress import Progress, describe_failures, describe_hindrance, measure_progress
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class DeploymentItem(Struct, frozen=True, kw_only=True):
@@ -132,7 +132,7 @@ def deployment_item(state: State, deployment: Deployment, now_s: float) -> Deplo
         strategy=_strategy(deployment)["type"],
         status=deployment.status.value,
         message=_message(state, deployment, now_s),
-        created_at=iso_utc(deployment.created_at_s),
+        created_at=format_utc(deployment.created_at_s),
         started_at=time_or_none(deployment.started_at_s),
         completed_at=time_or_none(deployment.completed_at_s),
     )
@@ -152,9 +152,9 @@ def _hook_item(state: State, hook: HookRun) -> HookItem:
         run_id=hook.run_id,
         status="forgotten" if run is None else run.status.value,
         message="" if run is None else run.message,
-        started_at=None if run is None else iso_utc(run.created_at_s),
+        started_at=None if run is None else format_utc(run.created_at_s),
         finished_at=None if run is None else time_or_none(run.finished_at_s),
-        containers=[] if run is None else [task.id for task in state.tasks_of_run(run)],
+        containers=[] if run is None else [task.id for task in state.list_run_tasks(run)],
     )
 
 
@@ -172,7 +172,7 @@ def deployment_detail(state: State, deployment: Deployment, now_s: float) -> Dep
         labels=(change.spec.labels if change.spec is not None else change.labels) or {},
         status=deployment.status.value,
         message=_message(state, deployment, now_s),
-        created_at=iso_utc(deployment.created_at_s),
+        created_at=format_utc(deployment.created_at_s),
         started_at=time_or_none(deployment.started_at_s),
         completed_at=time_or_none(deployment.completed_at_s),
         hooks=[_hook_item(state, hook) for hook in deployment.hook_runs],
@@ -218,7 +218,7 @@ def deployment_progress(state: State, deployment: Deployment, now_s: float) -> D
 def _current_replicas(state: State, deployment: Deployment) -> int:
     back = deployment.status in (DeploymentStatus.ROLLING_BACK, DeploymentStatus.ROLLED_BACK)
     revisions = (deployment.old_revision,) if back else deployment.new_revisions
-    return sum(state.serves(task) and task.revision in revisions for task in state.tasks_of_app(deployment.app))
+    return sum(state.serves(task) and task.revision in revisions for task in state.list_app_tasks(deployment.app))
 
 
 def deployment_message(state: State, app: App | None, deployment: Deployment, now_s: float) -> str:
@@ -229,7 +229,7 @@ def deployment_message(state: State, app: App | None, deployment: Deployment, no
         return "Deployment completed"
     if app is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return deployment.message
-    return _in_progress(state, app, deployment, progress(state, app, deployment, now_s))
+    return _in_progress(state, app, deployment, measure_progress(state, app, deployment, now_s))
 
 
 def _in_progress(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
@@ -240,7 +240,7 @@ def _in_progress(state: State, app: App, deployment: Deployment, seen: Progress)
     if isinstance(strategy, Simple) and deployment.step == 1 and not deployment.promoted:
         return "Stopping the old replicas"
     if seen.counted < seen.wanted:
-        hindered = hindrance(app, deployment, seen) or complaint(state, app, deployment)
+        hindered = describe_hindrance(app, deployment, seen) or describe_failures(state, app, deployment)
         return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else "")
     if deployment.promoted:
         return f"Watching all replicas: {counts}"
@@ -262,7 +262,7 @@ def revision_item(state: State, app: App, entry: Revision) -> RevisionItem:
         number=entry.number,
         image=spec.image,
         image_digest=known_digest(spec.image, spec.image_digest),
-        created_at=iso_utc(entry.created_at_s),
+        created_at=format_utc(entry.created_at_s),
         reason=entry.reason,
         current=entry == app.history[-1],
         spec=body,

@@ -10,7 +10,7 @@ from msgspec import Struct
 from api.auth.reach import Reach
 from api.views.certificate import certificate_item
 from consensus.certificates import CertificateChoice
-from consensus.domains import api_domain, problem_on
+from consensus.domains import find_domain_problem, get_api_domain
 from consensus.model.app import App
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.http_route import OFF, HttpRoute
@@ -98,7 +98,7 @@ def routes_by_domain(state: State, reach: Reach) -> Mapping[str, Routed]:
     Clients that read all namespaces also get the API's domain.
     """
     found: dict[str, list[tuple[App, HttpRoute]]] = {}
-    if reach.everywhere and (own := api_domain(state)) is not None:
+    if reach.everywhere and (own := get_api_domain(state)) is not None:
         found[own] = []
     for name in sorted({name for apps in state.apps_by_domain.values() for name in apps}):
         app = state.apps[name]
@@ -148,12 +148,12 @@ def _url(state: State, route: HttpRoute) -> str:
 
 
 def _serving(state: State, app: App) -> int:
-    return sum(map(state.takes_traffic, state.tasks_of_app(app.name)))
+    return sum(map(state.takes_traffic, state.list_app_tasks(app.name)))
 
 
 def _nodes(state: State, domain: str) -> Iterator[DomainNode]:
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
-        reason = problem_on(state, node, domain)
+        reason = find_domain_problem(state, node, domain)
         yield DomainNode(node_id=node.id, address=node.facts.address, answers=not reason, reason=reason)
 
 
@@ -165,9 +165,9 @@ def _certificate(
         app, route = next(((app, route) for app, route in routed if route.tls != OFF), (None, None))
         if app is None or route is None:
             return None
-        key = choice.key(app.spec.namespace, domain, route.tls)
+        key = choice.find_key(app.spec.namespace, domain, route.tls)
     else:
-        key = choice.key_for_api(domain)
+        key = choice.find_api_key(domain)
     if key is not None:
         item = certificate_item(state.certificates[key], now_s)
         return DomainCertificate(name=item.name, status=item.status, reason=item.reason, expires_at=item.expires_at)

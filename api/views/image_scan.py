@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.image_policy import images_of, judged, worded
+from consensus.image_policy import describe_objection, judge_images, list_images
 from consensus.model.app import App
 from consensus.model.image_scan import ImageScan, Severity, Vulnerability, scan_key, severity_counts
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class SeveritiesView(Struct, frozen=True, kw_only=True):
@@ -70,7 +70,10 @@ def vulnerability_item(one: Vulnerability) -> VulnerabilityItem:
 def objections(state: State, image: str, scan: ImageScan, namespace: str, now_s: float) -> list[str]:
     """What the policies of `namespace` object to in `image`, by its latest scan."""
     known = {scan_key(image): scan}
-    return [worded(image, objection) for image, objection in judged(state, [image], namespace, now_s, scans=known)]
+    return [
+        describe_objection(image, objection)
+        for image, objection in judge_images(state, [image], namespace, now_s, scans=known)
+    ]
 
 
 def scans_of_app(state: State, app: App, now_s: float) -> list[ImageScanView]:
@@ -78,15 +81,15 @@ def scans_of_app(state: State, app: App, now_s: float) -> list[ImageScanView]:
     if not state.image_scans:
         return []
     found = []
-    for image in images_of(app.spec):
+    for image in list_images(app.spec):
         scan = state.image_scans.get(scan_key(image))
         if scan is not None:
             against = objections(state, image, scan, app.spec.namespace, now_s)
             found.append(
                 ImageScanView(
                     image=image.partition("@")[0],
-                    scan_time=iso_utc(scan.scanned_at_s),
-                    database_updated_at=iso_utc(scan.data_updated_at_s),
+                    scan_time=format_utc(scan.scanned_at_s),
+                    database_updated_at=format_utc(scan.data_updated_at_s),
                     severities=severities(scan),
                     compliant=not against,
                     objections=against,

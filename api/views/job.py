@@ -14,7 +14,7 @@ from consensus.model.run import Run
 from consensus.model.schedule import next_due_s
 from consensus.model.task import Task
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class JobItem(Struct, frozen=True, kw_only=True):
@@ -110,7 +110,7 @@ def _next_run_s(job: Job) -> float | None:
 
 
 def job_item(state: State, job: Job) -> JobItem:
-    spec, runs = job.spec, state.runs_of(job.name)
+    spec, runs = job.spec, state.list_runs(job.name)
     last = runs[-1] if runs else None
     return JobItem(
         name=short(job.name),
@@ -124,11 +124,11 @@ def job_item(state: State, job: Job) -> JobItem:
         active_runs=sum(not run.status.finished for run in runs),
         last_run_id=None if last is None else last.id,
         last_run_status=None if last is None else last.status.value,
-        last_run_at=None if last is None else iso_utc(last.created_at_s),
+        last_run_at=None if last is None else format_utc(last.created_at_s),
         next_run_at=time_or_none(_next_run_s(job)),
         skipped=job.skipped,
-        created_at=iso_utc(job.created_at_s),
-        updated_at=iso_utc(job.updated_at_s),
+        created_at=format_utc(job.created_at_s),
+        updated_at=format_utc(job.updated_at_s),
     )
 
 
@@ -139,7 +139,7 @@ def job_detail(state: State, job: Job) -> JobDetail:
 
 def run_item(state: State, run: Run) -> RunItem:
     waits = not run.status.finished and run.retry_at_s > 0
-    active = sum(not task.ended for task in state.tasks_of_run(run))
+    active = sum(not task.ended for task in state.list_run_tasks(run))
     return RunItem(
         id=run.id,
         job=short(run.owner),
@@ -148,7 +148,7 @@ def run_item(state: State, run: Run) -> RunItem:
         status=run.status.value,
         message=run.message,
         scheduled_at=time_or_none(run.scheduled_at_s),
-        started_at=iso_utc(run.created_at_s),
+        started_at=format_utc(run.created_at_s),
         finished_at=time_or_none(run.finished_at_s),
         retry_at=time_or_none(run.retry_at_s) if waits and not active else None,
         completions=run.policy.completions,
@@ -162,7 +162,7 @@ def run_detail(state: State, run: Run) -> RunDetail:
     item = run_item(state, run)
     return RunDetail(
         **same_fields(RunItem, item),
-        containers=[_container(state, task) for task in state.tasks_of_run(run)],
+        containers=[_container(state, task) for task in state.list_run_tasks(run)],
     )
 
 

@@ -11,7 +11,7 @@ from api.auth.reach import Reach
 from consensus.model.namespace import DEFAULT
 from consensus.namespaces import NAMED_TABLES
 from consensus.state import State
-from consensus.tables import namespace_of
+from consensus.tables import find_namespace
 
 
 class NamespaceItem(Struct, frozen=True):
@@ -34,7 +34,7 @@ def rows_by_namespace(state: State) -> Mapping[str, Counter[str]]:
     counts: dict[str, Counter[str]] = {DEFAULT: Counter()}
     for table in NAMED_TABLES:
         for key in getattr(state, table):
-            namespace = namespace_of(state, table, key)
+            namespace = find_namespace(state, table, key)
             if namespace is not None:
                 counts.setdefault(namespace, Counter())[table] += 1
     return counts

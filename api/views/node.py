@@ -11,12 +11,12 @@ from api.auth.reach import Reach
 from api.deps import ClusterView, MemberView
 from api.views.container import status_word
 from api.views.fields import same_fields
-from consensus.drain import drain_progress
+from consensus.drain import measure_drain_progress
 from consensus.model.network import OverlayMode, OverlayStatus
 from consensus.model.node import Node, NodeStatus
 from consensus.state import State
-from consensus.tables import namespace_of
-from consensus.timestamp import iso_utc
+from consensus.tables import find_namespace
+from consensus.timestamp import format_utc
 
 
 class NodeResources(Struct, frozen=True, kw_only=True):
@@ -172,13 +172,13 @@ class DrainView(Struct, frozen=True):
 
 
 def drain_view(state: State, node: Node, reach: Reach) -> DrainView | None:
-    progress = drain_progress(state, node)
+    progress = measure_drain_progress(state, node)
     if progress is None:
         return None
     remaining = [
         DrainRemaining(one.task_id, one.app, one.message, one.blocked)
         for one in progress.remaining
-        if reach.holds(namespace_of(state, "tasks", one.task_id))
+        if reach.holds(find_namespace(state, "tasks", one.task_id))
     ]
     return DrainView(progress.total, progress.total - len(progress.remaining), remaining)
 
@@ -236,7 +236,7 @@ def node_item(state: State, cluster: ClusterView, members: Members, node: Node) 
         architecture=facts.architecture,
         maintenance=node.maintenance,
         draining=node.draining,
-        joined_at=iso_utc(node.joined_at_s),
+        joined_at=format_utc(node.joined_at_s),
         labels=node.all_labels,
         cloud_instance=_cloud_instance(state, node),
         resources=_resources(node, members.get(node.id)),
@@ -253,19 +253,19 @@ def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: Reach)
     """The details of a node. `containers` has only those within `reach`; a node runs containers of all namespaces."""
     members = cluster.members()
     item, member = node_item(state, cluster, members, node), members.get(node.id)
-    tasks = sorted(state.tasks_on_node(node.id), key=lambda task: (task.app, task.slot, task.id))
+    tasks = sorted(state.list_node_tasks(node.id), key=lambda task: (task.app, task.slot, task.id))
     return NodeDetail(
         **same_fields(_Node, item),
         containers=[
             NodeContainer(task.id, task.name, status_word(state, task))
             for task in tasks
-            if reach.holds(state.spec_of(task).namespace)
+            if reach.holds(state.resolve_spec(task).namespace)
         ],
         taints=[TaintView(taint.key, taint.value, taint.effect) for taint in node.taints],
         network=node_network(node, member),
         taken_ports=[HostPortView(port.port, port.protocol) for port in node.taken_ports],
         missing_paths=_missing_paths(state, node, reach),
-        conditions=[ConditionView(each.kind.value, each.message, iso_utc(each.since_s)) for each in node.conditions],
+        conditions=[ConditionView(each.kind.value, each.message, format_utc(each.since_s)) for each in node.conditions],
         drain=drain_view(state, node, reach),
         rtt_ms=None if member is None or member.rtt_s is None else round(member.rtt_s * 1000, 3),
     )
@@ -276,7 +276,7 @@ def _missing_paths(state: State, node: Node, reach: Reach) -> list[str]:
     if not missing:
         return []
     specs = [spec for spec in state.specs.values() if reach.holds(spec.namespace)]
-    mounted = frozenset().union(*(spec.host_paths | state.volume_paths(spec) for spec in specs))
+    mounted = frozenset().union(*(spec.host_paths | state.list_volume_paths(spec) for spec in specs))
     return [path for path in missing if path in mounted]
 
 

@@ -14,7 +14,7 @@ from consensus.model.pipeline_step import PipelineStep
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.quantity import Duration
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class PipelineItem(Struct, frozen=True, kw_only=True):
@@ -83,11 +83,11 @@ def pipeline_item(row: Pipeline, last: PipelineRun | None) -> PipelineItem:
         namespace=row.namespace,
         repository_url=row.spec.repository_url,
         branch=row.spec.branch,
-        created_at=iso_utc(row.created_at_s),
-        updated_at=iso_utc(row.updated_at_s),
+        created_at=format_utc(row.created_at_s),
+        updated_at=format_utc(row.updated_at_s),
         last_run_status=None if last is None else last.status.value,
         last_run_message=None if last is None else last.message,
-        last_run_at=None if last is None else iso_utc(last.created_at_s),
+        last_run_at=None if last is None else format_utc(last.created_at_s),
     )
 
 

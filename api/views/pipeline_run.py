@@ -10,7 +10,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.pipeline_run import DEPLOY, CaseCounts, Commit, Deployed, PipelineRun, RunState
 from consensus.pipeline_turns import Turns
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class RunStepItem(Struct, frozen=True):
@@ -79,7 +79,9 @@ def message_of(state: State, run: PipelineRun) -> str:
 def _steps(run: PipelineRun) -> list[RunStepItem]:
     ends = [*(step.begun_at_s for step in run.steps[1:]), run.ended_at_s]
     return [
-        RunStepItem(step.name, iso_utc(step.begun_at_s), None if end_s is None else round(end_s - step.begun_at_s, 1))
+        RunStepItem(
+            step.name, format_utc(step.begun_at_s), None if end_s is None else round(end_s - step.begun_at_s, 1)
+        )
         for step, end_s in zip(run.steps, ends, strict=False)
     ]
 
@@ -101,8 +103,8 @@ def pipeline_run_item(state: State, run: PipelineRun) -> PipelineRunItem:
         step=run.step,
         message=message_of(state, run),
         steps=_steps(run),
-        start_time=iso_utc(run.created_at_s),
-        end_time=None if run.ended_at_s is None else iso_utc(run.ended_at_s),
+        start_time=format_utc(run.created_at_s),
+        end_time=None if run.ended_at_s is None else format_utc(run.ended_at_s),
         duration_seconds=None if run.ended_at_s is None else round(run.ended_at_s - run.created_at_s),
         tests=run.tests,
         image=deployed.image,

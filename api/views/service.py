@@ -12,7 +12,7 @@ from consensus.model.quantity import Duration
 from consensus.model.service import Protocol, Service, ServiceCheck, ServicePort
 from consensus.model.task import Health, Task, TaskState
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class Endpoint(Struct, frozen=True):
@@ -91,7 +91,7 @@ class ServiceDetail(_Service, frozen=True, kw_only=True):
 
 
 def _places(state: State, service: Service, task: Task) -> Iterator[tuple[str | None, int | None]]:
-    ports = state.apps[task.app].ports_in(service.name, state.spec_of(task))
+    ports = state.apps[task.app].ports_in(service.name, state.resolve_spec(task))
     for number in dict.fromkeys(port.container_port for port in ports):
         yield task.status.ip_address, task.status.port_map.get(number, number)
     if not ports:
@@ -133,13 +133,13 @@ def service_item(state: State, service: Service) -> ServiceItem:
         endpoints=[
             Endpoint(task.id, address, port)
             for app in apps
-            for task in state.tasks_of_app(app)
+            for task in state.list_app_tasks(app)
             if state.takes_traffic(task, service.name)
             for address, port in _places(state, service, task)
         ]
         + [Endpoint(None, address, port) for address, port in _given(service)],
         load_balancing_strategy=service.load_balancing_strategy,
-        created_at=iso_utc(service.created_at_s),
+        created_at=format_utc(service.created_at_s),
     )
 
 
@@ -155,9 +155,11 @@ def service_detail(state: State, service: Service) -> ServiceDetail:
         ports=_ports(state, service, apps),
         apps=[short(app) for app in apps],
         endpoints=[
-            EndpointDetail(task.id, address, port, task.node_id, state.as_endpoint(task, service.name).health.value)
+            EndpointDetail(
+                task.id, address, port, task.node_id, state.view_as_endpoint(task, service.name).health.value
+            )
             for app in apps
-            for task in state.tasks_of_app(app)
+            for task in state.list_app_tasks(app)
             if task.wanted and task.status.state is TaskState.RUNNING
             for address, port in _places(state, service, task)
         ]
@@ -168,7 +170,7 @@ def service_detail(state: State, service: Service) -> ServiceDetail:
         prefer=service.prefer,
         proxy_protocol=service.proxy_protocol,
         weights={short(app): weight for app, weight in service.weights.items()},
-        created_at=iso_utc(service.created_at_s),
+        created_at=format_utc(service.created_at_s),
         health_check=_own_check(service.health_check)
         if service.health_check is not None
         else (_health_check(checks[0]) if checks else None),

@@ -9,7 +9,7 @@ from msgspec import Struct
 from api.views.app import AppItem, app_item
 from consensus.model.app import App
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 LABEL = "hivemind.stack"
 """Label of the apps of a stack; its value is the stack's name."""
@@ -57,7 +57,7 @@ def stack_detail(state: State, name: str, apps: Sequence[App]) -> StackDetail:
         apps=len(services),
         running_apps=len(well),
         status=next((service.status for service in services if service.status not in _WELL), "running"),
-        updated_at=iso_utc(max(app.updated_at_s for app in apps)),
+        updated_at=format_utc(max(app.updated_at_s for app in apps)),
         services=services,
     )
 

@@ -7,7 +7,7 @@ from msgspec import Struct, structs
 from consensus.model.tenant import Defaults, Quotas, Tenant
 from consensus.state import State
 from consensus.tenancy import use_of_tenant
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class TenantItem(Struct, frozen=True, kw_only=True):
@@ -67,7 +67,7 @@ def tenant_item(tenant: Tenant) -> TenantItem:
         name=tenant.name,
         isolation_level=tenant.isolation_level,
         namespaces=tenant.namespaces,
-        created_at=iso_utc(tenant.created_at_s),
+        created_at=format_utc(tenant.created_at_s),
         owner_id=tenant.owner_id,
         status=tenant_status(tenant),
     )
@@ -82,7 +82,7 @@ def tenant_usage(state: State, tenant: Tenant, now_s: float) -> TenantUsage:
         storage_usage=use.storage_bytes,
         container_count=use.containers,
         service_count=use.services,
-        timestamp=iso_utc(now_s),
+        timestamp=format_utc(now_s),
     )
 
 
@@ -93,7 +93,7 @@ def tenant_detail(state: State, tenant: Tenant, now_s: float) -> TenantDetail:
         defaults=tenant.defaults,
         usage=tenant_usage(state, tenant, now_s),
         members={**tenant.members},
-        updated_at=iso_utc(tenant.updated_at_s),
+        updated_at=format_utc(tenant.updated_at_s),
         description=tenant.description,
         labels=tenant.labels,
     )

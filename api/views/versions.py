@@ -13,7 +13,7 @@ from consensus.model.secret import Secret, SecretVersion
 from consensus.model.urls import without_login
 from consensus.model.versions import Versioned, version_id
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 class SecretItem(Struct, frozen=True, kw_only=True):
@@ -108,16 +108,16 @@ def _common(row: Versioned) -> dict[str, object]:
         # Earlier versions stored the URLs of charts with their logins.
         "labels": {k: without_login(v) for k, v in row.labels.items()} if KIND in row.labels else row.labels,
         "version": row.version,
-        "created_at": iso_utc(row.created_at_s),
+        "created_at": format_utc(row.created_at_s),
         "created_by": row.created_by,
-        "updated_at": iso_utc(row.updated_at_s),
+        "updated_at": format_utc(row.updated_at_s),
         "updated_by": row.updated_by,
     }
 
 
 def _uses(state: State, table: str, row: Versioned) -> dict[str, object]:
-    users = [short(name) for name in data_uses.users(state, table, row.name)]
-    further = data_uses.further_users(state, row.name) if table == "secrets" else []
+    users = [short(name) for name in data_uses.list_users(state, table, row.name)]
+    further = data_uses.list_further_users(state, row.name) if table == "secrets" else []
     return {"versions": row.versions, "used_by": [*users, *further]}
 
 
@@ -150,13 +150,13 @@ def config_file_detail(state: State, row: ConfigFile) -> ConfigFileDetail:
 
 def version_items(state: State, table: str, row: Versioned) -> list[VersionItem]:
     """The stored versions of `row`, newest first."""
-    used = data_uses.used_versions(state, table, row.name)
+    used = data_uses.list_used_versions(state, table, row.name)
     stored = state.secret_versions if table == "secrets" else state.config_versions
     versions: list[SecretVersion | ConfigVersion] = [stored[version_id(row.name, n)] for n in row.versions[::-1]]
     return [
         VersionItem(
             version=one.number,
-            created_at=iso_utc(one.created_at_s),
+            created_at=format_utc(one.created_at_s),
             created_by=one.created_by,
             in_use=one.number in used,
         )

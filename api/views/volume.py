@@ -11,8 +11,8 @@ from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import REASONS, KeptCopy
 from consensus.state import State
-from consensus.timestamp import iso_utc
-from consensus.volume_copies import absent_note, is_away, live_copy, missing_message
+from consensus.timestamp import format_utc
+from consensus.volume_copies import describe_absent, describe_missing, find_live_copy, is_away
 
 
 class VolumeItem(Struct, frozen=True, kw_only=True):
@@ -49,7 +49,7 @@ def users_by_volume(state: State) -> dict[str, list[str]]:
     """Volume → the ids of the tasks that mount it, for all volumes in one pass."""
     users: dict[str, list[str]] = {}
     for task in state.tasks.values():
-        for name in {mount.name for mount in state.spec_of(task).all_volumes}:
+        for name in {mount.name for mount in state.resolve_spec(task).all_volumes}:
             users.setdefault(name, []).append(task.id)
     return users
 
@@ -58,15 +58,15 @@ def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
     """The fields `status` and `message`."""
     if volume.type != "local":
         return None, ""
-    copy = live_copy(state, volume.name, volume.node_id)
+    copy = find_live_copy(state, volume.name, volume.node_id)
     if volume.node_id is None or (copy is not None and copy.status == "new"):
         return "empty", ""
     # The alert also covers the further nodes of a global app.
     alert = state.alerts.get(AlertKind.VOLUME_MISSING.id_of(volume.name))
     if copy is not None and copy.status == "missing":
-        return "missing", missing_message(state, volume, volume.node_id)
+        return "missing", describe_missing(state, volume, volume.node_id)
     if is_away(state, volume.node_id):
-        return "unreachable", absent_note(state, volume)
+        return "unreachable", describe_absent(state, volume)
     if alert is not None:
         return "missing", alert.message
     return "unknown" if copy is None else "present", ""
@@ -80,7 +80,7 @@ def volume_item(state: State, volume: Volume, used_by: list[str]) -> VolumeItem:
         size=volume.size,
         type=volume.type,
         labels=volume.labels,
-        created_at=iso_utc(volume.created_at_s),
+        created_at=format_utc(volume.created_at_s),
         used_by=sorted(used_by),
         node_id=volume.node_id,
         path=volume.path,
@@ -129,6 +129,6 @@ def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
         reason=REASONS[copy.reason],
         bytes=None if size is None else size.size_bytes,
         files=None if size is None else size.files,
-        changed_at=None if size is None else iso_utc(size.changed_at_s),
-        kept_at=iso_utc(copy.kept_at_s),
+        changed_at=None if size is None else format_utc(size.changed_at_s),
+        kept_at=format_utc(copy.kept_at_s),
     )

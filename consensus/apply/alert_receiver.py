@@ -14,7 +14,7 @@ from consensus.commands import (
 from consensus.draft import Draft
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence, sent_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, invalid, not_found
-from consensus.timestamp import end_of
+from consensus.timestamp import parse_deadline
 
 
 def create(draft: Draft, command: CreateAlertReceiver) -> AnyOutcome:
@@ -26,7 +26,7 @@ def update(draft: Draft, command: UpdateAlertReceiver) -> AnyOutcome:
 
 
 def _without_secret(draft: Draft, receiver: AlertReceiver) -> Refusal | None:
-    if not receiver.secret or data_uses.named(draft.state, receiver.secret) is not None:
+    if not receiver.secret or data_uses.resolve_secret(draft.state, receiver.secret) is not None:
         return None
     return invalid(f"{receiver.kind}.secret: there is no secret {receiver.secret!r}")
 
@@ -52,6 +52,6 @@ def record(draft: Draft, command: RecordSentAlerts) -> AnyOutcome:
 def create_silence(draft: Draft, command: CreateSilence) -> AnyOutcome:
     """Also forgets the silences that have ended."""
     for silence in sorted(draft.state.silences.values(), key=lambda silence: silence.name):
-        if end_of(silence.until) <= draft.time_s:
+        if parse_deadline(silence.until) <= draft.time_s:
             draft.delete(Silence, silence.name)
     return rows.create(draft, command)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from consensus.anonymous_volumes import is_left_behind, mounts_of, slot_volumes
+from consensus.anonymous_volumes import find_slot_volumes, is_left_behind, list_anonymous_mounts
 from consensus.apply.task import retire
 from consensus.apply.volume import bind_empty
 from consensus.apply.volume import create as create_volume
@@ -27,10 +27,10 @@ from consensus.model.anonymous_volume import (
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.names import new_key
-from consensus.namespaces import homes
+from consensus.names import make_key
+from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.volume_copies import live_copy
+from consensus.volume_copies import find_live_copy
 from consensus.writers import is_of_app
 
 _LONGEST_PREFIX = 44
@@ -43,9 +43,9 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
         return task
     if not task.wanted or task.app not in draft.state.apps:
         return conflict(f"container {task.id} is no longer wanted")
-    slot = slot_volumes(draft.state, task) or SlotVolumes(since_s=task.created_at_s)
+    slot = find_slot_volumes(draft.state, task) or SlotVolumes(since_s=task.created_at_s)
     # The task's own volumes come last: they stay its own, whatever has happened to the slot since.
-    known = {mount.place: mount for mount in (*slot.unused, *slot.used, *mounts_of(draft.state, task))}
+    known = {mount.place: mount for mount in (*slot.unused, *slot.used, *list_anonymous_mounts(draft.state, task))}
     found: list[AnonymousMount] = []
     left_behind: list[str] = []
     for path in command.paths:
@@ -90,23 +90,25 @@ def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
     for path, source in sorted(command.sources.items()):
         if (command.container, path) not in known:
             mounts.append(_create(draft, task, command.container, path))
-            copy = live_copy(draft.state, mounts[-1].volume, command.node_id)
+            copy = find_live_copy(draft.state, mounts[-1].volume, command.node_id)
             assert copy is not None
             draft.put(VolumeAdoption(copy.volume, command.node_id, source, copy.line))
     _put_task_mounts(draft, task, mounts)
     app = draft.state.apps.get(task.app)
     if not mounts or app is None or not is_of_app(app, task):
         return Done()
-    slot = slot_volumes(draft.state, task) or SlotVolumes(since_s=task.created_at_s)
+    slot = find_slot_volumes(draft.state, task) or SlotVolumes(since_s=task.created_at_s)
     present = {mount.place: mount for mount in (*slot.unused, *slot.used) if mount.volume in draft.state.volumes}
-    takes_over = task.wanted and not draft.state.on_standby(task)
+    takes_over = task.wanted and not draft.state.is_on_standby(task)
     used = [mount for mount in mounts if takes_over or mount.place not in present]
     displaced = [present[mount.place] for mount in used if mount.place in present]
     left_behind = [mount.volume for mount in (*displaced, *mounts) if mount not in used]
     _put_slot(draft, task, _with_used(slot, used), left_behind)
-    for other in draft.state.tasks_of_app(task.app) if displaced else ():
-        started_empty = other.node_id is not None and not set(displaced).isdisjoint(mounts_of(draft.state, other))
-        if started_empty and not draft.state.on_standby(other):
+    for other in draft.state.list_app_tasks(task.app) if displaced else ():
+        started_empty = other.node_id is not None and not set(displaced).isdisjoint(
+            list_anonymous_mounts(draft.state, other)
+        )
+        if started_empty and not draft.state.is_on_standby(other):
             retire(draft, other)
     return Done()
 
@@ -130,7 +132,7 @@ def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMou
     spec = draft.state.specs[task.app, task.revision]
     namespace, app = spec.namespace, short(task.app)
     prefix = re.sub(r"[^a-z0-9]+", "-", app.lower())[:_LONGEST_PREFIX].strip("-")
-    name = new_key(homes(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.mint()}")
+    name = make_key(map_homes(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.mint()}")
     labels = {APP_LABEL: app, PATH_LABEL: path}
     if STACK_LABEL in spec.labels:
         # So that `stack rm --volumes` deletes it.

@@ -6,7 +6,7 @@ from heapq import nsmallest
 
 from msgspec.structs import replace
 
-from consensus.anonymous_volumes import slots_with_data
+from consensus.anonymous_volumes import list_slots_with_data
 from consensus.apply.data_pins import newest_versions, pinned, unknown_data
 from consensus.apply.http_route import domain_port_conflict, route_conflict
 from consensus.apply.namespace import foreign
@@ -20,7 +20,7 @@ from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp
 from consensus.confinement import confines
 from consensus.draft import Draft
 from consensus.features import APP_EVENTS, TENANTS
-from consensus.followed_apps import following
+from consensus.followed_apps import record_followed
 from consensus.model.anonymous_volume import AppVolumes
 from consensus.model.app import App, Revision
 from consensus.model.app_spec import AppSpec
@@ -60,7 +60,7 @@ def deploy(draft: Draft, command: DeployApp) -> AnyOutcome:
         data_versions=versions,
         confined=confines(draft.state, draft.reach),
     )
-    app = following(draft.state, app)
+    app = record_followed(draft.state, app)
     draft.put_app(app)
     _emit(draft, EventType.APP_CREATED, app, image=spec.image)
     provide(draft, app)
@@ -112,7 +112,7 @@ def dependency_cycle(draft: Draft, spec: AppSpec) -> Refusal | None:
 
 def unknown_priority(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
     """A refusal if the class does not exist, or if the user may not stop replicas of other namespaces by it."""
-    known = draft.state.all_priority_classes()
+    known = draft.state.map_priority_classes()
     if spec.priority_class is None:
         return None
     if spec.priority_class in known:
@@ -122,7 +122,7 @@ def unknown_priority(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
 
 def _preempts_others(draft: Draft, spec: WorkloadSpec, wanted: PriorityClass) -> Refusal | None:
     """Tenants only preempt replicas of their own, so their users may use every class."""
-    if draft.reach is None or wanted.value <= BUILT_IN[DEFAULT].value or draft.state.tenant_of(spec.namespace):
+    if draft.reach is None or wanted.value <= BUILT_IN[DEFAULT].value or draft.state.find_tenant(spec.namespace):
         return None
     before = draft.state.apps.get(spec.name) or draft.state.jobs.get(spec.name)
     if draft.state.feature_level < TENANTS or (before and before.spec.priority_class == wanted.name):
@@ -135,23 +135,23 @@ def port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Refuse a published port that another app or service has, and a port that replicas would take on their nodes
     although it is published there.
     """
-    contested = draft.state.contested_ports(((port.port, port.protocol) for port in spec.bound_ports), but="")
+    contested = draft.state.find_contested_ports(((port.port, port.protocol) for port in spec.bound_ports), but="")
     for bound in sorted(HostPort(*key) for key in contested):
         everywhere = PublishedPort(bound.port, bound.protocol)
-        owner = draft.state.publisher_of(everywhere)
+        owner = draft.state.find_publisher(everywhere)
         service = draft.state.service_by_host_port.get((bound.port, bound.protocol))
         if owner is not None or service is not None:
             noun = "app" if owner else "service"
             return port_taken(draft, everywhere, noun, owner or service or "", spec.namespace)
     if not spec.ports:
         return None
-    contested = draft.state.contested_ports(spec.published_addresses, but=spec.name)
+    contested = draft.state.find_contested_ports(spec.published_addresses, but=spec.name)
     addresses = {address for addresses in set(spec.published_addresses.values()) for address in addresses}
     virtual = {address for address in addresses if address and _is_virtual(draft, address)}
     for i, given in enumerate(spec.ports if contested or virtual else ()):
         if (not virtual and (given.host_port, given.protocol) not in contested) or (port := given.published) is None:
             continue
-        owner = draft.state.publisher_of(port, but=spec.name)
+        owner = draft.state.find_publisher(port, but=spec.name)
         if owner is not None:
             return port_taken(draft, port, "app", owner, spec.namespace)
         service = draft.state.service_by_host_port.get((port.host_port, port.protocol))
@@ -228,11 +228,11 @@ def scale(draft: Draft, command: ScaleApp) -> AnyOutcome:
         return Scaled(name=app.name, previous_replicas=previous, new_replicas=command.replicas, created=[], removed=[])
     if max(previous, command.replicas) > TASKS_AT_ONCE:
         return Scaled(name=app.name, previous_replicas=previous, new_replicas=command.replicas, created=[], removed=[])
-    tasks = draft.state.tasks_of_app(app.name)
+    tasks = draft.state.list_app_tasks(app.name)
     slots = wanted_by_slot(tasks)
     # If the app must not run twice, a slot is free only after its last replica has been deleted.
     taken = {task.slot for task in tasks} if app.spec.keep_lost else slots
-    with_data, lacking = slots_with_data(draft.state, app.name), max(0, command.replicas - len(slots))
+    with_data, lacking = list_slots_with_data(draft.state, app.name), max(0, command.replicas - len(slots))
     free = free_slots(taken, lacking, with_data)
     if with_data:
         # Another slot would have other data, so a slot that is still taken is left to the leader.
@@ -274,7 +274,7 @@ def restart(draft: Draft, command: RestartApp) -> AnyOutcome:
         return not_found("app", command.name)
     # The image may have changed since a node found its architecture.
     app = replace(app, generation=app.generation + 1, updated_at_s=draft.time_s, architectures={})
-    draft.put_app(following(draft.state, app))
+    draft.put_app(record_followed(draft.state, app))
     return Done()
 
 

@@ -24,7 +24,7 @@ from consensus.model.namespace import in_url
 from consensus.model.node import NodeStatus
 from consensus.outcomes import AnyOutcome, BackupStarted, Done, Refusal, conflict, invalid, not_found
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 
 def create(draft: Draft, command: CreateBackupSchedule) -> AnyOutcome:
@@ -126,7 +126,7 @@ def begin(draft: Draft, command: BeginBackup) -> AnyOutcome:
             return Done()
         schedule = replace(schedule, scheduled_until_s=at_s)
     if command.skip:
-        at = iso_utc(draft.time_s if at_s is None else at_s)
+        at = format_utc(draft.time_s if at_s is None else at_s)
         draft.put(replace(schedule, skipped=f"{at}: {command.skip}"))
         return Done()
     reason = obstacle(draft.state, schedule)

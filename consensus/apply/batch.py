@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from consensus.commands import Batch
 from consensus.draft import Draft
 from consensus.outcomes import AnyOutcome, Batched, Refusal, invalid
-from consensus.steps import Steps, finished
+from consensus.steps import Steps, run_steps
 
 Apply = Callable[[Draft, Any], AnyOutcome]
 
 
 def apply(draft: Draft, command: Batch, apply_command: Apply) -> AnyOutcome:
-    return finished(apply_in_steps(draft, command, apply_command))
+    return run_steps(apply_in_steps(draft, command, apply_command))
 
 
 def apply_in_steps(draft: Draft, command: Batch, apply_command: Apply) -> Steps[AnyOutcome]:

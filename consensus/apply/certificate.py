@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.certificates import users
+from consensus.certificates import list_dependents
 from consensus.commands import (
     CreateCertificate,
     DeleteCertificate,
@@ -20,8 +20,8 @@ from consensus.model.certificate import Certificate, FailedOrder, IssuedCertific
 from consensus.model.event import EventType
 from consensus.model.namespace import in_url, short
 from consensus.model.secret import DataKey
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 
 
@@ -66,7 +66,7 @@ def delete(draft: Draft, command: DeleteCertificate) -> AnyOutcome:
     row = draft.state.certificates.get(command.name)
     if row is None:
         return not_found("certificate", command.name)
-    apps = users(draft.state, row)
+    apps = list_dependents(draft.state, row)
     if apps:
         return conflict(f"certificate {short(row.name)!r} is used by {', '.join(apps)}")
     draft.delete(Certificate, row.name)
@@ -90,7 +90,7 @@ def renew(draft: Draft, command: RenewCertificate) -> AnyOutcome:
 
 
 def request(draft: Draft, command: RequestCertificate) -> AnyOutcome:
-    key = key_for(homes(draft.state, "certificates"), command.namespace, command.domain)
+    key = find_or_make_key(map_homes(draft.state, "certificates"), command.namespace, command.domain)
     if key in draft.state.certificates:
         return conflict(f"certificate {key!r} already exists")
     draft.put(

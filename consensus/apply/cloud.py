@@ -20,8 +20,8 @@ from consensus.model.cloud_provider import CloudProvider
 from consensus.model.event import EventType
 from consensus.model.join_token import JoinToken
 from consensus.model.namespace import DEFAULT, split
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 
 
@@ -59,7 +59,7 @@ def _without_secret(draft: Draft, provider: CloudProvider) -> Refusal | None:
     if not provider.secret:
         return None
     namespace, name = split(provider.secret)
-    if key_for(homes(draft.state, "secrets"), namespace or DEFAULT, name) in draft.state.secrets:
+    if find_or_make_key(map_homes(draft.state, "secrets"), namespace or DEFAULT, name) in draft.state.secrets:
         return None
     return invalid(f"secret: there is no secret {provider.secret!r}")
 

@@ -56,8 +56,8 @@ def rotate_token_key(draft: Draft, command: RotateTokenKey) -> AnyOutcome:
 def rotate_member_key(draft: Draft, command: RotateMemberKey) -> AnyOutcome:
     if draft.state.cluster is None or draft.state.cluster.ca_key_sealed not in command.successors:
         return conflict("the key that encrypts secrets was replaced meanwhile")
-    for row in list(sealed.rows(draft.state)):
-        changed = sealed.resealed(row, command.successors)
+    for row in list(sealed.list_rows(draft.state)):
+        changed = sealed.reseal(row, command.successors)
         if isinstance(changed, Cluster):
             draft.put_cluster(changed)
         elif changed is not row:

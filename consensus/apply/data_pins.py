@@ -26,7 +26,7 @@ _NOUNS: Mapping[str, str] = {"secrets": "secret", "config_files": "config file"}
 def unknown_data(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
     """A refusal if `spec` uses a secret, a config file or a version that does not exist."""
     for table, noun in _NOUNS.items():
-        for mount in data_uses.mounts(spec, table):
+        for mount in data_uses.list_data_mounts(spec, table):
             what = f"{data_uses.FIELDS[table]}: {noun} {short(mount.name)!r}"
             row, version = getattr(draft.state, table).get(mount.name), mount.used_version
             if row is None:
@@ -44,7 +44,7 @@ def newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -
     return {
         f"{table}/{mount.name}": getattr(state, table)[mount.name].version
         for table in _NOUNS
-        for mount in data_uses.mounts(spec, table)
+        for mount in data_uses.list_data_mounts(spec, table)
         if mount.version is None and mount.name in getattr(state, table) and (by_user or mount.on_change != "none")
     }
 
@@ -57,9 +57,9 @@ def pinned(spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user
         renewed = renew and (by_user or mount.on_change != "none")
         return replace(mount, pinned=version) if version and (renewed or not mount.pinned) else mount
 
-    return data_uses.changed(spec, pin) if versions else spec
+    return data_uses.map_data_mounts(spec, pin) if versions else spec
 
 
 def without_live_pins(spec: W) -> W:
     """`spec` without the versions that running containers can change to. They do not tell replicas apart."""
-    return data_uses.changed(spec, lambda _, mount: replace(mount, pinned=0) if mount.follows else mount)
+    return data_uses.map_data_mounts(spec, lambda _, mount: replace(mount, pinned=0) if mount.follows else mount)

@@ -30,7 +30,7 @@ from consensus.model.event import EventType
 from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
-from consensus.writers import written_alone
+from consensus.writers import list_single_writer_volumes
 
 WAITING = 20
 """The most pending deployments of one app. The oldest are cancelled when there are more."""
@@ -163,7 +163,7 @@ def _two_writers(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) 
     # The canary of a global app replaces the old replica on its node.
     if rollout.alike(app.spec, spec) or (app.spec.is_global and isinstance(deployment.strategy, Canary)):
         return None
-    alone = written_alone(draft.state, app, app.spec) or written_alone(draft.state, app, spec)
+    alone = list_single_writer_volumes(draft.state, app, app.spec) or list_single_writer_volumes(draft.state, app, spec)
     if not alone:
         return None
     other = "stop-first" if isinstance(deployment.strategy, RollingUpdate) else "rolling-update or simple"
@@ -175,7 +175,7 @@ def _two_writers(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) 
 
 def _suspended(draft: Draft, app: App) -> Refusal | None:
     """A deployment of a suspended tenant would fail, because no replica starts."""
-    tenant = draft.state.tenant_of(app.spec.namespace)
+    tenant = draft.state.find_tenant(app.spec.namespace)
     return conflict(f"tenant {tenant.id!r} is suspended") if tenant is not None and tenant.suspended else None
 
 
@@ -192,7 +192,7 @@ def _too_few(app: App, deployment: Deployment) -> Refusal | None:
 
 
 def _busy(draft: Draft, app: App) -> Refusal:
-    deployment = draft.state.deployment_of(app)
+    deployment = draft.state.find_deployment(app)
     paused = deployment is not None and deployment.status is DeploymentStatus.PAUSED
     what = "is paused; promote it or roll it back" if paused else "goes on; wait for it or roll it back"
     return conflict(f"deployment {app.rollout!r} of app {app.name!r} {what}")
@@ -226,7 +226,7 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
         app = replace(app, failed_rollout="")
         draft.put_app(app)
     paused = deployment.status is DeploymentStatus.PAUSED
-    failing = sum(task.failing for task in draft.state.tasks_of_app(app.name) if task.wanted)
+    failing = sum(task.failing for task in draft.state.list_app_tasks(app.name) if task.wanted)
     deployment = rollout.put_deployment(
         draft,
         deployment,

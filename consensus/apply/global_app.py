@@ -21,7 +21,7 @@ def place(draft: Draft, command: PlaceGlobalApp) -> AnyOutcome:
         return conflict(f"app {app.name!r} is not global")
     nodes = [node_id for node_id in command.node_ids if node_id in draft.state.nodes]
     places = {slot: node_id for slot, node_id in app.places.items() if node_id in nodes}
-    slots = wanted_by_slot(draft.state.tasks_of_app(app.name))
+    slots = wanted_by_slot(draft.state.list_app_tasks(app.name))
     for slot, tasks in slots.items():
         if slot not in places:
             for task in tasks:

@@ -76,6 +76,6 @@ def _without_own_volumes(spec: AppSpec) -> AppSpec:
 
 def stop_hooks(draft: Draft, deployment: Deployment, reason: str) -> None:
     """Stop the running hooks of a deployment."""
-    for run in draft.state.runs_of(deployment.id):
+    for run in draft.state.list_runs(deployment.id):
         if not run.status.finished:
             runs.finish(draft, run, RunStatus.STOPPED, reason)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from consensus.certificates import exists
 from consensus.domains import (
-    answered_ports,
-    api_domain,
+    find_route_owner,
+    get_api_domain,
+    get_domain_ports,
     has_domains,
     is_of_another_tenant,
-    owner_of,
-    specs_with,
+    list_domain_specs,
     takes_from_others,
 )
 from consensus.draft import Draft
@@ -27,7 +27,7 @@ def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
         return None
     before = state.apps.get(spec.name)
     known = {} if before is None or spec.routes else before.spec.published_addresses
-    answered = answered_ports(state)
+    answered = get_domain_ports(state)
     for i, port in enumerate(spec.ports):
         if port.host_port not in answered or port.protocol != "tcp" or (published := port.published) is None:
             continue
@@ -44,7 +44,7 @@ def _is_foreign(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
     state = draft.state
     if draft.reach is None or state.feature_level < DOMAINS_OF_NAMESPACES:
         return False
-    if any(name == spec.name and route.key in each.route_keys for name, each in specs_with(state, route.domain)):
+    if any(name == spec.name and route.key in each.route_keys for name, each in list_domain_specs(state, route.domain)):
         return False
     return takes_from_others(state, route, draft.reach)
 
@@ -56,14 +56,14 @@ def route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     state = draft.state
     for i, route in enumerate(spec.routes):
         place = f"routes[{i}]"
-        if route.domain == api_domain(state):
+        if route.domain == get_api_domain(state):
             return conflict(f"{place}.domain: {route.domain} belongs to the dashboard and the API (`domains.api`)")
         if is_of_another_tenant(state, route.domain, spec.namespace):
             return conflict(f"{place}.domain: {route.domain} belongs to another tenant")
-        owner = owner_of(state, route, but=spec.name)
+        owner = find_route_owner(state, route, but=spec.name)
         if owner is not None:
             there = state.apps[owner].spec.namespace
-            known = there == spec.namespace or draft.may_tell_of(there)
+            known = there == spec.namespace or draft.may_reveal(there)
             whose = f"app {owner!r}" if known else "an app in another namespace"
             return conflict(f"{place}: {route.domain}{route.path} already belongs to {whose}")
         if _is_foreign(draft, spec, route):

@@ -29,8 +29,8 @@ from consensus.model.job import Job
 from consensus.model.namespace import in_url
 from consensus.model.run import Run, RunStatus
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
-from consensus.tenancy import active_runs, of_run, over_quota
-from consensus.timestamp import iso_utc
+from consensus.tenancy import compute_run_use, count_active_runs, describe_overdraft
+from consensus.timestamp import format_utc
 
 
 def create(draft: Draft, command: CreateJob) -> AnyOutcome:
@@ -134,7 +134,7 @@ def suspend(draft: Draft, command: SuspendJob) -> AnyOutcome:
 
 
 def _active(draft: Draft, job: Job) -> list[Run]:
-    return [run for run in draft.state.runs_of(job.name) if not run.status.finished]
+    return [run for run in draft.state.list_runs(job.name) if not run.status.finished]
 
 
 def _make_way(draft: Draft, job: Job) -> str:
@@ -169,7 +169,7 @@ def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
     job = replace(job, scheduled_until_s=command.scheduled_at_s)
     skipped = command.skip or _make_way(draft, job) or _no_room(draft, job)
     if skipped:
-        at = iso_utc(command.scheduled_at_s)
+        at = format_utc(command.scheduled_at_s)
         draft.put_job(replace(job, skipped=f"{at}: {skipped}"))
         draft.emit(EventType.RUN_SKIPPED, [f"job/{job.name}"], job=job.name, scheduled_at=at, message=skipped)
         return Done()
@@ -178,12 +178,12 @@ def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
 
 def _no_room(draft: Draft, job: Job) -> str:
     """Why the tenant's quotas or its suspension do not allow a run; "" if they do."""
-    tenant = draft.state.tenant_of(job.spec.namespace)
+    tenant = draft.state.find_tenant(job.spec.namespace)
     if tenant is not None and tenant.suspended:
         return f"tenant {tenant.id!r} is suspended"
-    if not active_runs(draft.state, job):
+    if not count_active_runs(draft.state, job):
         return ""  # The first run counts already.
-    exceeded = over_quota(draft.state, job.spec.namespace, of_run(job))
+    exceeded = describe_overdraft(draft.state, job.spec.namespace, compute_run_use(job))
     return f"this exceeds a quota: {exceeded}" if exceeded else ""
 
 
@@ -191,7 +191,7 @@ def delete(draft: Draft, command: DeleteJob) -> AnyOutcome:
     job = draft.state.jobs.get(command.name)
     if job is None:
         return not_found("job", command.name)
-    for run in draft.state.runs_of(job.name):
+    for run in draft.state.list_runs(job.name):
         if not run.status.finished:
             runs.finish(draft, run, RunStatus.STOPPED, "the job was deleted")
         _forget(draft, run)
@@ -228,5 +228,5 @@ def forget_runs(draft: Draft, command: ForgetRuns) -> AnyOutcome:
 
 def _forget(draft: Draft, run: Run) -> None:
     draft.delete_run(draft.state.runs[run.id])
-    for task in [task for task in draft.state.tasks_of_app(run.owner) if task.run == run.id]:
+    for task in [task for task in draft.state.list_app_tasks(run.owner) if task.run == run.id]:
         retire(draft, task)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.anonymous_volumes import mounts_of
+from consensus.anonymous_volumes import list_anonymous_mounts
 from consensus.apply.task import mint_task, retire
 from consensus.commands import CancelMove, MoveTask
 from consensus.draft import Draft
@@ -20,11 +20,13 @@ def begin(draft: Draft, command: MoveTask) -> AnyOutcome:
     if task is None or node is None or not node.schedulable or not task.serving or task.node_id == node.id:
         return Done()
     app = state.apps.get(task.app)
-    if app is None or app.spec.is_global or app.name in state.changing_apps or state.outdated(task):
+    if app is None or app.spec.is_global or app.name in state.changing_apps or state.is_outdated(task):
         return Done()
-    if mounts_of(state, task):
+    if list_anonymous_mounts(state, task):
         return Done()
-    if any(other.slot == task.slot and other.id != task.id and other.wanted for other in state.tasks_of_app(app.name)):
+    if any(
+        other.slot == task.slot and other.id != task.id and other.wanted for other in state.list_app_tasks(app.name)
+    ):
         return Done()
     draft.put(Move(task_id=task.id, node_id=node.id, began_at_s=draft.time_s, reason=command.reason))
     successor = mint_task(draft, app, task.slot, task.revision)
@@ -38,7 +40,7 @@ def cancel(draft: Draft, command: CancelMove) -> AnyOutcome:
     move, task = state.moves.get(command.task_id), state.tasks.get(command.task_id)
     if move is None or task is None or not task.wanted or not move.under_way:
         return Done()
-    others = [other for other in state.tasks_of_app(task.app) if other.slot == task.slot and other.id != task.id]
+    others = [other for other in state.list_app_tasks(task.app) if other.slot == task.slot and other.id != task.id]
     if any(other.serving for other in others):
         return Done()
     for other in others:

@@ -23,11 +23,11 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.workload import WorkloadSpec
-from consensus.names import key_for, key_referred, reference_to
-from consensus.namespaces import NAMED_TABLES, WORKLOADS, homes
+from consensus.names import find_or_make_key, make_reference, resolve_reference
+from consensus.namespaces import NAMED_TABLES, WORKLOADS, map_homes
 from consensus.outcomes import Refusal, invalid
 from consensus.state import State
-from consensus.tables import TABLE_OF, table_of
+from consensus.tables import TABLE_OF, find_command_table
 
 W = TypeVar("W", bound=WorkloadSpec)
 Change = Callable[[str], str]
@@ -64,7 +64,7 @@ def _new(state: State, name: str, namespace: str, *tables: str) -> dict[str, str
         namespace, bare = placed(name, namespace)
     except ValueError as error:
         raise _Misplaced(str(error)) from None
-    return {"name": key_for(homes(state, *tables), namespace, bare), "namespace": namespace}
+    return {"name": find_or_make_key(map_homes(state, *tables), namespace, bare), "namespace": namespace}
 
 
 def _own(state: State, namespace: str, field: str, reference: str, table: str) -> str:
@@ -72,12 +72,12 @@ def _own(state: State, namespace: str, field: str, reference: str, table: str) -
     given, name = split(reference)
     if given not in (None, namespace):
         raise _Misplaced(f"{field}: expected a name in namespace {namespace!r}, got {reference!r}")
-    return key_for(homes(state, table), namespace, name)
+    return find_or_make_key(map_homes(state, table), namespace, name)
 
 
 def _referred(draft: Draft, namespace: str, table: str) -> Change:
-    home = homes(draft.state, table)
-    return lambda reference: key_referred(home, namespace, reference, sees=draft.may_tell_of)
+    home = map_homes(draft.state, table)
+    return lambda reference: resolve_reference(home, namespace, reference, sees=draft.may_reveal)
 
 
 def _spec(draft: Draft, spec: W, **named: str) -> W:
@@ -134,7 +134,7 @@ def _renamed(spec: W, *, volume: Change, app: Change, service: Change, data: dat
         changes["service_affinity"] = with_values(spec.service_affinity, {"app": app, "service": service})
     if isinstance(spec, AppSpec) and spec.depends_on:
         changes["depends_on"] = [replace(one, app=app(one.app)) for one in spec.depends_on]
-    return data_uses.renamed(replace(spec, **changes) if changes else spec, data)
+    return data_uses.rename_data(replace(spec, **changes) if changes else spec, data)
 
 
 def _deploy(draft: Draft, command: commands.DeployApp | commands.CreateJob) -> commands.AnyCommand:
@@ -161,7 +161,7 @@ def _volume(draft: Draft, command: commands.CreateVolume) -> commands.AnyCommand
 def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.AnyCommand:
     """A schedule is in its volume's namespace. `apply` refuses one whose volume does not exist."""
     spec, state = command.spec, draft.state
-    namespace = homes(state, "volumes")(spec.volume)
+    namespace = map_homes(state, "volumes")(spec.volume)
     if namespace is None:
         return command
     return replace(command, spec=replace(spec, name=_own(state, namespace, "name", spec.name, "backup_schedules")))
@@ -170,7 +170,7 @@ def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.
 def _update_schedule(draft: Draft, command: commands.UpdateBackupSchedule) -> commands.AnyCommand:
     """The new volume must be in the schedule's namespace."""
     spec, state = command.spec, draft.state
-    namespace = homes(state, "backup_schedules")(spec.name)
+    namespace = map_homes(state, "backup_schedules")(spec.name)
     if namespace is None:
         return command
     return replace(command, spec=replace(spec, volume=_own(state, namespace, "volume", spec.volume, "volumes")))
@@ -182,12 +182,12 @@ def _service(draft: Draft, command: commands.CreateService) -> commands.AnyComma
 
 
 def _update_service(draft: Draft, command: commands.UpdateService) -> commands.AnyCommand:
-    namespace = homes(draft.state, "services")(command.name) or DEFAULT
+    namespace = map_homes(draft.state, "services")(command.name) or DEFAULT
     return replace(command, weights=_weights(draft, namespace, command.weights))
 
 
 def _row(draft: Draft, command: CreateRow[Any]) -> commands.AnyCommand:
-    table, row = table_of(type(command)), command.row
+    table, row = find_command_table(type(command)), command.row
     if table.name in NAMED_TABLES:
         row = replace(row, **_new(draft.state, row.name, row.namespace, table.name))
     return cast("commands.AnyCommand", replace(command, row=row))
@@ -232,13 +232,13 @@ def as_written(state: State, spec: W, *, pins: bool = False) -> W:
     namespace = spec.namespace
 
     def written(table: str) -> Change:
-        return lambda key: reference_to(homes(state, table), namespace, key)
+        return lambda key: make_reference(map_homes(state, table), namespace, key)
 
     shown = _renamed(
         spec, volume=short, app=written("apps"), service=written("services"), data=lambda table, name, path: short(name)
     )
     if not pins:
-        shown = data_uses.changed(shown, lambda _, mount: replace(mount, pinned=0))
+        shown = data_uses.map_data_mounts(shown, lambda _, mount: replace(mount, pinned=0))
     shown = shown if short(spec.name) == spec.name else replace(shown, name=short(spec.name))
     if isinstance(shown, AppSpec) and shown.service is not None:
         shown = replace(shown, service=short(shown.service))

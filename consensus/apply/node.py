@@ -167,7 +167,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     if node is None:
         return not_found("node", command.node_id)
     # All nodes must use the same order, because the ids of the successors depend on it.
-    tasks = sorted(draft.state.tasks_on_node(node.id), key=lambda task: task.id)
+    tasks = sorted(draft.state.list_node_tasks(node.id), key=lambda task: task.id)
     at_work = sum(not task.ended for task in tasks)
     if at_work and not command.force:
         return conflict(f"node {node.id!r} still has {at_work} tasks; drain it first, or use force")

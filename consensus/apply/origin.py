@@ -14,13 +14,13 @@ from consensus.apply import apply_command, apply_resolved, batch, naming
 from consensus.apply.tenant import overdraft, trespass
 from consensus.apply.wording import reworded
 from consensus.commands import AnyCommand, Batch, DeployPipelineRun, PushImage, ScaleApp
-from consensus.digest import digest
+from consensus.digest import digest_row
 from consensus.draft import Draft
 from consensus.entry import Entry
 from consensus.model.audit import AuditNote
 from consensus.model.namespace import Reach
 from consensus.model.origin import Guard, OnceRecord, Origin
-from consensus.namespaces import beyond_reach
+from consensus.namespaces import check_reach
 from consensus.outcomes import AnyOutcome, Refusal, RefusalCode, conflict, not_found
 from consensus.state import State
 from consensus.steps import Steps
@@ -38,7 +38,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
         # build and deploy for users can, too.
         if isinstance(entry.command, ScaleApp | PushImage | DeployPipelineRun):
             outcome = overdraft(draft) or outcome
-        return (draft.again() if isinstance(outcome, Refusal) else draft), outcome
+        return (draft.start_over() if isinstance(outcome, Refusal) else draft), outcome
     remembered = _remembered(draft, origin)
     if remembered is not None:
         return draft, remembered
@@ -53,7 +53,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
         draft, outcome if isinstance(outcome, Refusal) else overdraft(draft) or trespass(draft) or outcome
     )
     if isinstance(outcome, Refusal):
-        draft = draft.again()
+        draft = draft.start_over()
     elif origin.once is not None:
         once = origin.once
         draft.put_once(
@@ -77,7 +77,7 @@ def _apply_within(draft: Draft, command: AnyCommand, reach: Sequence[Reach | Non
     named = naming.resolved(draft, command)
     if isinstance(named, Refusal):
         return named
-    return beyond_reach(draft.state, named, reach[0]) or apply_resolved(draft, named)
+    return check_reach(draft.state, named, reach[0]) or apply_resolved(draft, named)
 
 
 def _each_within(reach: Sequence[Reach | None]) -> batch.Apply:
@@ -120,7 +120,7 @@ def _broken_guard(state: State, guard: Guard | None) -> Refusal | None:
     row = table.get(guard.key)
     if row is None:
         return not_found(guard.table.removesuffix("s"), guard.key)
-    if guard.digest != "*" and digest(row) != guard.digest:  # type: ignore[arg-type]
+    if guard.digest != "*" and digest_row(row) != guard.digest:  # type: ignore[arg-type]
         return Refusal(code=RefusalCode.CHANGED, message=f"{guard.key!r} has changed since; get it again")
     return None
 

@@ -19,8 +19,8 @@ from consensus.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, RunState
-from consensus.names import key_of
-from consensus.namespaces import homes
+from consensus.names import find_key
+from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, invalid, not_found
 from consensus.state import State
 
@@ -51,7 +51,7 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
 
 def _unknown_secret(draft: Draft, row: Pipeline) -> Refusal | None:
     for field, secret in row.spec.secrets.items():
-        if key_of(homes(draft.state, "secrets"), row.namespace, secret) is None:
+        if find_key(map_homes(draft.state, "secrets"), row.namespace, secret) is None:
             return invalid(f"{field}: there is no secret {secret!r} in namespace {row.namespace!r}")
     return None
 

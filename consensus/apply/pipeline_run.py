@@ -40,8 +40,8 @@ from consensus.model.pipeline_run import (
     RunState,
 )
 from consensus.model.secret import SecretAccess
-from consensus.names import key_for, key_of
-from consensus.namespaces import homes
+from consensus.names import find_key, find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
 from consensus.state import State
 
@@ -57,13 +57,13 @@ _ENDS = {
 
 def docker_nodes(state: State, namespace: str) -> list[Node]:
     """The nodes that can execute the pipelines of `namespace`, also those that are away now."""
-    owner = state.node_tenant(namespace)
+    owner = state.find_node_tenant(namespace)
     return [node for node in state.nodes.values() if node.facts.engine == "docker" and node.belongs_to(owner)]
 
 
 def obstacle(state: State, namespace: str) -> str:
     """Why no run of a pipeline in `namespace` can begin now; "" if one can."""
-    owner, docker = state.node_tenant(namespace), docker_nodes(state, namespace)
+    owner, docker = state.find_node_tenant(namespace), docker_nodes(state, namespace)
     if not docker and owner:
         return f"pipelines of tenant {owner!r} run on its own nodes, and none of them has a Docker engine"
     if not docker:
@@ -189,9 +189,9 @@ def assign(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
     run = draft.state.pipeline_runs.get(command.run_id)
     if run is None or run.status.ended or run.step == DEPLOY:
         return conflict(f"run {command.run_id!r} needs no node")
-    home, spec = homes(draft.state, "secrets"), draft.state.pipelines[run.pipeline].spec
+    home, spec = map_homes(draft.state, "secrets"), draft.state.pipelines[run.pipeline].spec
     for secret in sorted({*spec.secrets.values()}):
-        if key := key_of(home, run.namespace, secret):
+        if key := find_key(home, run.namespace, secret):
             draft.put(SecretAccess(secret=key, at_s=draft.time_s))
     _put(
         draft,
@@ -244,7 +244,7 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
         return Done()
     pipeline = draft.state.pipelines[run.pipeline]
     config = pipeline.spec.deployment_config or PipelineDeployment()
-    key = key_for(homes(draft.state, "apps"), pipeline.namespace, pipeline.app)
+    key = find_or_make_key(map_homes(draft.state, "apps"), pipeline.namespace, pipeline.app)
     if key in draft.state.apps:
         outcome = _beyond_author(pipeline, draft.state.apps[key].spec) or _update(draft, key, config, command.image)
     else:

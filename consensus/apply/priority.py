@@ -14,7 +14,7 @@ from consensus.state import State
 
 def create(draft: Draft, command: CreatePriorityClass) -> AnyOutcome:
     name = command.priority_class.name
-    if name in draft.state.all_priority_classes():
+    if name in draft.state.map_priority_classes():
         return conflict(f"priority class {name!r} already exists")
     draft.put(command.priority_class)
     return Done()
@@ -26,7 +26,7 @@ def _specs(state: State) -> Iterator[WorkloadSpec]:
         yield workload.spec
     for name in state.changing_apps:
         app = state.apps[name]
-        deployment, standby = state.deployment_of(app), app.standby
+        deployment, standby = state.find_deployment(app), app.standby
         revisions = () if deployment is None else (deployment.old_revision, *deployment.new_revisions)
         for revision in (*revisions, *(() if standby is None else (standby.revision,))):
             yield state.specs[name, revision]

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.anonymous_volumes import mounts_passed_on
+from consensus.anonymous_volumes import list_inherited_mounts
 from consensus.apply.data_pins import pinned, without_live_pins
 from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import end_unused, serve_app
@@ -18,7 +18,7 @@ from consensus.apply.task import retire
 from consensus.apply.volume import provide_volumes
 from consensus.draft import Draft
 from consensus.features import RETURNS_TO_STANDBY
-from consensus.followed_apps import following
+from consensus.followed_apps import record_followed
 from consensus.model.app import App, Revision, Standby
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, steps_of
@@ -103,7 +103,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     for spec in specs:
         # The volumes must exist before the first replica is placed. Otherwise each node would create its own.
         provide_volumes(draft, spec)
-    app = following(draft.state, app, specs[0], starts=not same)
+    app = record_followed(draft.state, app, specs[0], starts=not same)
     app = replace(app, rollout=deployment.id, data_versions=deployment.data_versions)
     draft.put_app(app)
     deployment = put_deployment(
@@ -134,7 +134,7 @@ def must_roll(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool
     they need the anonymous volumes of these."""
     is_single = app.spec.replicas == 1 and not app.spec.is_global
     runs_beside = isinstance(strategy, BlueGreen) or (isinstance(strategy, Canary) and is_single)
-    return runs_beside and bool(mounts_passed_on(state, app.name, spec))
+    return runs_beside and bool(list_inherited_mounts(state, app.name, spec))
 
 
 def _in_place(strategy: Strategy) -> RollingUpdate:
@@ -163,7 +163,7 @@ def _without_broken(draft: Draft, app: App, revision: int) -> int:
 
     Returns how many others have failed before. New replicas would count as bad, but these serve.
     """
-    failing = [task for task in draft.state.tasks_of_app(app.name) if task.revision == revision and task.failing]
+    failing = [task for task in draft.state.list_app_tasks(app.name) if task.revision == revision and task.failing]
     for task in failing:
         if not task.serving:
             retire(draft, task)
@@ -205,7 +205,7 @@ def end_standby(draft: Draft, app: App) -> App:
     if app.standby is None:
         return app
     revision, app = app.standby.revision, replace(app, standby=None)
-    for task in draft.state.tasks_of_app(app.name):
+    for task in draft.state.list_app_tasks(app.name):
         if task.revision == revision:
             retire(draft, task)
     draft.put_app(app)
@@ -301,7 +301,7 @@ def _stands_by(draft: Draft, app: App, deployment: Deployment) -> bool:
     """
     if app.standby is None or app.standby.revision != deployment.old_revision:
         return False
-    serving = Counter(task.revision for task in draft.state.tasks_of_app(app.name) if draft.state.serves(task))
+    serving = Counter(task.revision for task in draft.state.list_app_tasks(app.name) if draft.state.serves(task))
     return serving[app.standby.revision] >= min(serving[app.revision], deployment.previous_replicas)
 
 
@@ -334,7 +334,7 @@ def finish(draft: Draft, app: App, deployment: Deployment, status: DeploymentSta
 
 def scale_deployment(draft: Draft, app: App, replicas: int) -> None:
     """Scale an app during its deployment. The number stays after the deployment, and after a rollback."""
-    deployment = draft.state.deployment_of(app)
+    deployment = draft.state.find_deployment(app)
     if deployment is not None:
         put_deployment(draft, deployment, replicas=replicas, previous_replicas=replicas)
     standby = app.standby

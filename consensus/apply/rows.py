@@ -13,11 +13,11 @@ from consensus.draft import Draft
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.table import Table
-from consensus.tables import table_of
+from consensus.tables import find_command_table
 
 
 def create(draft: Draft, command: CreateRow[Any]) -> AnyOutcome:
-    table = table_of(type(command))
+    table = find_command_table(type(command))
     key = getattr(command.row, table.key)
     if key in getattr(draft.state, table.name):
         return conflict(f"{_noun(table)} {key!r} already exists")
@@ -26,7 +26,7 @@ def create(draft: Draft, command: CreateRow[Any]) -> AnyOutcome:
 
 
 def update(draft: Draft, command: UpdateRow[Any]) -> AnyOutcome:
-    table = table_of(type(command))
+    table = find_command_table(type(command))
     key = getattr(command.row, table.key)
     if key not in getattr(draft.state, table.name):
         return not_found(_noun(table), key)
@@ -35,7 +35,7 @@ def update(draft: Draft, command: UpdateRow[Any]) -> AnyOutcome:
 
 
 def delete(draft: Draft, command: DeleteRow[Any]) -> AnyOutcome:
-    table = table_of(type(command))
+    table = find_command_table(type(command))
     if command.name not in getattr(draft.state, table.name):
         return not_found(_noun(table), command.name)
     draft.delete(table.row, command.name)

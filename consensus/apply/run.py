@@ -47,7 +47,7 @@ def begin(
         scheduled_at_s=scheduled_at_s,
         created_at_s=draft.time_s,
     )
-    if alone and draft.state.in_the_way_of(run):
+    if alone and draft.state.list_blocking_tasks(run):
         run = replace(run, free_at_s=float("inf"), message="waits until the containers of the run before have ended")
     draft.put_run(run)
     emit(draft, EventType.RUN_STARTED, run)
@@ -57,11 +57,11 @@ def begin(
 def attempt(draft: Draft, run: Run, slots: list[int]) -> list[Task]:
     """Create tasks for those of `slots` that have neither an active task nor a successful one."""
     if run.waits:
-        if draft.state.in_the_way_of(run):
+        if draft.state.list_blocking_tasks(run):
             return []
         run = replace(run, free_at_s=draft.time_s, message="")
         draft.put_run(run)
-    taken = {task.slot for task in draft.state.tasks_of_run(run) if not task.ended} | set(run.completed)
+    taken = {task.slot for task in draft.state.list_run_tasks(run) if not task.ended} | set(run.completed)
     tasks = []
     for slot in slots:
         if slot in taken or not 1 <= slot <= run.policy.completions:
@@ -132,7 +132,7 @@ def finish(draft: Draft, run: Run, status: RunStatus, message: str) -> None:
     """End a run, and stop its active tasks."""
     run = replace(run, status=status, message=message, finished_at_s=draft.time_s)
     draft.put_run(run)
-    for task in draft.state.tasks_of_run(run):
+    for task in draft.state.list_run_tasks(run):
         if not task.ended:
             stop(draft, task)
     emit(draft, _EVENTS[status], run)

@@ -16,7 +16,7 @@ from consensus.model.network import Network
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import Service, free_address
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.tables import namespace_of
+from consensus.tables import find_namespace
 
 
 def create(draft: Draft, command: CreateService) -> AnyOutcome:
@@ -93,7 +93,7 @@ def _port_conflict(draft: Draft, service: Service) -> Refusal | None:
     """A refusal if an app or another service already publishes a host port of `service`."""
     for key in service.host_ports:
         port = PublishedPort(*key)
-        app = draft.state.publisher_of(port)
+        app = draft.state.find_publisher(port)
         if app is not None:
             return port_taken(draft, port, "app", app, service.namespace)
         other = draft.state.service_by_host_port.get(key)
@@ -117,7 +117,7 @@ def port_taken(draft: Draft, port: PublishedPort, noun: str, owner: str, namespa
     The message does not name an owner in another namespace that the user may not see.
     """
     state = draft.state
-    there = namespace_of(state, f"{noun}s", owner)
-    if state.feature_level < NAMES_PER_NAMESPACE or there in (None, namespace) or draft.may_tell_of(there):
+    there = find_namespace(state, f"{noun}s", owner)
+    if state.feature_level < NAMES_PER_NAMESPACE or there in (None, namespace) or draft.may_reveal(there):
         return conflict(f"host_port {port} is published by {noun} {owner!r} already")
     return conflict(f"host_port {port} is published in another namespace already")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands import ChangeSettings, SetSetting, UnsetSetting
-from consensus.domains import specs_with
+from consensus.domains import list_domain_specs
 from consensus.draft import Draft
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.setting import Setting, SettingKind, Value, kinds, section_of
@@ -25,7 +25,7 @@ def change(draft: Draft, command: ChangeSettings) -> AnyOutcome:
         except ValueError as error:
             return invalid(str(error))
     if domain := parsed.get(API_DOMAIN):
-        for app, _ in specs_with(draft.state, str(domain)):
+        for app, _ in list_domain_specs(draft.state, str(domain)):
             return conflict(f"{API_DOMAIN}: app {app!r} has a route for {domain}; remove it, or choose another domain")
     for key, new in parsed.items():
         if new is not None:

@@ -6,7 +6,7 @@ import heapq
 from collections import Counter
 from collections.abc import Iterable
 
-from consensus.anonymous_volumes import slots_with_data
+from consensus.anonymous_volumes import list_slots_with_data
 from consensus.model.task import Task, TaskState
 from consensus.state import State
 
@@ -39,7 +39,7 @@ def usefulness(state: State, task: Task) -> tuple[bool, ...]:
         state.serves(task),
         task.status.state is TaskState.RUNNING,
         task.node_id is not None,
-        not state.outdated(task),
+        not state.is_outdated(task),
     )
 
 
@@ -55,7 +55,7 @@ def surplus(state: State, slots: dict[int, list[Task]], replicas: int) -> list[T
     if spec is not None and spec.has_own_volumes:
         # The first replicas keep their data in use, as in a StatefulSet of Kubernetes.
         return [task for slot in sorted(slots)[replicas:] for task in slots[slot]]
-    with_data = [] if spec is None else [slot for slot in slots_with_data(state, spec.name) if slot in slots]
+    with_data = [] if spec is None else [slot for slot in list_slots_with_data(state, spec.name) if slot in slots]
     if with_data:
         by_age = [*with_data, *sorted(slots.keys() - set(with_data))]
         return [task for slot in by_age[replicas:] for task in slots[slot]]

@@ -66,7 +66,7 @@ def create(draft: Draft, command: CreateTasks) -> AnyOutcome:
     slots, state = frozenset(command.slots), draft.state
     replicas = map(state.tasks.__getitem__, state.task_ids_by_app.get(app.name, ()))
     tasks = [task for task in replicas if task.slot in slots and task.wanted and task.revision == revision]
-    filled = {task.slot for task in tasks if not state.outdated(task)}
+    filled = {task.slot for task in tasks if not state.is_outdated(task)}
     for slot in command.slots:
         if slot not in filled and (slot in app.places or not app.spec.is_global):
             filled.add(slot)
@@ -91,7 +91,7 @@ def remove(draft: Draft, command: RemoveTasks) -> AnyOutcome:
 def _preempt(draft: Draft, task: Task, by: str) -> Task:
     """Store the reason in the task until it is gone."""
     by_app = draft.state.apps.get(by)
-    foreign = by_app is not None and by_app.spec.namespace != draft.state.spec_of(task).namespace
+    foreign = by_app is not None and by_app.spec.namespace != draft.state.resolve_spec(task).namespace
     if foreign and draft.state.feature_level >= NAMES_PER_NAMESPACE:
         by = "an app of another namespace"
     message = f"preempted: it makes room for {by}, which is more important"

@@ -38,7 +38,7 @@ from consensus.model.volume import Volume
 from consensus.namespaces import NAMED_TABLES
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.state import State
-from consensus.tables import namespace_of
+from consensus.tables import find_namespace
 from consensus.tenancy import use_of_tenant
 
 
@@ -80,7 +80,7 @@ def suspend(draft: Draft, command: SuspendTenant) -> AnyOutcome:
     if command.suspended:
         # In the same order on all nodes, as the events are.
         for name in sorted(name for name, job in state.jobs.items() if job.spec.namespace in tenant.namespaces):
-            for run in state.runs_of(name):
+            for run in state.list_runs(name):
                 if not run.status.finished:
                     runs.finish(draft, run, RunStatus.STOPPED, "the tenant was suspended")
     _change(draft, tenant, suspended=command.suspended)
@@ -99,7 +99,7 @@ def assign(draft: Draft, command: AssignNamespace) -> AnyOutcome:
         return Done()
     if name in tenant.namespaces:
         return Done()
-    previous = draft.state.tenant_of(name)
+    previous = draft.state.find_tenant(name)
     if previous is not None:
         if previous.id != command.previous:
             return _taken(draft, [name]) or Done()
@@ -167,7 +167,7 @@ def contents(state: State, namespaces: Iterable[str]) -> Mapping[str, int]:
         table
         for table in sorted({*NAMED_TABLES, "kept_copies"})
         for key in getattr(state, table)
-        if namespace_of(state, table, key) in wanted
+        if find_namespace(state, table, key) in wanted
     )
 
 
@@ -177,7 +177,7 @@ def _unknown_user(draft: Draft, field: str, user_id: str) -> Refusal | None:
 
 def _taken(draft: Draft, namespaces: Iterable[str]) -> Refusal | None:
     for name in namespaces:
-        owner = draft.state.tenant_of(name)
+        owner = draft.state.find_tenant(name)
         if owner is not None:
             return conflict(f"namespace {name!r} belongs to tenant {owner.id!r}")
     return None
@@ -229,7 +229,7 @@ def _not_isolated(draft: Draft, tenant: Tenant) -> Refusal | None:
 
 def _overcomes(state: State, row: App | AppSpec | Job | Volume) -> Refusal | None:
     spec = row.spec if isinstance(row, App | Job) else row
-    tenant = state.tenant_of(spec.namespace)
+    tenant = state.find_tenant(spec.namespace)
     if tenant is None or not tenant.isolates:
         return None
     if isinstance(spec, Volume):

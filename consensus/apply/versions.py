@@ -32,7 +32,7 @@ def with_version(draft: Draft, row: V, by: str, version_type: type[Any], **conte
     )
     numbers = [*row.versions, number]
     old = numbers[:-KEPT_VERSIONS]
-    kept = data_uses.used_versions(draft.state, table, row.name) if old else frozenset[int]()
+    kept = data_uses.list_used_versions(draft.state, table, row.name) if old else frozenset[int]()
     for unused in [each for each in old if each not in kept]:
         draft.delete(version_type, version_id(row.name, unused))
         numbers.remove(unused)
@@ -48,9 +48,9 @@ def changed(draft: Draft, row: V, by: str, **fields: Any) -> V:
 def in_use(draft: Draft, row: Versioned, noun: str) -> Refusal | None:
     """A refusal if anything uses `row`."""
     table = TABLE_OF[type(row)].name
-    names = data_uses.users(draft.state, table, row.name)
+    names = data_uses.list_users(draft.state, table, row.name)
     if table == "secrets":
-        names += data_uses.further_users(draft.state, row.name)
+        names += data_uses.list_further_users(draft.state, row.name)
     if not names:
         return None
     more = f" and {len(names) - 5} more" if len(names) > 5 else ""
@@ -72,6 +72,6 @@ def note_access(draft: Draft, task: Task) -> None:
     """Record that a container that uses secrets has started."""
     if not draft.state.secrets:
         return
-    for mount in data_uses.mounts(draft.state.spec_of(task), "secrets"):
+    for mount in data_uses.list_data_mounts(draft.state.resolve_spec(task), "secrets"):
         if mount.name in draft.state.secrets:
             draft.put(SecretAccess(secret=mount.name, at_s=draft.time_s))

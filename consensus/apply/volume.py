@@ -13,8 +13,8 @@ from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.replica_volumes import OWNER, taken_volume
-from consensus.volume_copies import live_copy
+from consensus.replica_volumes import OWNER, explain_taken_volume
+from consensus.volume_copies import find_live_copy
 
 
 def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:
@@ -29,7 +29,7 @@ def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:
 
 def volume_taken(draft: Draft, spec: AppSpec, replicas: int) -> Refusal | None:
     """A refusal if a replica would get a volume that was not made for the app."""
-    reason = taken_volume(draft.state, spec, replicas)
+    reason = explain_taken_volume(draft.state, spec, replicas)
     return conflict(f"volumes: {reason}") if reason else None
 
 
@@ -78,7 +78,7 @@ def bind_first(draft: Draft, task: Task) -> None:
 def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
     """Bind a local volume without a node to the node of `task`, which may then create it."""
     draft.put(replace(volume, node_id=task.node_id))
-    if task.node_id is not None and live_copy(draft.state, volume.name, task.node_id) is None:
+    if task.node_id is not None and find_live_copy(draft.state, volume.name, task.node_id) is None:
         volume_copy.allow_new(draft, volume.name, task.node_id)
 
 
@@ -93,7 +93,7 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
     volume = draft.state.volumes.get(command.name)
     if volume is None:
         return not_found("volume", command.name)
-    refusal = None if command.force else used_by(volume.name, draft.state.volume_users(volume.name))
+    refusal = None if command.force else used_by(volume.name, draft.state.list_volume_users(volume.name))
     if refusal is None:
         backup.forget_of(draft, volume.name)
         volume_copy.delete_data(draft, volume)

@@ -30,12 +30,12 @@ from consensus.model.volume_copy import (
 )
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.volume_copies import (
+    describe_kept,
+    describe_missing,
+    find_live_copy,
     is_away,
     is_member,
-    kept_message,
-    live_copies,
-    live_copy,
-    missing_message,
+    list_live_copies,
     records_copies,
 )
 
@@ -67,7 +67,7 @@ def disown(draft: Draft, copy: LiveCopy) -> None:
 
 def retire(draft: Draft, volume: Volume, node_id: str, reason: KeptReason) -> None:
     """End the volume's live copy on the node, if it has one, and keep its data."""
-    copy = live_copy(draft.state, volume.name, node_id)
+    copy = find_live_copy(draft.state, volume.name, node_id)
     if copy is None:
         return
     _delete_live(draft, copy)
@@ -97,7 +97,7 @@ def delete_data(draft: Draft, volume: Volume) -> None:
 
     Data that is out of reach is kept: users delete such a volume to get its app running again, not to lose the data.
     """
-    for copy in live_copies(draft.state, volume.name):
+    for copy in list_live_copies(draft.state, volume.name):
         if copy.status == "missing" or is_away(draft.state, copy.node_id):
             retire(draft, volume, copy.node_id, "deleted")
         else:
@@ -105,7 +105,7 @@ def delete_data(draft: Draft, volume: Volume) -> None:
 
 
 def renew(draft: Draft, command: RenewCopy) -> AnyOutcome:
-    copy = live_copy(draft.state, command.volume, command.node_id)
+    copy = find_live_copy(draft.state, command.volume, command.node_id)
     if copy is None or copy.engine_name != command.engine_name:
         return conflict(f"volume {command.volume!r} has got other data meanwhile")
     draft.put(replace(copy, line=draft.mint()))
@@ -126,14 +126,18 @@ def forget_cluster(draft: Draft, former_id: str) -> None:
     for _, copy in sorted(state.live_copies.items()):
         disown(draft, copy)
     for name, volume in sorted(state.volumes.items()):
-        if volume.type == "local" and volume.node_id is not None and live_copy(state, name, volume.node_id) is None:
+        if (
+            volume.type == "local"
+            and volume.node_id is not None
+            and find_live_copy(state, name, volume.node_id) is None
+        ):
             _put_live(draft, name, volume.node_id, "", "", "missing")
 
 
 def _put_live(
     draft: Draft, volume: str, node_id: str, engine_name: str, line: str, status: Literal["new", "present", "missing"]
 ) -> None:
-    before = live_copy(draft.state, volume, node_id)
+    before = find_live_copy(draft.state, volume, node_id)
     key = live_id(volume, node_id)
     draft.put(LiveCopy(id=key, volume=volume, node_id=node_id, engine_name=engine_name, line=line, status=status))
     was_missing = before is not None and before.status == "missing"
@@ -212,7 +216,7 @@ def report(draft: Draft, command: ReportCopies) -> AnyOutcome:
     if not is_member(draft.state, node_id):
         return not_found("node", node_id)
     for name in command.present:
-        copy = live_copy(draft.state, name.volume, node_id)
+        copy = find_live_copy(draft.state, name.volume, node_id)
         if copy is not None and copy.engine_name == name.engine_name:
             make_live(draft, copy.volume, node_id, copy.engine_name, line=copy.line)
     for name in command.absent:
@@ -230,7 +234,7 @@ def report(draft: Draft, command: ReportCopies) -> AnyOutcome:
 
 def _note_absent(draft: Draft, node_id: str, name: CopyName) -> None:
     state, key = draft.state, copy_id(name.engine_name)
-    live, kept = live_copy(state, name.volume, node_id), state.kept_copies.get(key)
+    live, kept = find_live_copy(state, name.volume, node_id), state.kept_copies.get(key)
     if live is not None and live.engine_name == name.engine_name and live.status == "present":
         _put_live(draft, live.volume, node_id, live.engine_name, live.line, "missing")
     unused = kept or state.discarded_copies.get(key)
@@ -252,7 +256,7 @@ def _note_found(draft: Draft, node_id: str, found: FoundCopy) -> None:
         draft.delete(DiscardedCopy, key)
     copy = replace(copy or _keep(draft, node_id, found), node_id=node_id, found=True, size=found.size)
     draft.put(copy)
-    _raise(draft, AlertKind.COPY_KEPT, key, Severity.WARNING, f"kept-copy/{key}", kept_message(copy))
+    _raise(draft, AlertKind.COPY_KEPT, key, Severity.WARNING, f"kept-copy/{key}", describe_kept(copy))
     _update_missing_alert(draft, copy.volume)
 
 
@@ -261,11 +265,11 @@ def _note_found(draft: Draft, node_id: str, found: FoundCopy) -> None:
 
 def _update_missing_alert(draft: Draft, name: str) -> None:
     volume = draft.state.volumes.get(name)
-    missing = [copy.node_id for copy in live_copies(draft.state, name) if copy.status == "missing"]
+    missing = [copy.node_id for copy in list_live_copies(draft.state, name) if copy.status == "missing"]
     if volume is None or not missing:
         _resolve(draft, AlertKind.VOLUME_MISSING, name)
         return
-    message = missing_message(draft.state, volume, volume.node_id if volume.node_id in missing else missing[0])
+    message = describe_missing(draft.state, volume, volume.node_id if volume.node_id in missing else missing[0])
     _raise(draft, AlertKind.VOLUME_MISSING, name, Severity.CRITICAL, f"volume/{name}", message)
 
 

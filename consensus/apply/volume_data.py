@@ -13,11 +13,11 @@ from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import copy_id
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
-from consensus.replica_volumes import owner_labels
-from consensus.volume_copies import blocking_users, is_away, is_member, live_copies, live_copy
+from consensus.replica_volumes import make_owner_labels
+from consensus.volume_copies import find_live_copy, is_away, is_member, list_blocking_users, list_live_copies
 
 
 def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
@@ -29,12 +29,12 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
         return invalid(f"node: there is no node {command.node_id!r}")
     if volume.node_id != command.expected:
         return conflict(f"volume {volume.name!r} is on node {volume.node_id} by now")
-    refusal = used_by(volume.name, blocking_users(state, volume, command.node_id))
+    refusal = used_by(volume.name, list_blocking_users(state, volume, command.node_id))
     if refusal is not None:
         return refusal
     if command.engine_name and copy_id(command.engine_name) in state.discarded_copies:
         return conflict(f"the new data of volume {volume.name!r} was deleted meanwhile")
-    source = live_copy(state, volume.name, volume.node_id)
+    source = find_live_copy(state, volume.name, volume.node_id)
     if command.moved and command.engine_name and source is not None and source.status == "present":
         volume_copy.discard(draft, volume, source, moved=True)
         _switch(draft, volume, command.node_id, command.engine_name, line=source.line)
@@ -50,14 +50,14 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
         return not_found("kept copy", command.copy_id)
     if not copy.found or is_away(state, copy.node_id):
         return conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away or has not reported it yet")
-    name = key_for(homes(state, "volumes"), copy.namespace, command.volume)
+    name = find_or_make_key(map_homes(state, "volumes"), copy.namespace, command.volume)
     volume = state.volumes.get(name) or Volume(
-        name=name, namespace=copy.namespace, labels=owner_labels(state, name), created_at_s=draft.time_s
+        name=name, namespace=copy.namespace, labels=make_owner_labels(state, name), created_at_s=draft.time_s
     )
     if volume.type != "local" or (volume.snapshot and short(copy.volume) != command.volume):
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
         return conflict(f"volume: expected a local volume or a new name, and {command.volume!r} is {kind}")
-    users = blocking_users(state, volume, copy.node_id)
+    users = list_blocking_users(state, volume, copy.node_id)
     if users:
         return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}: stop its apps first")
     volume_copy.emit(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=command.volume)
@@ -77,9 +77,9 @@ def reset(draft: Draft, command: ResetVolume) -> AnyOutcome:
     home = volume.node_id
     if volume.type != "local" or volume.snapshot or home is None:
         return conflict(f"volume {volume.name!r} is a snapshot, is not local, or has had no data yet")
-    missing = [copy.node_id for copy in live_copies(state, volume.name) if copy.status == "missing"]
+    missing = [copy.node_id for copy in list_live_copies(state, volume.name) if copy.status == "missing"]
     if is_away(state, home):
-        refusal = used_by(volume.name, [task for task in state.volume_users(volume.name) if task.node_id == home])
+        refusal = used_by(volume.name, [task for task in state.list_volume_users(volume.name) if task.node_id == home])
         if refusal is not None:
             return refusal
         volume_copy.retire(draft, volume, home, "replaced")
@@ -98,7 +98,7 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
     state, name, node_id = draft.state, command.volume, command.node_id
     if not is_member(state, node_id):
         return not_found("node", node_id)
-    if live_copy(state, name, node_id) is not None:
+    if find_live_copy(state, name, node_id) is not None:
         return Done()
     volume = state.volumes.get(name)
     if volume is not None and volume.type != "local":
@@ -110,7 +110,7 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
             return conflict(f"the copy on node {node_id} is no longer the data of volume {name!r}")
         volume_copy.make_live(draft, name, node_id, command.engine_name, line="")
         return Done()
-    task = next((task for task in state.volume_users(name) if task.node_id == node_id and task.wanted), None)
+    task = next((task for task in state.list_volume_users(name) if task.node_id == node_id and task.wanted), None)
     if task is None:
         return conflict(f"no container on node {node_id} mounts volume {name!r}")
     if volume is None or volume.node_id is None:
@@ -130,7 +130,7 @@ def _switch(draft: Draft, volume: Volume, node_id: str, engine_name: str, *, lin
     Without `engine_name` the copy was made below feature level 4, and its node claims it.
     """
     if volume.node_id is not None:
-        home = live_copy(draft.state, volume.name, volume.node_id)
+        home = find_live_copy(draft.state, volume.name, volume.node_id)
         if home is not None and home.status == "missing":
             _replace_waiting(draft, volume.name, volume.node_id)
         volume_copy.retire(draft, volume, volume.node_id, "replaced")
@@ -142,6 +142,6 @@ def _switch(draft: Draft, volume: Volume, node_id: str, engine_name: str, *, lin
 
 def _replace_waiting(draft: Draft, volume: str, node_id: str) -> None:
     """Replace the tasks that wait for missing data. Their successors start at once, wherever the data is now."""
-    for task in draft.state.volume_users(volume):
+    for task in draft.state.list_volume_users(volume):
         if task.node_id == node_id and task.wanted and not task.ended and task.id in draft.state.tasks:
             forget(draft, task, recreate=True)

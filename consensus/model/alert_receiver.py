@@ -12,7 +12,7 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.namespace import Name
 from consensus.model.observability_settings import URL_PATTERN, SecretName
 from consensus.model.urls import server_problems, url_problems
-from consensus.timestamp import end_of
+from consensus.timestamp import parse_deadline
 
 _RANKS = (Severity.INFO, Severity.WARNING, Severity.CRITICAL)
 _KINDS = ("webhook", "slack", "email", "alertmanager")
@@ -42,7 +42,8 @@ class SlackTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
 class EmailTarget(
     Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True, rename={"sender": "from"}
 ):
-    """
+    """The mail server and the addresses to which alerts are sent.
+
     Attributes:
         server: the SMTP server, ``HOST`` or ``HOST:PORT``. The port is 587 by default, and 465 with `tls: tls`.
         tls: ``starttls`` encrypts after the greeting, ``tls`` from the start, and ``off`` not at all.
@@ -83,7 +84,8 @@ class EmailTarget(
 
 
 class AlertmanagerTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """
+    """An Alertmanager to which alerts are sent.
+
     Attributes:
         url: such as ``http://alertmanager:9093``.
         secret: the secret with the login, as for a webhook.
@@ -158,14 +160,14 @@ class Silence(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
 
     def hides(self, alert: Alert, now_s: float) -> bool:
         kind, subject = alert.topic
-        return self.kind in (None, kind) and self.subject in ("", subject) and now_s < end_of(self.until)
+        return self.kind in (None, kind) and self.subject in ("", subject) and now_s < parse_deadline(self.until)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field path and message."""
         if self.kind is None and not self.subject:
             yield "", "expected kind, subject or both, got none"
         try:
-            end_of(self.until)
+            parse_deadline(self.until)
         except (ValueError, OverflowError):
             expected = "expected a day such as 2027-06-30, or a time such as 2027-06-30T12:00:00Z"
             yield "until", f"{expected}, got {self.until!r}"

@@ -83,7 +83,8 @@ class FailedReplica(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """
+    """An update of an app from one revision to the next.
+
     Attributes:
         namespace: the app's, which stays known when the app is deleted.
         replicas: the number of replicas after the deployment; `previous_replicas` is the number before.

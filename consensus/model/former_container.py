@@ -8,7 +8,8 @@ from consensus.model.task import Task
 
 
 class FormerContainer(Struct, frozen=True, kw_only=True):
-    """
+    """A removed container whose log its node still has.
+
     Attributes:
         task: the task as it was last.
         namespace: that of its app or job; "" if it is unknown.

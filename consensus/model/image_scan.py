@@ -100,7 +100,8 @@ class ScanReport(Struct, frozen=True, kw_only=True):
 
 
 class ScanRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """
+    """The image that a node is asked to scan.
+
     Attributes:
         image: the name, with the digest if that is known.
         namespace: whose logins to registries are used.

@@ -102,7 +102,8 @@ class RemovedNode(Struct, frozen=True):
 
 
 class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """
+    """A member of the cluster.
+
     Attributes:
         boot_id: the run of the daemon, by which the leader distinguishes a restart from a pause.
         drained_tasks: the number of tasks when the drain began.
@@ -150,7 +151,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.labels.get(TENANT_LABEL) or self.facts.labels.get(TENANT_LABEL)
 
     def belongs_to(self, tenant: str | None) -> bool:
-        """Whether the node is for the containers of `tenant`; see `State.node_tenant`."""
+        """Whether the node is for the containers of `tenant`; see `State.find_node_tenant`."""
         return tenant is None or (self.tenant or "") == tenant
 
     @property

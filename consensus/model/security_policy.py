@@ -10,7 +10,7 @@ from msgspec import Meta, Struct, field
 
 from consensus.model.image_scan import LOCAL, Severity, SeverityWord
 from consensus.model.namespace import Name
-from consensus.timestamp import end_of
+from consensus.timestamp import parse_deadline
 
 DEFAULT = "default"
 _HOST = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]{1,5})?|\[[0-9A-Fa-f:]+\](:[0-9]{1,5})?")
@@ -35,7 +35,7 @@ class VulnerabilityException(Struct, frozen=True, kw_only=True, forbid_unknown_f
     @property
     def expires_at_s(self) -> float | None:
         """Raises ValueError."""
-        return None if self.expires is None else end_of(self.expires)
+        return None if self.expires is None else parse_deadline(self.expires)
 
 
 class SecurityPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -145,7 +145,8 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """
+    """One replica of an app, or one attempt of a run.
+
     Attributes:
         app: the name of the app; for an attempt, the owner of its run.
         revision: the log index at which the spec was stored. (app, revision) is the key of the spec.

@@ -9,7 +9,7 @@ from typing import Any
 
 from consensus.model.alert import Alert
 from consensus.model.alert_receiver import EmailTarget
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from hivemind.alerting.notice import Notice
 
 SLACK_LINES = 20
@@ -48,7 +48,7 @@ def email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
     message["Auto-Submitted"] = "auto-generated"
     message.set_content(
         "\n".join(
-            f"{word}: {alert.message}\n    {alert.resource}, since {iso_utc(alert.created_at_s)}\n"
+            f"{word}: {alert.message}\n    {alert.resource}, since {format_utc(alert.created_at_s)}\n"
             for word, alert in _entries(notice)
         )
     )
@@ -59,7 +59,7 @@ def webhook(notice: Notice, receiver: str, now_s: float) -> dict[str, Any]:
     """The body in the format of Alertmanager's webhooks, version 4."""
     alerts = [
         *(_webhook_alert(alert, "firing", _NO_TIME) for alert in notice.begun),
-        *(_webhook_alert(alert, "resolved", iso_utc(now_s)) for alert in notice.ended),
+        *(_webhook_alert(alert, "resolved", format_utc(now_s)) for alert in notice.ended),
     ]
     return {
         "version": "4",
@@ -77,10 +77,10 @@ def webhook(notice: Notice, receiver: str, now_s: float) -> dict[str, Any]:
 
 def alertmanager(notice: Notice, now_s: float) -> list[dict[str, Any]]:
     """The body for ``POST /api/v2/alerts``."""
-    end = iso_utc(now_s + LIFETIME_S)
+    end = format_utc(now_s + LIFETIME_S)
     return [
         *(_alert(alert, end) for alert in (*notice.begun, *notice.lasting)),
-        *(_alert(alert, iso_utc(now_s)) for alert in notice.ended),
+        *(_alert(alert, format_utc(now_s)) for alert in notice.ended),
     ]
 
 
@@ -93,7 +93,7 @@ def _alert(alert: Alert, end: str) -> dict[str, Any]:
             "resource": alert.resource,
         },
         "annotations": {"summary": alert.message},
-        "startsAt": iso_utc(alert.created_at_s),
+        "startsAt": format_utc(alert.created_at_s),
         "endsAt": end,
     }
 

@@ -9,15 +9,16 @@ from msgspec import Struct
 from consensus.model.alert import Alert
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.state import State
-from consensus.tables import namespace_of_resource
-from consensus.timestamp import end_of
+from consensus.tables import find_resource_namespace
+from consensus.timestamp import parse_deadline
 
 MOST_ALERTS = 200
 """In one message. The next one has the others."""
 
 
 class Notice(Struct, frozen=True):
-    """
+    """One message to a receiver of alerts.
+
     Attributes:
         begun: alerts that the receiver has not got.
         ended: alerts that it has got, and that have ended since.
@@ -51,11 +52,11 @@ def _in_order(alerts: Iterable[Alert]) -> list[Alert]:
 
 def next_end_of_silence_s(state: State, now_s: float) -> float:
     """When the next silence ends, as Unix time; infinity if there is none."""
-    ends = (end_of(silence.until) for silence in state.silences.values())
+    ends = (parse_deadline(silence.until) for silence in state.silences.values())
     return min((end_s for end_s in ends if end_s > now_s), default=float("inf"))
 
 
 def _concerns(state: State, receiver: AlertReceiver, alert: Alert) -> bool:
     if not receiver.wants(alert.severity):
         return False
-    return not receiver.namespaces or namespace_of_resource(state, alert.resource) in receiver.namespaces
+    return not receiver.namespaces or find_resource_namespace(state, alert.resource) in receiver.namespaces

@@ -29,7 +29,8 @@ log = structlog.get_logger()
 
 
 class Pace(Struct, frozen=True, kw_only=True):
-    """
+    """The intervals at which alerts are sent.
+
     Attributes:
         gather_s: how long alerts are gathered before they are sent as one message.
         pause_s: the least time between two messages to a receiver, for alerts that come and go.
@@ -106,7 +107,7 @@ class AlertNotifier:
                             served[name] = (receiver, scope := trio.CancelScope())
                             nursery.start_soon(self._serve, receiver, scope)
                     while self._machine.state.alert_receivers is receivers:
-                        await self._machine.watch.changed(self._machine.watch.index)
+                        await self._machine.watch.wait_past(self._machine.watch.index)
         finally:
             self._leads = False
             self._problems.clear()
@@ -162,7 +163,7 @@ class AlertNotifier:
                 self._problems.pop(receiver.name, None)  # What the receiver did not take, has ended.
             with trio.move_on_after(wait_s):
                 while machine.state.alerts is state.alerts and machine.state.silences is state.silences:
-                    await machine.watch.changed(machine.watch.index)
+                    await machine.watch.wait_past(machine.watch.index)
 
     async def _record(self, receiver: AlertReceiver, notice: Notice) -> None:
         """Only repeats the record, never the message."""

@@ -24,7 +24,8 @@ _JSON = {"Content-Type": "application/json"}
 
 
 class Senders:
-    """
+    """Sends notices to each kind of receiver.
+
     Args:
         urls: decides which addresses may be reached.
         secret: returns the content of the secret of a name. Raises LookupError.

@@ -12,17 +12,21 @@ from msgspec.structs import replace
 from api.errors import InvalidRequest
 from api.stacks.files import ComposeAnswer, ComposeFiles
 from consensus.model.cluster_image import tagged
-from hivemind.compose.built_images import image_of
+from hivemind.compose.built_images import name_image
 from hivemind.compose.errors import ComposeError
 from hivemind.compose.loading import Project, load
-from hivemind.compose.local_files import with_local_files
+from hivemind.compose.local_files import embed_local_files
 from hivemind.compose.sources import write
 
 _WAY_OUT = "`hivemind stack deploy` sends the files of its folder, too"
 
 
 def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collection[str]] = {}) -> ComposeAnswer:
-    """See `api.stacks.files.ReadComposeFile`."""
+    """Return the project in `files`. This blocks, so call it in a worker thread. Raises InvalidRequest.
+
+    `present` has the names of the `secrets`, `volumes` and `images` that the stack has. Their files are not needed
+    again.
+    """
     # A folder of its own, so that no path of the file leads to files of this node.
     with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:
         root = Path(folder)
@@ -41,11 +45,11 @@ def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collectio
 
         try:
             chosen = [root / path for path in (files.main, *files.overrides)]
-            project = _with_present(load(chosen, read=read, environment=files.environment, name=name), given, present)
-            missing = list(_missing_files(project, root, given))
+            project = _add_present(load(chosen, read=read, environment=files.environment, name=name), given, present)
+            missing = list(_find_missing_files(project, root, given))
             if missing:
                 raise InvalidRequest(f"file: {'; '.join(missing)}: the node does not have these files; {_WAY_OUT}")
-            embedded = with_local_files(project, root)
+            embedded = embed_local_files(project, root)
         except ComposeError as error:
             raise InvalidRequest(f"file: {str(error).replace(f'{folder}/', '')}") from None
         created = set(embedded.document.get("volumes", {})) - set(project.document.get("volumes", {}))
@@ -58,7 +62,7 @@ def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collectio
         return ComposeAnswer(embedded.document, replace(files, files=kept), [*embedded.warnings, *notes])
 
 
-def _with_present(project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]) -> Project:
+def _add_present(project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]) -> Project:
     """`project` with the secrets and the built images that the stack has, where their sources are missing."""
     secrets = {
         key: {"external": True}
@@ -68,7 +72,7 @@ def _with_present(project: Project, given: Collection[Path], present: Mapping[st
     }
     services, notes = dict(project.document["services"]), []
     for key, service in services.items():
-        image = image_of(project.name, key, service)
+        image = name_image(project.name, key, service)
         if service.get("build") and tagged(image) in present.get("images", ()):
             services[key] = {**{name: value for name, value in service.items() if name != "build"}, "image": image}
             notes.append(f"services.{key}.build: {image} stays as it is; `hivemind stack deploy` builds it")
@@ -82,7 +86,7 @@ def _is_missing(item: Mapping[str, Any], project: Project, given: Collection[Pat
     return "environment" in item and item["environment"] not in project.variables
 
 
-def _missing_files(project: Project, folder: Path, given: Collection[Path]) -> Iterator[str]:
+def _find_missing_files(project: Project, folder: Path, given: Collection[Path]) -> Iterator[str]:
     for kind in ("secrets", "configs"):
         for name, item in project.document.get(kind, {}).items():
             if "file" in item and Path(item["file"]) not in given:

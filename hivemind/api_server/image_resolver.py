@@ -46,7 +46,7 @@ class ImageResolver:
         self._silent_until_s: dict[str, float] = {}
 
     async def __call__(self, image: str, namespace: str) -> ImageFound | None:
-        held = self._state().held_image(image, namespace)
+        held = self._state().find_held_image(image, namespace)
         if held is not None:
             return ImageFound(held.digest, held.architectures)
         try:

@@ -33,7 +33,8 @@ _MOST_TOKENS = 200
 
 
 class Installer:
-    """
+    """Gives new machines the install script and the program.
+
     Args:
         folder: where the program's archive is kept while the daemon runs.
         peer_port: the port at which new nodes join.

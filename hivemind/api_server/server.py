@@ -61,7 +61,7 @@ class ApiServer:
 
     async def run(self, started: Callable[[], None]) -> None:
         """Serve, and call `started` once the port is open. Raises OSError where the address cannot be bound."""
-        self._door.answer_user = self._app.answer_registry
+        self._door.answer_user = self._app.serve_registry
         async with self._running:
             await serve(
                 self._app,

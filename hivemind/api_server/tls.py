@@ -171,7 +171,7 @@ class ApiCertificates:
         """Return when the node has a valid certificate. A new one needs the CA's key, from this node's replica."""
         if not await trio.to_thread.run_sync(self._is_good):
             while (cluster := self._machine.state.cluster) is None:
-                await self._machine.watch.changed(self._machine.watch.index)
+                await self._machine.watch.wait_past(self._machine.watch.index)
             await trio.to_thread.run_sync(self._write, cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed)
         await trio.to_thread.run_sync(self._own.load)
         self._has_own.set()

@@ -152,7 +152,8 @@ class ExternalAccount(Struct, frozen=True):
 
 
 class AcmeClient:
-    """
+    """Talks to an ACME server.
+
     Args:
         http: with the CAs that the server's certificate may have.
         directory: URL of the server's directory.

@@ -8,7 +8,7 @@ from immutables import Map
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.certificates import CertificateChoice, wanted
+from consensus.certificates import CertificateChoice, map_wanted_domains
 from consensus.commands import DeleteCertificate, RaiseAlert, RequestCertificate, ResolveAlert
 from consensus.model.certificate import Certificate, Source
 from consensus.model.domain_settings import OWN_CA, DomainSettings
@@ -27,7 +27,8 @@ _Command = RequestCertificate | DeleteCertificate | RaiseAlert | ResolveAlert
 
 
 class Agenda(Struct, frozen=True, kw_only=True):
-    """
+    """The leader's next work on certificates.
+
     Attributes:
         commands: for certificates that routes want newly, for expired ones that none wants any more, and for alerts.
         due: the keys of the certificates that need work now.
@@ -53,11 +54,11 @@ def agenda(state: State, now_s: float) -> Agenda:
 def _plan(state: State, now_s: float) -> Agenda:
     settings, changed_s = section_of(state.settings, DomainSettings), _changed_s(state)
     choice = CertificateChoice(state.certificates)
-    domains = wanted(state, choice)
+    domains = map_wanted_domains(state, choice)
     commands: list[_Command] = [*alerts.plan(state, choice, now_s)]
     times: dict[str, float] = {}
     for domain, namespace in sorted(domains.items()):
-        key = choice.obtained(domain)
+        key = choice.find_obtained(domain)
         if key is None:
             commands.append(RequestCertificate(domain, namespace, source_of(domain, settings)))
         else:

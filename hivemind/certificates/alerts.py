@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from consensus.certificates import CertificateChoice, used
+from consensus.certificates import CertificateChoice, list_used_keys
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import short
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from hivemind.orchestrator.failure_alerts import Problem, update
 
 UPLOADED_S = 14 * 86_400.0
@@ -22,7 +22,7 @@ _PATIENCE = 2
 
 def plan(state: State, choice: CertificateChoice, now_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
     """Raise, update and resolve the alerts about all certificates that routes use. `now_s`: Unix time."""
-    keys = used(state, choice)
+    keys = list_used_keys(state, choice)
     raised = {subject for kind, subject in (alert.topic for alert in state.alerts.values()) if kind is _KIND}
     for key in sorted(keys | raised):
         row = state.certificates.get(key) if key in keys else None
@@ -58,4 +58,4 @@ def _warned_s(row: Certificate) -> float:
 
 
 def _end(issued: IssuedCertificate, now_s: float) -> str:
-    return f"{'expired' if issued.not_after_s <= now_s else 'expires'} on {iso_utc(issued.not_after_s)[:10]}"
+    return f"{'expired' if issued.not_after_s <= now_s else 'expires'} on {format_utc(issued.not_after_s)[:10]}"

@@ -35,7 +35,8 @@ Visible = Callable[[str, str], Awaitable[None]]
 
 
 class DnsHook:
-    """
+    """Has a webhook set the DNS records of challenges.
+
     Args:
         url: of the hook.
         login: `user:password` or a token, or None.

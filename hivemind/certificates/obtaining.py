@@ -57,7 +57,8 @@ _GATHER_S = 0.2
 
 
 class Pace(Struct, frozen=True, kw_only=True):
-    """
+    """The intervals at which certificates are ordered.
+
     Attributes:
         retry_s, last_retry_s: the first and the longest pause of a domain after a failure. Each is four times as long
             as the one before. Let's Encrypt allows five failures an hour.
@@ -163,7 +164,7 @@ class CertificateKeeper:
             if seen is None or any(a is not b for a, b in zip(now, seen, strict=True)):
                 seen = now
                 self._woken.set()
-            await machine.watch.changed(machine.watch.index)
+            await machine.watch.wait_past(machine.watch.index)
 
     async def _renew_lost(self) -> None:
         """Asks for new certificates in place of those whose keys were lost, as after the restoration of a backup."""

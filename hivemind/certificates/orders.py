@@ -18,7 +18,8 @@ HTTP, DNS = "http-01", "dns-01"
 
 
 class PlacedOrder:
-    """
+    """An order that an ACME server has accepted.
+
     Args:
         url: of the order.
         key: the private key of the certificate.

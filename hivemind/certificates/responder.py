@@ -30,7 +30,7 @@ class ChallengeResponder:
         self._socket.close()
 
     async def _answer(self, request: RegistryRequest) -> RegistryAnswer:
-        text = await self._challenges.answer(request.path) if request.method == "GET" else None
+        text = await self._challenges.find_response(request.path) if request.method == "GET" else None
         body = (text or "").encode()
         headers = {"Content-Type": "application/octet-stream", "Content-Length": str(len(body))}
         return RegistryAnswer(status=404 if text is None else 200, headers=headers, body=body)

@@ -73,4 +73,4 @@ class ServedCertificates:
         """Returns as soon as the certificates differ from those of the last `current`."""
         index = self._machine.watch.index
         while self._machine.state.certificates is self._rows:
-            index = await self._machine.watch.changed(index)
+            index = await self._machine.watch.wait_past(index)

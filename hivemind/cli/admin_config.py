@@ -9,9 +9,9 @@ from typing import Any
 import click
 
 from hivemind.cli.exits import Exit
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_request
 
 _COLUMNS = {"KEY": "key", "VALUE": "value", "DEFAULT": "default", "EXPECTED": "expected", "WHAT": "description"}
@@ -24,10 +24,10 @@ def config() -> None:
 
 @config.command()
 @click.argument("key", default="*")
-@session_options
+@pass_session
 def get(session: Session, key: str) -> None:
     """Show the settings that match KEY, such as `scheduler.strategy` or `scheduler.*` (default: all)."""
-    rows = all_rows(session, "/config", "settings")
+    rows = fetch_all_rows(session, "/config", "settings")
     matches = [row for row in rows if fnmatch.fnmatchcase(row["key"], key)]
     if not matches:
         click.echo(f"hivemind: setting {key!r} not found; `hivemind admin config get` lists all settings", err=True)
@@ -41,16 +41,16 @@ def get(session: Session, key: str) -> None:
 @config.command("set")
 @click.argument("key")
 @click.argument("value")
-@session_options
+@pass_session
 def set_(session: Session, key: str, value: str) -> None:
     """Change a setting: `hivemind admin config set scheduler.strategy BestFit`."""
-    show(session.output, session.ask(lambda client: client.put(f"/config/{key}", {"value": _scalar(value)})))
+    show(session.output, session.ask(lambda client: client.put(f"/config/{key}", {"value": _parse_scalar(value)})))
 
 
 add_request(config, "unset", "DELETE", "/config/{key}", "Reset a setting to its default.")
 
 
-def _scalar(text: str) -> Any:
+def _parse_scalar(text: str) -> Any:
     """The number or boolean that `text` is in JSON; other texts stay strings."""
     try:
         value = json.loads(text)

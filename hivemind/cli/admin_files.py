@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
-from consensus.durable import private_file
+from consensus.durable import open_private_file
 from hivemind.cli.exits import Exit
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 
 if TYPE_CHECKING:
     from consensus.failed_entry import FailedEntry
@@ -28,17 +28,17 @@ _OUTPUT = click.option(
 )
 
 
-def data_dir_option(*names: str, required: bool, text: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def make_data_dir_option(*names: str, required: bool, text: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     return click.option(
         *names, required=required, help=text, type=click.Path(exists=True, file_okay=False, path_type=Path)
     )
 
 
 @click.command()
-@data_dir_option("--from", "data_dir", required=False, text="Read the data directory of a stopped node instead.")
+@make_data_dir_option("--from", "data_dir", required=False, text="Read the data directory of a stopped node instead.")
 @click.option("--stale", is_flag=True, help="Accept an older state; works without a leader.")
 @_FILE
-@session_options
+@pass_session
 def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> None:
     """Back up the cluster's state to FILE.
 
@@ -48,7 +48,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
     """
     from hivemind.recovery import offline, restoring
 
-    with reporting_problems():
+    with report_problems():
         if data_dir is not None:
             failed = offline.back_up(data_dir, file)
             os.chmod(file, 0o600)
@@ -58,7 +58,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
             if len(failed) > _ENTRIES_SHOWN:
                 click.echo(f"warning: it lacks {len(failed) - _ENTRIES_SHOWN} more", err=True)
         else:
-            with private_file(file) as target:
+            with open_private_file(file) as target:
                 session.run(lambda client: client.backup(target.write, consistent=not stale))
                 target.flush()
                 # HTTP does not always tell: a proxy may end a broken answer like a whole one.
@@ -78,7 +78,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
     help="Empty directory to create the node in.",
 )
 @click.option("--name", help="ID of the new cluster's first node (default: derived from the hostname).")
-@data_dir_option(
+@make_data_dir_option(
     "--key-from",
     required=False,
     text="Data directory of a node of the old cluster, or a copy of its `identity`; the key decrypts the secrets.",
@@ -119,7 +119,7 @@ def restore(file: Path, data_dir: Path, name: str | None, key_from: Path | None,
 
 
 @click.command()
-@data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node to recover from.")
+@make_data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node to recover from.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def recover(data_dir: Path, yes: bool) -> None:
     """Recover from a lost quorum: make one stopped node the only voter.
@@ -133,7 +133,7 @@ def recover(data_dir: Path, yes: bool) -> None:
 
     if not yes:
         click.confirm(f"Make the node in {data_dir} the only voter of its cluster? This cannot be undone.", abort=True)
-    with reporting_problems():
+    with report_problems():
         recovered = offline.recover(data_dir)
     show("table", recovered.summary)
     _show_lacks(recovered.elsewhere)
@@ -147,7 +147,7 @@ def inspect(path: Path, output: str) -> None:
     """Summarize a backup FILE, or the DATA_DIR of a stopped node: log index, voters and contents."""
     from hivemind.recovery import offline, restoring
 
-    with reporting_problems():
+    with report_problems():
         if path.is_dir():
             node = offline.describe(path)
             show(output, node.summary)
@@ -157,7 +157,7 @@ def inspect(path: Path, output: str) -> None:
 
 
 @click.command()
-@data_dir_option(
+@make_data_dir_option(
     "--data-dir", required=False, text="Data directory of a running or stopped node (default: as for `daemon`)."
 )
 @click.option("--fingerprint", is_flag=True, help="Print only its fingerprint, for `hivemind login`.")
@@ -181,7 +181,7 @@ def ca(data_dir: Path | None, fingerprint: bool) -> None:
 
 
 @contextmanager
-def reporting_problems() -> Iterator[None]:
+def report_problems() -> Iterator[None]:
     """Exit with one line for a problem with the files. Log events are dropped: the commands say what matters."""
     import structlog
 

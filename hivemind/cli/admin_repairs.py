@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hivemind.cli.admin_files import data_dir_option, reporting_problems, warn_of_entries
+from hivemind.cli.admin_files import make_data_dir_option, report_problems, warn_of_entries
 
 if TYPE_CHECKING:
     from hivemind.recovery.repairs import Repair
 
-_FROM = data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node.")
+_FROM = make_data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node.")
 
 
 @click.command("skip-entry")
@@ -28,13 +28,13 @@ def skip_entry(index: Sequence[int], data_dir: Path) -> None:
     """
     from hivemind.recovery import repairs
 
-    with reporting_problems():
+    with report_problems():
         done = repairs.skip_entries(data_dir, index)
     _show(done)
     warn_of_entries(done.failed, data_dir)
 
 
-def _position(context: click.Context, parameter: click.Parameter, value: str | None) -> tuple[int, int] | None:
+def _parse_position(context: click.Context, parameter: click.Parameter, value: str | None) -> tuple[int, int] | None:
     if value is None:
         return None
     index, _, term = value.partition(":")
@@ -47,7 +47,9 @@ def _position(context: click.Context, parameter: click.Parameter, value: str | N
 @click.argument("table")
 @click.argument("key")
 @_FROM
-@click.option("--at", metavar="INDEX:TERM", callback=_position, help="Place in the log that the first node printed.")
+@click.option(
+    "--at", metavar="INDEX:TERM", callback=_parse_position, help="Place in the log that the first node printed."
+)
 def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -> None:
     """Remove the row KEY of TABLE, such as `apps web`, from the state of a stopped node.
 
@@ -57,7 +59,7 @@ def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -
     """
     from hivemind.recovery import repairs
 
-    with reporting_problems():
+    with report_problems():
         done = repairs.drop_row(data_dir, table, key, None if at is None else repairs.Position(*at))
     _show(done)
     if at is None:

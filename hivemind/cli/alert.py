@@ -10,10 +10,10 @@ import click
 
 from consensus.model.namespace import name_from
 from consensus.model.quantity import duration_s
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from hivemind.cli.exits import Exit
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_list, add_request
 from hivemind.client.address import path_part
 
@@ -42,7 +42,7 @@ add_request(alert, "ack", "POST", "/alerts/{alert_id}/acknowledge", "Acknowledge
 
 def _end(_context: click.Context, _parameter: click.Parameter, value: str) -> str:
     try:
-        return iso_utc(round(time.time() + duration_s(value)))
+        return format_utc(round(time.time() + duration_s(value)))
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
 
@@ -51,7 +51,7 @@ def _end(_context: click.Context, _parameter: click.Parameter, value: str) -> st
 @click.argument("alert_id")
 @click.option("--for", "until", default="1h", show_default=True, callback=_end, help="How long, such as 30m or 2h.")
 @click.option("--reason", default="", help="Why, for other people.")
-@session_options
+@pass_session
 def silence(session: Session, alert_id: str, until: str, reason: str) -> None:
     """Keep an alert from receivers for some time from now on."""
     found = session.ask(lambda client: client.get(f"/alerts/{path_part(alert_id)}"))
@@ -63,10 +63,10 @@ def silence(session: Session, alert_id: str, until: str, reason: str) -> None:
         "until": until,
         "reason": reason,
     }
-    show(session.output, session.ask(lambda client: _silenced(client, name, body)))
+    show(session.output, session.ask(lambda client: _create_silence(client, name, body)))
 
 
-async def _silenced(client: AsyncRequests, name: str, body: Mapping[str, Any]) -> Any:
+async def _create_silence(client: AsyncRequests, name: str, body: Mapping[str, Any]) -> Any:
     from hivemind.client import ApiError
 
     try:
@@ -79,7 +79,7 @@ async def _silenced(client: AsyncRequests, name: str, body: Mapping[str, Any]) -
 
 @alert.command("test")
 @click.argument("receiver")
-@session_options
+@pass_session
 def test(session: Session, receiver: str) -> None:
     """Send a test message to a receiver of alerts, and show whether it has taken it."""
     answer = session.ask(lambda client: client.post(f"/alert-receivers/{path_part(receiver)}/test"))

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.spec_file import BODY_FILE, read_body
 
 _METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE")
@@ -19,7 +19,7 @@ _METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE")
 @click.option("--query", "-q", "queries", multiple=True, metavar="NAME=VALUE", help="Query parameter (repeatable).")
 @click.option("--data", "-d", help="Request body as JSON.")
 @click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with the request body.")
-@session_options
+@pass_session
 def api_call(
     session: Session, words: tuple[str, ...], queries: tuple[str, ...], data: str | None, file: Path | None
 ) -> None:
@@ -34,10 +34,10 @@ def api_call(
         raise click.UsageError(f"expected a method and a path, such as GET /apps, got {' '.join(words)!r}")
     if data is not None and file is not None:
         raise click.UsageError("expected --data or --file, not both")
-    params = dict(map(_parameter, queries))
+    params = dict(map(_parse_parameter, queries))
     if len(params) < len(queries):
         raise click.UsageError("--query: duplicate parameter")
-    body = None if data is None else _json(data)
+    body = None if data is None else _parse_json(data)
     if file is not None:
         body = read_body(file)
 
@@ -45,14 +45,14 @@ def api_call(
     click.echo(session.ask(lambda client: client.raw(method.upper(), absolute, body=body, params=params)))
 
 
-def _parameter(text: str) -> tuple[str, str]:
+def _parse_parameter(text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not name or not equals:
         raise click.BadParameter(f"expected NAME=VALUE, got {text!r}", param_hint="--query")
     return name, value
 
 
-def _json(text: str) -> Any:
+def _parse_json(text: str) -> Any:
     try:
         return json.loads(text)
     except ValueError as error:

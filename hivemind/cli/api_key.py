@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.verbs import SEVERAL, add_list, for_each
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.verbs import SEVERAL, add_list, run_for_each
 from hivemind.client.address import path_part
 
 _COLUMNS = {
@@ -35,7 +35,7 @@ add_list(api_key, "/auth/api-keys", "api_keys", _COLUMNS, "List your API keys. A
 @click.argument("name")
 @click.option("--role", help="Role of the key, at most your own (default: your own, and your roles in tenants).")
 @click.option("--expires-in", help="Lifetime, such as 30d or 12h (default: unlimited, or that of the key in use).")
-@session_options
+@pass_session
 def create(session: Session, name: str, role: str | None, expires_in: str | None) -> None:
     """Create an API key. The key is shown only once."""
     body = {"name": name, "role": role, "expires_in": expires_in}
@@ -44,14 +44,14 @@ def create(session: Session, name: str, role: str | None, expires_in: str | None
 
 @api_key.command()
 @click.argument("key", **SEVERAL)
-@session_options
+@pass_session
 def delete(session: Session, key: Sequence[str]) -> None:
     """Revoke API keys, by their names or IDs. Keys that were created with them are revoked, too."""
-    ids = _ids(all_rows(session, "/auth/api-keys", "api_keys"), key)
-    for_each(session, ids, lambda client, key_id: client.delete(f"/auth/api-keys/{path_part(key_id)}"))
+    ids = _resolve_ids(fetch_all_rows(session, "/auth/api-keys", "api_keys"), key)
+    run_for_each(session, ids, lambda client, key_id: client.delete(f"/auth/api-keys/{path_part(key_id)}"))
 
 
-def _ids(keys: Sequence[Mapping[str, Any]], given: Sequence[str]) -> list[str]:
+def _resolve_ids(keys: Sequence[Mapping[str, Any]], given: Sequence[str]) -> list[str]:
     """Raises click.UsageError for a name that several keys have. The API refuses what is neither."""
     ids = []
     for text in given:

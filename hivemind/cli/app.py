@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli import app_replicas
-from hivemind.cli.diagnosis import explanations
+from hivemind.cli.diagnosis import explain_containers
 from hivemind.cli.lazy_commands import LazyCommands
 from hivemind.cli.logs import LogSource, log_options, print_all_logs
 from hivemind.cli.output import show
-from hivemind.cli.readable import with_ports
-from hivemind.cli.session import Session, details_options, session_options
-from hivemind.cli.verbs import SEVERAL, add_list, add_request, for_each
+from hivemind.cli.readable import format_ports
+from hivemind.cli.session import Session, details_options, pass_session
+from hivemind.cli.verbs import SEVERAL, add_list, add_request, run_for_each
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ def app() -> None:
     """Manage apps."""
 
 
-add_list(app, "/apps", "apps", _COLUMNS, "List the apps.", row=with_ports)
+add_list(app, "/apps", "apps", _COLUMNS, "List the apps.", row=format_ports)
 
 
 @app.command()
@@ -73,10 +73,10 @@ def info(session: Session, name: Sequence[str]) -> None:
             return answer
         # People look for what is set.
         shown = {key: value for key, value in answer.items() if value not in (None, "", [], {})}
-        problems = await explanations(client, name)
+        problems = await explain_containers(client, name)
         return shown if not problems else {**shown, "problems": "\n".join(problems).strip()}
 
-    for_each(session, name, work)
+    run_for_each(session, name, work)
 
 
 add_request(app, "delete", "DELETE", "/apps/{name}", "Delete an app and its containers.")
@@ -85,7 +85,7 @@ add_request(app, "delete", "DELETE", "/apps/{name}", "Delete an app and its cont
 @app.command()
 @click.argument("name")
 @click.argument("port", required=False)
-@session_options
+@pass_session
 def ports(session: Session, name: str, port: str | None) -> None:
     """List the ports of an app, or only the container's PORT, such as 80 or 53/udp.
 

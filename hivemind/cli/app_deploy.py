@@ -12,10 +12,10 @@ from hivemind.cli import app_update
 from hivemind.cli.app_spec import deploy_body
 from hivemind.cli.container_args import WithContainerArgs
 from hivemind.cli.exits import Exit
-from hivemind.cli.output import show, warned
+from hivemind.cli.output import print_warnings, show
 from hivemind.cli.seconds import Seconds
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.spec_options import spec_options
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.spec_options import add_spec_options
 from hivemind.client.address import path_part
 
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas to become healthy.")
@@ -23,11 +23,11 @@ _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the
 
 @click.command(cls=WithContainerArgs)
 @click.option("--name", help="Name of the app.")
-@spec_options
+@add_spec_options
 @_detach
 @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for the replicas.")
 @click.argument("args", nargs=-1)
-@session_options
+@pass_session
 def deploy(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
     """Deploy an app.
 
@@ -37,13 +37,13 @@ def deploy(session: Session, file: Path | None, detach: bool, timeout: float, **
 
 
 def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
-    """Deploys the app that `file` and the options of `spec_options` describe."""
+    """Deploys the app that `file` and the options of `add_spec_options` describe."""
     body = deploy_body(file, **options)
-    session = session.of_spec(body)
+    session = session.narrow_to(body)
     if file is not None and _exists(session, body["name"]):
         app_update.roll_out(session, body, detach, timeout)
         return
-    answer = warned(session.output, session.ask(lambda client: client.post("/deploy", body)))
+    answer = print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
     if not detach:
         from hivemind.cli.app_progress import wait_for_replicas
 
@@ -65,20 +65,20 @@ def _exists(session: Session, name: str) -> bool:
 
 @click.command(cls=WithContainerArgs)
 @click.option("--name", help="Name of the app.")
-@spec_options
+@add_spec_options
 @click.argument("args", nargs=-1)
-@session_options
+@pass_session
 def plan(session: Session, file: Path | None, **options: Any) -> None:
     """Show where a deploy would place the replicas, without deploying. Exits 1 if a replica finds no place.
 
     For an app that exists, also show how its spec would change.
     """
     body = deploy_body(file, **options)
-    session = session.of_spec(body)
+    session = session.narrow_to(body)
     query = {"dry_run": True, "update": True}
     answer = session.ask(lambda client: client.request("POST", "/deploy", body=body, params=query)).data
     if session.output == "table" and _exists(session, body["name"]):
-        app_update.show_changes(app_update.present_spec(session, body["name"]), "app", body, "deploy")
+        app_update.show_changes(app_update.fetch_present_spec(session, body["name"]), "app", body, "deploy")
     _show_plan(session, body, answer)
     if any(placement["node_id"] is None for placement in answer["placements"]):
         sys.exit(Exit.GENERAL)
@@ -88,7 +88,7 @@ def _show_plan(session: Session, body: dict[str, Any], answer: dict[str, Any]) -
     if session.output != "table":
         show(session.output, answer)
         return
-    warned(session.output, answer)
+    print_warnings(session.output, answer)
     show(session.output, answer["placements"], {"NODE": "node_id", "SCORE": "score.total", "WHY": "message"})
     for task_id in answer["preempted"]:
         click.echo(f"would be preempted and rescheduled: {task_id}")

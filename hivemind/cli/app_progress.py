@@ -12,9 +12,9 @@ import trio
 from msgspec import Struct
 
 from hivemind.cli.diagnosis import explain, is_failing
-from hivemind.cli.exits import Exit, goes_on
+from hivemind.cli.exits import Exit, explain_interrupt
 from hivemind.cli.output import warn
-from hivemind.cli.progress import Bar, bar
+from hivemind.cli.progress import Bar, show_bar
 from hivemind.cli.rollout_progress import wait_for_rollout
 from hivemind.cli.session import Session
 from hivemind.cli.waiting import look_on_events
@@ -57,8 +57,10 @@ def wait_for_replicas(session: Session, name: str, timeout_s: float) -> None:
     Exits 1 after `timeout_s`, or when a replica ends again and again, with its last lines.
     """
     full = name if session.namespace is None else f"{session.namespace}/{name}"
-    with goes_on(f"{name} goes on starting: `hivemind wait {full}` waits again, `hivemind stop {full}` ends it"):
-        with bar(f"{name}: starting") as progress:
+    with explain_interrupt(
+        f"{name} goes on starting: `hivemind wait {full}` waits again, `hivemind stop {full}` ends it"
+    ):
+        with show_bar(f"{name}: starting") as progress:
             result = session.run(lambda client: _wait(client, name, timeout_s, progress))
         if result.problem is not None and not result.rollout:
             outcome = "fails" if result.is_final else f"is not ready after {timeout_s:g} s"
@@ -102,7 +104,7 @@ async def _look(client: Client, name: str, progress: Bar, proven: Running = froz
         return _Result(None)
     if app.get("deployment_id"):
         return _Result("a rollout is in progress", rollout=app["deployment_id"])
-    unproven = {c["id"]: left_s for c in ready if _run(c) not in proven and (left_s := _unproven_s(app, c)) > 0}
+    unproven = {c["id"]: left_s for c in ready if _run(c) not in proven and (left_s := _compute_unproven_s(app, c)) > 0}
     unplaced = app.get("mode") == "global" and not wanted
     is_complete = len(ready) == wanted == len(containers) and not (unplaced or outdated)
     if is_complete and not unproven:
@@ -129,7 +131,7 @@ def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
     return container["status"] == "failed" and bool(container.get("restart_count", 0) >= most)
 
 
-def _unproven_s(app: dict[str, Any], container: dict[str, Any]) -> float:
+def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any]) -> float:
     """How long the container must still run until it counts as started. A health check is proof enough at first."""
     if not container.get("started_at"):
         return 0.0

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.seconds import Seconds
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.verbs import SEVERAL, for_each
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.verbs import SEVERAL, run_for_each
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -27,13 +27,13 @@ _timeout = click.option(
 @click.argument("name", metavar="NAME REPLICAS | NAME=REPLICAS...", **SEVERAL)
 @_detach
 @_timeout
-@session_options
+@pass_session
 def scale(session: Session, name: Sequence[str], detach: bool, timeout: float) -> None:
     """Set the number of replicas of apps."""
-    _scale(session, _numbers(name), detach, timeout)
+    _scale(session, _parse_numbers(name), detach, timeout)
 
 
-def _numbers(words: Sequence[str]) -> dict[str, int]:
+def _parse_numbers(words: Sequence[str]) -> dict[str, int]:
     """App → number of replicas. Raises click.UsageError."""
     pairs = [words] if len(words) == 2 and "=" not in words[0] else [word.partition("=")[::2] for word in words]
     for name, number in pairs:
@@ -64,51 +64,51 @@ def _scale(
         for name in changed:
             wait_for_replicas(session, name, timeout_s)
 
-    for_each(session, list(numbers), work, before_output=(lambda: None) if detach else wait)
+    run_for_each(session, list(numbers), work, before_output=(lambda: None) if detach else wait)
 
 
-def _of_several(command: Any) -> Any:
+def _add_name_arguments(command: Any) -> Any:
     """Adds the argument `name`, and ``--all``."""
     text = "All apps of the namespace."
     return click.argument("name", nargs=-1)(click.option("--all", "every", is_flag=True, help=text)(command))
 
 
-def _chosen(session: Session, names: Sequence[str], every: bool) -> Sequence[str]:
+def _choose_apps(session: Session, names: Sequence[str], every: bool) -> Sequence[str]:
     """Raises click.UsageError unless there are either names or ``--all``."""
     if every == bool(names):
         raise click.UsageError("expected the names of apps, or --all" if names else "Missing argument 'NAME...'.")
     if names:
         return names
     namespace = session.namespace or "default"
-    return [row["name"] for row in all_rows(replace(session, namespace=namespace), "/apps", "apps")]
+    return [row["name"] for row in fetch_all_rows(replace(session, namespace=namespace), "/apps", "apps")]
 
 
 @click.command()
-@_of_several
+@_add_name_arguments
 @_detach
 @_timeout
-@session_options
+@pass_session
 def stop(session: Session, name: Sequence[str], every: bool, detach: bool, timeout: float) -> None:
     """Stop the containers of apps, until `app start`. The apps keep their settings."""
-    _scale(session, dict.fromkeys(_chosen(session, name, every), 0), detach, timeout, "Stopped")
+    _scale(session, dict.fromkeys(_choose_apps(session, name, every), 0), detach, timeout, "Stopped")
 
 
 @click.command()
-@_of_several
+@_add_name_arguments
 @_detach
 @_timeout
-@session_options
+@pass_session
 def start(session: Session, name: Sequence[str], every: bool, detach: bool, timeout: float) -> None:
     """Start stopped apps, with as many replicas as before."""
-    names = _chosen(session, name, every)
+    names = _choose_apps(session, name, every)
 
     async def before(client: AsyncRequests) -> dict[str, int]:
-        return {each: await _replicas_before_stop(client, each) for each in names}
+        return {each: await _fetch_replicas_before_stop(client, each) for each in names}
 
     _scale(session, session.ask(before), detach, timeout, "Started")
 
 
-async def _replicas_before_stop(client: AsyncRequests, name: str) -> int:
+async def _fetch_replicas_before_stop(client: AsyncRequests, name: str) -> int:
     """The current number if the app is not stopped."""
     path = f"/apps/{path_part(name)}"
     if (running := (await client.get(path))["replicas"]) > 0:
@@ -122,8 +122,8 @@ async def _replicas_before_stop(client: AsyncRequests, name: str) -> int:
 
 
 @click.command()
-@_of_several
-@session_options
+@_add_name_arguments
+@pass_session
 def restart(session: Session, name: Sequence[str], every: bool) -> None:
     """Replace the replicas of apps one by one."""
 
@@ -135,4 +135,4 @@ def restart(session: Session, name: Sequence[str], every: bool) -> None:
         text = f"Its replicas are replaced one by one: `hivemind wait {name}` waits for them"
         return answer if session.output != "table" else {**answer, "message": text}
 
-    for_each(session, _chosen(session, name, every), work)
+    run_for_each(session, _choose_apps(session, name, every), work)

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.exits import remark
-from hivemind.cli.logs import moment
+from hivemind.cli.exits import print_remark
+from hivemind.cli.logs import parse_moment
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.table import visible
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.table import escape_controls
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -29,11 +29,11 @@ _OVERLAP_S = 5.0
 @click.option("--follow", "-f", is_flag=True, help="Show new requests until Ctrl-C.")
 @click.option("--tail", "limit", type=click.IntRange(1, _MOST), default=100, show_default=True, metavar="N")
 @click.option(
-    "--since", callback=moment, help="Only after this time: RFC 3339, Unix seconds, or a time ago such as 5m."
+    "--since", callback=parse_moment, help="Only after this time: RFC 3339, Unix seconds, or a time ago such as 5m."
 )
 @click.option("--status", help="Only this status, such as 404, or class, such as 5xx.")
 @click.option("--node", help="Only those that this node answered.")
-@session_options
+@pass_session
 def requests(
     session: Session, name: str, follow: bool, limit: int, since: str | None, status: str | None, node: str | None
 ) -> None:
@@ -52,7 +52,7 @@ def requests(
         began_s = time.time()
         answer = await client.get(path, limit=limit, since=since, **query)
         for problem in answer["problems"]:
-            remark(f"The requests at {problem['node_id']} are missing: {problem['message']}")
+            print_remark(f"The requests at {problem['node_id']} are missing: {problem['message']}")
         if not follow and session.output != "table":
             show(session.output, answer["requests"], {})
             return
@@ -74,11 +74,11 @@ def _print(session: Session, requests: list[dict[str, Any]], shown: set[str]) ->
     lines = [json.dumps(request) for request in requests]
     for line, request in zip(lines, requests, strict=True):
         if line not in shown:
-            click.echo(visible(_readable(request)) if session.output == "table" else line)
+            click.echo(escape_controls(_format_request(request)) if session.output == "table" else line)
     return set(lines)
 
 
-def _readable(request: dict[str, Any]) -> str:
+def _format_request(request: dict[str, Any]) -> str:
     answered = f"{request['status']} {request['size']}B {request['duration'] * 1000:.0f}ms"
     end = request["container_id"] or "no container"
     asked = f"{request['method']} {request['domain']}{request['path']}"

@@ -8,11 +8,11 @@ from typing import Any
 
 import click
 
-from hivemind.cli.container_options import mapped_settings, plain_settings
-from hivemind.cli.env_options import with_env
+from hivemind.cli.container_options import make_mapped_settings, make_plain_settings
+from hivemind.cli.env_options import apply_env_flags
 from hivemind.cli.mount_forms import add_mounts
 from hivemind.cli.route_forms import add_domains
-from hivemind.cli.short_forms import expanded, pair, ports_of, restart
+from hivemind.cli.short_forms import expand_short_forms, parse_pair, parse_ports, restart
 from hivemind.cli.spec_file import read_body
 
 _PLAIN = (
@@ -45,27 +45,29 @@ def deploy_body(
 
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
-    body = dict(base or {}) if file is None else expanded(_spec_in(_read_spec(file)))
-    overlay(body, options, _PLAIN)
-    merge(body, "resources", given(options, ("cpu", "memory", "cpu_limit", "memory_limit")))
-    target = health_target(options["health_command"], options["health_http"], options["health_tcp"])
+    body = dict(base or {}) if file is None else expand_short_forms(_extract_spec(_read_spec(file)))
+    apply_options(body, options, _PLAIN)
+    merge(body, "resources", pick_given(options, ("cpu", "memory", "cpu_limit", "memory_limit")))
+    target = make_health_target(options["health_command"], options["health_http"], options["health_tcp"])
     if options["no_health_check"]:
         target = {"disable": True}
     if target is not None:
         # A health check has one probe, so a new one replaces the old one.
-        before = {name: value for name, value in mapping(body, "health_check").items() if name not in PROBES}
+        before = {name: value for name, value in get_mapping(body, "health_check").items() if name not in PROBES}
         body["health_check"] = {**before, **target}
-    merge(body, "health_check", given(options, ("interval", "timeout", "retries", "start_period"), prefix="health_"))
+    merge(
+        body, "health_check", pick_given(options, ("interval", "timeout", "retries", "start_period"), prefix="health_")
+    )
     _merge_scaling(body, options["autoscale"], options["min_available"])
     if options["restart"] is not None:
         merge(body, "restart", restart("--restart", options["restart"]))
     if env or env_files or env_rm:
-        body["env"] = with_env(mapping(body, "env"), env, env_files, env_rm)
-    merge(body, "labels", dict(pair("--label", text) for text in label))
+        body["env"] = apply_env_flags(get_mapping(body, "env"), env, env_files, env_rm)
+    merge(body, "labels", dict(parse_pair("--label", text) for text in label))
     for key, items in (
-        ("ports", [port for text in ports for port in ports_of("--port", text)]),
-        ("depends_on", [_dependency(t) for t in depends_on]),
-        ("tolerations", [_toleration(t) for t in toleration]),
+        ("ports", [port for text in ports for port in parse_ports("--port", text)]),
+        ("depends_on", [_parse_dependency(t) for t in depends_on]),
+        ("tolerations", [_parse_toleration(t) for t in toleration]),
     ):
         if items:
             body[key] = items
@@ -80,12 +82,12 @@ def deploy_body(
     return body
 
 
-def file_spec(file: Path, name: str) -> dict[str, Any]:
+def read_file_spec(file: Path, name: str) -> dict[str, Any]:
     """The spec in `file`, by default called `name`. Raises click.UsageError."""
-    return {"name": name, **expanded(_spec_in(_read_spec(file)))}
+    return {"name": name, **expand_short_forms(_extract_spec(_read_spec(file)))}
 
 
-def without_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
+def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
     """A valid `spec` without the fields that have their defaults; others are returned unchanged."""
     import msgspec
 
@@ -108,12 +110,12 @@ def _read_spec(file: Path) -> dict[str, Any]:
 
 def add_settings(body: dict[str, Any], options: Mapping[str, Any]) -> None:
     """Overlays the spec `body` with the flags of CONTAINER_OPTIONS."""
-    body |= plain_settings(options)
-    for field, values in mapped_settings(options).items():
+    body |= make_plain_settings(options)
+    for field, values in make_mapped_settings(options).items():
         merge(body, field, values)
 
 
-def _spec_in(body: dict[str, Any]) -> dict[str, Any]:
+def _extract_spec(body: dict[str, Any]) -> dict[str, Any]:
     """The spec in the output of ``app info``. All other bodies are returned unchanged."""
     if "running_replicas" not in body:
         return body
@@ -125,29 +127,29 @@ def _spec_in(body: dict[str, Any]) -> dict[str, Any]:
         del spec["service"]
     if spec.get("mode") == "global":
         spec.pop("replicas", None)
-    return {name: _without_nulls(value) for name, value in spec.items() if value is not None}
+    return {name: _drop_nulls(value) for name, value in spec.items() if value is not None}
 
 
-def _without_nulls(value: Any) -> Any:
+def _drop_nulls(value: Any) -> Any:
     """`value` without its null fields, which mean that nothing is set."""
     match value:
         case dict():
-            return {name: _without_nulls(item) for name, item in value.items() if item is not None}
+            return {name: _drop_nulls(item) for name, item in value.items() if item is not None}
         case list():
-            return [_without_nulls(item) for item in value]
+            return [_drop_nulls(item) for item in value]
     return value
 
 
-def overlay(body: dict[str, Any], options: Mapping[str, Any], names: Sequence[str]) -> None:
+def apply_options(body: dict[str, Any], options: Mapping[str, Any], names: Sequence[str]) -> None:
     """Sets the fields `names` of the spec `body` to the options of the same names, if they are given."""
-    body |= given(options, names)
+    body |= pick_given(options, names)
     if options["image"] is not None:
         # The tag may have moved, so the registry must be asked again.
         for name in ("image_digest", "image_architectures"):
             body.pop(name, None)
 
 
-def given(options: Mapping[str, Any], names: Sequence[str], *, prefix: str = "") -> dict[str, Any]:
+def pick_given(options: Mapping[str, Any], names: Sequence[str], *, prefix: str = "") -> dict[str, Any]:
     """The options `prefix` + name that are given, by name."""
     return {name: options[prefix + name] for name in names if options[prefix + name] is not None}
 
@@ -155,7 +157,7 @@ def given(options: Mapping[str, Any], names: Sequence[str], *, prefix: str = "")
 PROBES = ("command", "http", "tcp", "disable")
 
 
-def health_target(command: str | None, http: str | None, tcp: int | None) -> dict[str, Any] | None:
+def make_health_target(command: str | None, http: str | None, tcp: int | None) -> dict[str, Any] | None:
     """The probe in `health_check`. None if no flag sets one."""
     if command is not None:
         return {"command": command}
@@ -171,12 +173,12 @@ def _merge_scaling(body: dict[str, Any], autoscale: str | None, min_available: s
     if autoscale == "off":
         body["autoscale"] = None
     elif autoscale is not None:
-        merge(body, "autoscale", _autoscale(autoscale))
+        merge(body, "autoscale", _parse_autoscale(autoscale))
     if min_available is not None:
         body["min_available"] = int(min_available) if min_available.isdecimal() else min_available
 
 
-def _autoscale(text: str) -> dict[str, int]:
+def _parse_autoscale(text: str) -> dict[str, int]:
     bounds, _, percent = text.partition("@")
     low, _, high = bounds.partition("-")
     if not all(number.isdecimal() for number in (low, high, percent)):
@@ -184,12 +186,12 @@ def _autoscale(text: str) -> dict[str, int]:
     return {"min": int(low), "max": int(high), "cpu_target": int(percent)}
 
 
-def _dependency(text: str) -> dict[str, str]:
+def _parse_dependency(text: str) -> dict[str, str]:
     app, _, condition = text.partition(":")
     return {"app": app, "condition": condition or "healthy"}
 
 
-def _toleration(text: str) -> dict[str, str]:
+def _parse_toleration(text: str) -> dict[str, str]:
     """Reads the syntax of ``node taint``. Without a value, the toleration matches every value of the taint."""
     name, colon, effect = text.partition(":")
     key, equals, value = name.partition("=")
@@ -202,10 +204,10 @@ def _toleration(text: str) -> dict[str, str]:
 def merge(body: dict[str, Any], key: str, values: dict[str, Any]) -> None:
     """Overlays the mapping `body[key]` with `values`. Raises click.UsageError if it is not a mapping."""
     if values:
-        body[key] = {**mapping(body, key), **values}
+        body[key] = {**get_mapping(body, key), **values}
 
 
-def mapping(body: Mapping[str, Any], key: str) -> dict[str, Any]:
+def get_mapping(body: Mapping[str, Any], key: str) -> dict[str, Any]:
     """`body[key]`, by default an empty mapping. Raises click.UsageError if it is not a mapping."""
     value = body.get(key) or {}
     if not isinstance(value, dict):

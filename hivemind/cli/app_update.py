@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.app_spec import deploy_body, file_spec, without_defaults
+from hivemind.cli.app_spec import deploy_body, drop_defaults, read_file_spec
 from hivemind.cli.container_args import WithContainerArgs
-from hivemind.cli.exits import remark
-from hivemind.cli.output import as_yaml, show, warned
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output import format_yaml, print_warnings, show
 from hivemind.cli.seconds import Seconds
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.spec_options import spec_options
-from hivemind.cli.strategy_options import strategy_body, strategy_options
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.spec_options import add_spec_options
+from hivemind.cli.strategy_options import add_strategy_options, make_strategy_body
 from hivemind.cli.unset import clear, unset_option
 from hivemind.client import ClientError
 from hivemind.client.address import path_part
@@ -42,21 +42,21 @@ _timeout = click.option(
 )
 
 
-def _revisions(session: Session, name: str) -> list[dict[str, Any]]:
+def _fetch_revisions(session: Session, name: str) -> list[dict[str, Any]]:
     """The revisions of an app, newest first."""
     path = f"/apps/{path_part(name)}/history"
     revisions: list[dict[str, Any]] = session.ask(lambda client: client.get(path))["revisions"]
     return revisions
 
 
-def _present(session: Session, name: str) -> tuple[dict[str, Any], int]:
+def _fetch_present(session: Session, name: str) -> tuple[dict[str, Any], int]:
     """The newest revision of an app, and its number of replicas, which no revision has."""
     app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
-    return _revisions(session, name)[0], app["replicas"]
+    return _fetch_revisions(session, name)[0], app["replicas"]
 
 
-def _revision(session: Session, name: str, number: int) -> dict[str, Any]:
-    for revision in _revisions(session, name):
+def _fetch_revision(session: Session, name: str, number: int) -> dict[str, Any]:
+    for revision in _fetch_revisions(session, name):
         if revision["number"] == number:
             return revision
     raise click.UsageError(f"app {name!r} has no revision {number}; see `hivemind app history {name}`")
@@ -64,8 +64,8 @@ def _revision(session: Session, name: str, number: int) -> dict[str, Any]:
 
 @click.command(cls=WithContainerArgs)
 @click.argument("name")
-@spec_options
-@strategy_options
+@add_spec_options
+@add_strategy_options
 @unset_option
 @click.option(
     "--add", is_flag=True, help="Add the ports, mounts and other lists of the flags to those that the app has."
@@ -73,7 +73,7 @@ def _revision(session: Session, name: str, number: int) -> dict[str, Any]:
 @_detach
 @_timeout
 @click.argument("args", nargs=-1)
-@session_options
+@pass_session
 def update(
     session: Session,
     name: str,
@@ -91,18 +91,18 @@ def update(
     """
     from consensus.model.app_spec import AppSpec
 
-    strategy = strategy_body(options)
+    strategy = make_strategy_body(options)
     base = session.run(lambda client: client.app_spec(name)) if file is None else {}
     clear(base, unset, AppSpec, file=file)
     body = deploy_body(file, base=base, name=name, **options)
     if add:
-        body |= _added(base, body)
+        body |= _merge_lists(base, body)
     if strategy is not None:
         body["update_strategy"] = strategy
-    roll_out(session.of_spec(body), body, detach, timeout)
+    roll_out(session.narrow_to(body), body, detach, timeout)
 
 
-def _added(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
+def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
     """The lists of `body` that differ from those of the spec `before`, with the items of both."""
     return {
         name: [*before[name], *(item for item in items if item not in before[name])]
@@ -114,27 +114,27 @@ def _added(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]
 def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: float) -> None:
     """Updates the app to the spec `body`. Prints "unchanged" if the app already had this spec."""
     path = f"/apps/{path_part(body['name'])}"
-    before = _present(session, body["name"])
-    answer = warned(session.output, session.ask(lambda client: client.put(path, body)))
+    before = _fetch_present(session, body["name"])
+    answer = print_warnings(session.output, session.ask(lambda client: client.put(path, body)))
     if not detach:
         from hivemind.cli.deployment_progress import wait_for_deployment
 
         message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
-        is_unchanged = _present(session, body["name"]) == before
+        is_unchanged = _fetch_present(session, body["name"]) == before
         answer = {**answer, "message": "unchanged" if is_unchanged else message}
     show(session.output, answer)
 
 
 @click.command()
 @click.argument("name")
-@session_options
+@pass_session
 def history(session: Session, name: str) -> None:
     """List the revisions of an app, newest first."""
-    rows = _revisions(session, name)
-    show(session.output, [_with_digest(row) for row in rows] if session.output == "table" else rows, _COLUMNS)
+    rows = _fetch_revisions(session, name)
+    show(session.output, [_add_digest(row) for row in rows] if session.output == "table" else rows, _COLUMNS)
 
 
-def _with_digest(revision: dict[str, Any]) -> dict[str, Any]:
+def _add_digest(revision: dict[str, Any]) -> dict[str, Any]:
     """Adds the image digest in the short form that container engines print."""
     _, _, digits = (revision.get("image_digest") or "").partition(":")
     return {**revision, "digest": digits[:_SHOWN_DIGITS]}
@@ -145,31 +145,31 @@ def _with_digest(revision: dict[str, Any]) -> dict[str, Any]:
 @click.argument("old", type=int, required=False)
 @click.argument("new", type=int, required=False)
 @click.option("--file", "-f", type=click.Path(path_type=Path), help="Compare the app with this file, or - for stdin.")
-@session_options
+@pass_session
 def diff(session: Session, name: str, old: int | None, new: int | None, file: Path | None) -> None:
     """Show the changes between two revisions (default: the last two), or between an app and a file."""
     if file is not None:
         if old is not None:
             raise click.UsageError("--file is compared with the present revision: expected no numbers")
-        show_changes(present_spec(session, name), "app", file_spec(file, name), str(file))
+        show_changes(fetch_present_spec(session, name), "app", read_file_spec(file, name), str(file))
         return
-    revisions = _revisions(session, name)
+    revisions = _fetch_revisions(session, name)
     if old is None and len(revisions) == 1:
         raise click.UsageError(f"app {name!r} has only one revision; --file compares it with a file")
     newest = revisions[0]["number"] if new is None else new
     before = newest - 1 if old is None else old
-    specs = [_revision(session, name, number)["spec"] for number in (before, newest)]
+    specs = [_fetch_revision(session, name, number)["spec"] for number in (before, newest)]
     show_changes(specs[0], f"revision {before}", specs[1], f"revision {newest}")
 
 
 def show_changes(old: Mapping[str, Any], old_name: str, new: Mapping[str, Any], new_name: str) -> None:
     """Prints the changes between two specs, as `diff -u` does."""
-    before, after = (as_yaml(without_defaults(spec)).splitlines() for spec in (old, new))
+    before, after = (format_yaml(drop_defaults(spec)).splitlines() for spec in (old, new))
     for line in difflib.unified_diff(before, after, old_name, new_name, lineterm=""):
         click.echo(line)
 
 
-def present_spec(session: Session, name: str) -> dict[str, Any]:
+def fetch_present_spec(session: Session, name: str) -> dict[str, Any]:
     """The app's spec as a user would write it: without the digests that were found for its images."""
     spec: dict[str, Any] = session.run(lambda client: client.app_spec(name))
     for container in (spec, *spec.get("init_containers", ()), *spec.get("sidecars", ())):
@@ -180,20 +180,20 @@ def present_spec(session: Session, name: str) -> dict[str, Any]:
 
 @click.command()
 @click.argument("name")
-@session_options
+@pass_session
 def export(session: Session, name: str) -> None:
     """Print the spec of an app, for `app deploy --file`."""
-    click.echo(as_yaml(without_defaults(present_spec(session, name))), nl=False)
+    click.echo(format_yaml(drop_defaults(fetch_present_spec(session, name))), nl=False)
 
 
 @click.command()
 @click.argument("name")
 @_detach
 @_timeout
-@session_options
+@pass_session
 def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
     """Change the spec of an app in an editor: $VISUAL, $EDITOR or vi."""
-    before = as_yaml(without_defaults(present_spec(session, name)))
+    before = format_yaml(drop_defaults(fetch_present_spec(session, name)))
     with tempfile.NamedTemporaryFile("w", prefix="hivemind-", suffix=".yaml", encoding="utf-8", delete=False) as copy:
         copy.write(before)
     file = Path(copy.name)
@@ -202,11 +202,11 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
         if file.read_text(encoding="utf-8") == before:
             click.echo("unchanged")
         else:
-            body = file_spec(file, name)
-            roll_out(session.of_spec(body), body, detach, timeout)
+            body = read_file_spec(file, name)
+            roll_out(session.narrow_to(body), body, detach, timeout)
     except (click.ClickException, ClientError):
         if file.read_text(encoding="utf-8") != before:
-            remark(f"The changes are kept: `hivemind app update {name} --file {file}` tries them again")
+            print_remark(f"The changes are kept: `hivemind app update {name} --file {file}` tries them again")
             raise
         file.unlink()
         raise
@@ -218,7 +218,7 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
 @click.option("--to", type=click.IntRange(min=1), help="Revision to restore (default: the previous one).")
 @_detach
 @_timeout
-@session_options
+@pass_session
 def rollback(session: Session, name: str, to: int | None, detach: bool, timeout: float) -> None:
     """Roll an app back to an earlier revision. A deployment that goes on ends so, too."""
     path = f"/apps/{path_part(name)}"
@@ -229,7 +229,7 @@ def rollback(session: Session, name: str, to: int | None, detach: bool, timeout:
             return await client.post(f"{path}/rollback", {"to": to})
         return await client.post(f"/deployments/{current}/rollback")
 
-    answer = warned(session.output, session.ask(work))
+    answer = print_warnings(session.output, session.ask(work))
     if not detach and (started := answer.get("deployment_id")):
         from hivemind.cli.deployment_progress import wait_for_deployment
 

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from hivemind.cli.output import show
 from hivemind.cli.seconds import Seconds
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.spec_file import URLS, downloaded, read
-from hivemind.cli.stack import CHANGES, changed, wait_for
-from hivemind.text_files import decoded
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.spec_file import URLS, download, read
+from hivemind.cli.stack import CHANGES, format_changes, wait_for
+from hivemind.text_files import decode_file
 
 _ENDINGS = (".yaml", ".yml", ".json")
 
@@ -43,10 +43,10 @@ _FILES = click.option(
 )
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas.")
 @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for each app.")
-@session_options
+@pass_session
 def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, timeout: float) -> None:
     """Create or update what Kubernetes manifests describe."""
-    objects = [document for file in files for document in _documents(file)]
+    objects = [document for file in files for document in _read_documents(file)]
     body = {"objects": objects, "dry_run": dry_run}
     if session.namespace is not None:
         body["namespace"] = session.namespace
@@ -57,31 +57,31 @@ def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, t
         own = replace(session, namespace=answer["namespace"])
         for change in answer["objects"]:
             wait_for(own, change, timeout)
-    show(session.output, changed(answer) if session.output == "table" else answer, CHANGES)
+    show(session.output, format_changes(answer) if session.output == "table" else answer, CHANGES)
 
 
 @click.command()
 @_FILES
 @click.option("--volumes", is_flag=True, help="Delete the volumes, too, with their data.")
-@session_options
+@pass_session
 def delete(session: Session, files: Sequence[str], volumes: bool) -> None:
     """Delete what Kubernetes manifests describe. Volumes stay, unless --volumes is given."""
-    body: dict[str, Any] = {"objects": [each for file in files for each in _documents(file)], "volumes": volumes}
+    body: dict[str, Any] = {"objects": [each for file in files for each in _read_documents(file)], "volumes": volumes}
     if session.namespace is not None:
         body["namespace"] = session.namespace
     answer = session.ask(lambda client: client.post("/manifests/delete", body))
     if not answer["objects"]:
         click.echo(f"nothing to delete in namespace {answer['namespace']!r}", err=True)
-    show(session.output, changed(answer) if session.output == "table" else answer, CHANGES)
+    show(session.output, format_changes(answer) if session.output == "table" else answer, CHANGES)
 
 
-def _documents(given: str) -> Iterator[Any]:
+def _read_documents(given: str) -> Iterator[Any]:
     """The YAML documents in a file or at a URL, or in the files of a directory by name. Raises click.UsageError."""
     file = Path(given)
     if file.is_dir():
         for each in sorted(file.iterdir()):
             if each.suffix in _ENDINGS:
-                yield from _documents(str(each))
+                yield from _read_documents(str(each))
         return
     if file.name.lower() in ("kustomization", "kustomization.yaml", "kustomization.yml"):
         raise click.UsageError(f"{file} is for kustomize: `kubectl kustomize {file.parent} | hivemind apply -f -`")
@@ -91,8 +91,8 @@ def _documents(given: str) -> Iterator[Any]:
     from hivemind import go_yaml
 
     try:
-        data = downloaded(given, "--file") if given.startswith(URLS) else read(file)
-        documents = list(go_yaml.load_all(decoded(data)))
+        data = download(given, "--file") if given.startswith(URLS) else read(file)
+        documents = list(go_yaml.load_all(decode_file(data)))
     except OSError as error:
         raise click.UsageError(f"{given}: {error.strerror}") from error
     except TooLarge as error:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 
 _COLUMNS = {
     "TIME": "timestamp",
@@ -25,7 +25,7 @@ _COLUMNS = {
 @click.option(
     "--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="Maximum number of records."
 )
-@session_options
+@pass_session
 def audit(session: Session, user: str | None, outcome: str | None, limit: int) -> None:
     """Show the audit log, newest first: who did what, from where, and the outcome."""
     query = {"user": user, "outcome": outcome, "limit": limit}

@@ -9,9 +9,9 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli import contexts
-from hivemind.cli.link import FINGERPRINT_VARIABLE, link_for_login
-from hivemind.cli.password_input import asked_password, password_on_stdin, password_stdin_option
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.link import FINGERPRINT_VARIABLE, make_login_link
+from hivemind.cli.password_input import ask_password, password_stdin_option, read_password
+from hivemind.cli.session import Session, pass_session
 from hivemind.client import ApiError
 
 
@@ -26,7 +26,7 @@ from hivemind.client import ApiError
     help="Accept only the cluster with this CA; `hivemind admin ca --fingerprint` on a node prints it.",
 )
 @password_stdin_option
-@partial(session_options, with_context=False)
+@partial(pass_session, with_context=False)
 def login(
     session: Session,
     registry: str | None,
@@ -46,9 +46,9 @@ def login(
             " --server URL` for clusters"
         )
     if password_stdin:
-        password = password_on_stdin()
-    link = link_for_login(session.servers, ca_fingerprint)
-    secret = password or asked_password("Password")
+        password = read_password()
+    link = make_login_link(session.servers, ca_fingerprint)
+    secret = password or ask_password("Password")
     body = {"username": username, "password": secret}
 
     data = replace(session, given_link=link).ask(lambda client: client.post("/auth/login", body), anonymous=True)
@@ -57,7 +57,7 @@ def login(
 
 
 @click.command()
-@session_options
+@pass_session
 def logout(session: Session) -> None:
     """Log out: revoke the token, and delete the saved copy."""
     try:

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.app_spec import given, merge
-from hivemind.cli.listing import all_rows
+from hivemind.cli.app_spec import merge, pick_given
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
 from hivemind.cli.own_namespace import change_own
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.spec_file import BODY_FILE, read_body
 from hivemind.cli.verbs import add_list, add_request
 from hivemind.cli.volume_requests import announce_restore, copy_data
@@ -60,17 +60,17 @@ _OPTIONS = (
 )
 
 
-def _options(command: Any) -> Any:
+def _add_options(command: Any) -> Any:
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
-def _overlay(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     """Applies the flags to `body`, and returns it. Raises click.UsageError for flags that exclude each other."""
-    body |= given(options, _PLAIN)
-    merge(body, "keep", given(options, ("count", "age"), prefix="keep_"))
-    s3 = given(options, _S3, prefix="s3_")
+    body |= pick_given(options, _PLAIN)
+    merge(body, "keep", pick_given(options, ("count", "age"), prefix="keep_"))
+    s3 = pick_given(options, _S3, prefix="s3_")
     if options["s3_secret_key_file"] is not None:
         s3["secret_access_key"] = options["s3_secret_key_file"].read_text().strip()
     if options["directory"] is not None and s3:
@@ -87,12 +87,12 @@ def _overlay(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
 
 @backup_schedule.command()
 @click.argument("name")
-@_options
+@_add_options
 @click.option("--suspended", is_flag=True, default=None, help="Start no backups until the schedule is resumed.")
-@session_options
+@pass_session
 def create(session: Session, name: str, file: Path | None, **options: Any) -> None:
     """Create a backup schedule."""
-    body = _overlay({} if file is None else read_body(file), options) | {"name": name}
+    body = _apply_flags({} if file is None else read_body(file), options) | {"name": name}
     for required in ("volume", "schedule", "target"):
         if not body.get(required):
             flag = "--directory or --s3-bucket" if required == "target" else f"--{required}"
@@ -102,10 +102,10 @@ def create(session: Session, name: str, file: Path | None, **options: Any) -> No
 
 @backup_schedule.command()
 @click.argument("name")
-@_options
+@_add_options
 @click.option("--suspend/--resume", "suspended", default=None, help="Suspend or resume the schedule.")
 @click.option("--no-encryption", is_flag=True, help="Stop encrypting new backups.")
-@session_options
+@pass_session
 def update(session: Session, name: str, file: Path | None, no_encryption: bool, **options: Any) -> None:
     """Change a backup schedule.
 
@@ -114,7 +114,7 @@ def update(session: Session, name: str, file: Path | None, no_encryption: bool, 
 
     async def work(client: AsyncRequests) -> Any:
         body = (await client.get(f"/backup-schedules/{path_part(name)}"))["spec"] if file is None else read_body(file)
-        changed = _overlay(body, options) | {"name": name} | ({"passphrase": ""} if no_encryption else {})
+        changed = _apply_flags(body, options) | {"name": name} | ({"passphrase": ""} if no_encryption else {})
         return await client.put(f"/backup-schedules/{path_part(name)}", changed)
 
     show(session.output, session.ask(work))
@@ -140,7 +140,7 @@ add_request(
 @backup_schedule.command()
 @click.argument("name")
 @click.option("--wait", is_flag=True, help="Wait for the backup, and fail if it fails.")
-@session_options
+@pass_session
 def run(session: Session, name: str, wait: bool) -> None:
     """Start a backup now."""
     from hivemind.cli.waiting import look_until
@@ -169,10 +169,10 @@ def run(session: Session, name: str, wait: bool) -> None:
 @backup_schedule.command()
 @click.argument("name")
 @click.option("--node", help="Node to search, if the volume's own node is gone.")
-@session_options
+@pass_session
 def backups(session: Session, name: str, node: str | None) -> None:
     """List the stored backups, newest first."""
-    rows = all_rows(session, f"/backup-schedules/{path_part(name)}/backups", "backups", node=node)
+    rows = fetch_all_rows(session, f"/backup-schedules/{path_part(name)}/backups", "backups", node=node)
     show(session.output, rows, {"NAME": "name", "BYTES": "bytes"})
 
 
@@ -183,7 +183,7 @@ def backups(session: Session, name: str, node: str | None) -> None:
     "--volume", help="Volume to restore to, by default the schedule's volume. A bare name is in its namespace."
 )
 @click.option("--node", help="Node for a volume without data, or whose node is gone.")
-@session_options
+@pass_session
 def restore(session: Session, name: str, backup: str | None, volume: str | None, node: str | None) -> None:
     """Replace the contents of the volume with BACKUP (default: the newest)."""
 

@@ -37,7 +37,7 @@ class Context(Struct, frozen=True, kw_only=True):
     added: bytes | None
     ignored: PathPatterns
 
-    def files(self) -> Iterator[tuple[str, Path]]:
+    def list_files(self) -> Iterator[tuple[str, Path]]:
         """The files and directories to send, by their names in the archive. Raises OSError."""
 
         def refuse(error: OSError) -> None:
@@ -54,7 +54,7 @@ class Context(Struct, frozen=True, kw_only=True):
     def fingerprint(self) -> str:
         """Changes with the contents, names and permissions of the files, but not with their times. Raises OSError."""
         total = hashlib.sha256(self.dockerfile.encode() + b"\0" + (self.added or b""))
-        for name, path in self.files():
+        for name, path in self.list_files():
             status = path.lstat()
             total.update(f"\0{name}\0{status.st_mode:o}\0".encode(errors="surrogateescape"))
             if path.is_symlink():
@@ -76,7 +76,7 @@ class Context(Struct, frozen=True, kw_only=True):
                 entry = tarfile.TarInfo(self.dockerfile)
                 entry.size = len(self.added)
                 tar.addfile(entry, io.BytesIO(self.added))
-            for name, path in self.files():
+            for name, path in self.list_files():
                 entry = tar.gettarinfo(path, name)
                 if entry is None:  # a socket
                     continue
@@ -91,7 +91,7 @@ class Context(Struct, frozen=True, kw_only=True):
                     tar.addfile(entry)
 
     @asynccontextmanager
-    async def pieces(self) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def open_archive(self) -> AsyncIterator[AsyncIterator[bytes]]:
         """The archive, packed in a thread while it is read."""
         # Imported here, so that other commands do not wait for it.
         import trio
@@ -124,7 +124,7 @@ class _Sink:
         return len(data)
 
 
-def context_of(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> Context:
+def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> Context:
     """The context in `folder`. `dockerfile` is relative to it, as in compose files. Raises click.UsageError."""
     if not folder.is_dir():
         raise click.UsageError(f"{folder}: expected the directory with the files of the image")
@@ -141,10 +141,10 @@ def context_of(folder: Path, dockerfile: str | None = None, *, inline: str | Non
             name, added = f"{path.name}.outside", data
         elif data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
             # Builders read UTF-8 only.
-            name, added = f"{name}.utf8", text_files.decoded(data).encode()
+            name, added = f"{name}.utf8", text_files.decode_file(data).encode()
     found = next((path for path in ignore_files if path.is_file()), None)
     try:
-        lines = [] if found is None else text_files.decoded(found.read_bytes()).splitlines()
+        lines = [] if found is None else text_files.decode_file(found.read_bytes()).splitlines()
         ignored = PathPatterns(lines)
     except ValueError as error:
         raise click.UsageError(f"{found}: {error}") from None

@@ -10,8 +10,8 @@ import click
 
 from hivemind.cli.data_source import DATA_FILE
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, details_options, session_options
-from hivemind.cli.verbs import SEVERAL, add_list, add_request, for_each
+from hivemind.cli.session import Session, details_options, pass_session
+from hivemind.cli.verbs import SEVERAL, add_list, add_request, run_for_each
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -59,12 +59,12 @@ def info(session: Session, name: Sequence[str], pem: bool) -> None:
         chain = answer.pop("chain")
         if not chain:
             return answer
-        from hivemind.cli.certificate_files import facts
+        from hivemind.cli.certificate_files import describe_certificate
 
-        return {**_FIRST, **answer, **facts(chain)}
+        return {**_FIRST, **answer, **describe_certificate(chain)}
 
     if not pem:
-        for_each(session, name, work)
+        run_for_each(session, name, work)
         return
 
     async def chains(client: AsyncRequests) -> list[str]:
@@ -73,7 +73,7 @@ def info(session: Session, name: Sequence[str], pem: bool) -> None:
     click.echo("".join(session.ask(chains)), nl=False)
 
 
-def _contents(certificate: Path, key: Path | None) -> dict[str, Any]:
+def _read_contents(certificate: Path, key: Path | None) -> dict[str, Any]:
     # The library takes a tenth of a second to import.
     from hivemind.cli.certificate_files import read_pem
 
@@ -85,14 +85,14 @@ def _contents(certificate: Path, key: Path | None) -> dict[str, Any]:
 @click.argument("name")
 @_certificate
 @_key
-@session_options
+@pass_session
 def add(session: Session, name: str, certificate: Path, key: Path | None) -> None:
     """Upload a certificate.
 
     CERTIFICATE also has the certificates of the CAs between it and the root. KEY is the private key, unless it is in
     the same file. The files have the format PEM, DER or PKCS #12 (`.pfx`); a passphrase is asked for.
     """
-    body = {"name": name, **_contents(certificate, key)}
+    body = {"name": name, **_read_contents(certificate, key)}
     show(session.output, session.ask(lambda client: client.post(_PATH, body)))
 
 
@@ -100,10 +100,10 @@ def add(session: Session, name: str, certificate: Path, key: Path | None) -> Non
 @click.argument("name")
 @_certificate
 @_key
-@session_options
+@pass_session
 def update(session: Session, name: str, certificate: Path, key: Path | None) -> None:
     """Replace an uploaded certificate. Its domains serve the new one at once."""
-    body = _contents(certificate, key)
+    body = _read_contents(certificate, key)
     show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 from cryptography.hazmat.primitives.serialization.pkcs12 import PKCS12KeyAndCertificates
 
 from hivemind.cli.data_source import read_file
-from hivemind.text_files import decoded
+from hivemind.text_files import decode_file
 
 _ENCRYPTED = re.compile(
     r"-----BEGIN (?:ENCRYPTED PRIVATE KEY-----|[A-Z ]*PRIVATE KEY-----\s+Proc-Type: 4,ENCRYPTED).*?PRIVATE KEY-----",
@@ -33,17 +33,17 @@ def read_pem(file: Path) -> str:
     """
     data = read_file(file)
     try:
-        text = decoded(data)
+        text = decode_file(data)
     except ValueError:
         text = ""
     if "-----BEGIN " in text:
-        return _ENCRYPTED.sub(lambda block: _decrypted(block[0], file), text)
+        return _ENCRYPTED.sub(lambda block: _decrypt(block[0], file), text)
     if text:
         raise click.UsageError(f"{file}: expected a certificate or a key in PEM, which begins with -----BEGIN")
-    return _of_der(data) or _of_pkcs12(data, file)
+    return _convert_der(data) or _convert_pkcs12(data, file)
 
 
-def facts(chain: str) -> dict[str, str]:
+def describe_certificate(chain: str) -> dict[str, str]:
     """What people look for in the first certificate of `chain`, which is in PEM."""
     first = x509.load_pem_x509_certificate(chain.encode())
     return {
@@ -53,15 +53,15 @@ def facts(chain: str) -> dict[str, str]:
     }
 
 
-def _decrypted(block: str, file: Path) -> str:
+def _decrypt(block: str, file: Path) -> str:
     try:
-        key = serialization.load_pem_private_key(block.encode(), _passphrase(file).encode())
+        key = serialization.load_pem_private_key(block.encode(), _ask_passphrase(file).encode())
     except ValueError as error:
         raise click.UsageError(f"{file}: the passphrase is wrong, or the key is damaged") from error
     return key.private_bytes(_PEM, _PKCS8, _OPEN).decode()
 
 
-def _of_der(data: bytes) -> str:
+def _convert_der(data: bytes) -> str:
     """ "" if it is neither a certificate nor a key."""
     try:
         return x509.load_der_x509_certificate(data).public_bytes(_PEM).decode()
@@ -73,8 +73,8 @@ def _of_der(data: bytes) -> str:
         return ""
 
 
-def _of_pkcs12(data: bytes, file: Path) -> str:
-    found = _opened(data, None) or _opened(data, b"") or _opened(data, _passphrase(file).encode())
+def _convert_pkcs12(data: bytes, file: Path) -> str:
+    found = _open_pkcs12(data, None) or _open_pkcs12(data, b"") or _open_pkcs12(data, _ask_passphrase(file).encode())
     if found is None:
         raise click.UsageError(f"{file}: the passphrase is wrong, or this is neither PEM, DER nor PKCS #12")
     certificates = [found.cert, *found.additional_certs]
@@ -84,12 +84,12 @@ def _of_pkcs12(data: bytes, file: Path) -> str:
     return b"".join(parts).decode()
 
 
-def _opened(data: bytes, passphrase: bytes | None) -> PKCS12KeyAndCertificates | None:
+def _open_pkcs12(data: bytes, passphrase: bytes | None) -> PKCS12KeyAndCertificates | None:
     try:
         return pkcs12.load_pkcs12(data, passphrase)
     except ValueError:
         return None
 
 
-def _passphrase(file: Path) -> str:
+def _ask_passphrase(file: Path) -> str:
     return str(click.prompt(f"Passphrase of {file}", hide_input=True, err=True))

@@ -7,12 +7,12 @@ from typing import Any
 
 import click
 
-from hivemind.cli.exits import remark
-from hivemind.cli.listing import all_rows
+from hivemind.cli.exits import print_remark
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
 from hivemind.cli.rows import Row, list_options
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.verbs import SEVERAL, add_request, for_each
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.verbs import SEVERAL, add_request, run_for_each
 from hivemind.client.address import path_part
 
 _COLUMNS = {
@@ -37,7 +37,7 @@ _TYPES = {
 }
 
 
-def _sized(row: Row) -> Row:
+def _format_sizes(row: Row) -> Row:
     """With sizes in the units of providers. Some types have no disk of their own."""
     memory, disk = row["memory_bytes"] / 2**30, row["disk_bytes"] / 10**9
     sizes = {"memory_bytes": f"{memory:g}GiB", "disk_bytes": f"{disk:g}GB" if disk else None}
@@ -71,23 +71,23 @@ def cloud() -> None:
 @list_options(_COLUMNS)
 def list_instances(session: Session) -> Sequence[Row]:
     """List the machines at all providers."""
-    return _rows(session, "/cloud/instances", "instances", "does not list its machines")
+    return _fetch_rows(session, "/cloud/instances", "instances", "does not list its machines")
 
 
-def _rows(session: Session, path: str, key: str, lack: str) -> Sequence[Row]:
+def _fetch_rows(session: Session, path: str, key: str, lack: str) -> Sequence[Row]:
     """`lack`: what the providers do that the answer names as problems."""
     troubles: dict[str, str] = {}
 
     def look(page: Any) -> None:
         troubles.update({trouble["provider"]: trouble["message"] for trouble in page.get("problems", ())})
 
-    rows = all_rows(session, path, key, look=look)
+    rows = fetch_all_rows(session, path, key, look=look)
     for provider, message in troubles.items():
-        remark(f"hivemind: provider {provider} {lack}: {message}")
+        print_remark(f"hivemind: provider {provider} {lack}: {message}")
     return rows
 
 
-def pairs(values: Sequence[str], option: str) -> dict[str, str]:
+def parse_pairs(values: Sequence[str], option: str) -> dict[str, str]:
     """The values of an option of the form KEY=VALUE. Raises UsageError."""
     found = {}
     for value in values:
@@ -111,7 +111,7 @@ def pairs(values: Sequence[str], option: str) -> dict[str, str]:
 @click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="A label of the node.")
 @click.option("--join/--no-join", default=True, help="Whether the machine becomes a node (default: yes).")
 @click.option("--dry-run", is_flag=True, help="Only check the request at the provider.")
-@session_options
+@pass_session
 def create(
     session: Session,
     name: str,
@@ -137,8 +137,8 @@ def create(
         "image": image,
         "network": network,
         "ssh_keys": ssh_keys,
-        "tags": pairs(tags, "--tag"),
-        "labels": pairs(labels, "--label"),
+        "tags": parse_pairs(tags, "--tag"),
+        "labels": parse_pairs(labels, "--label"),
         "join": join,
         "dry_run": dry_run,
     }
@@ -153,19 +153,21 @@ add_request(cloud, "stop", "POST", "/cloud/instances/{name}/stop", "Stop a machi
 @cloud.command()
 @click.argument("names", **SEVERAL)
 @click.option("--force", is_flag=True, help="Do not move its containers to other nodes first.")
-@session_options
+@pass_session
 def delete(session: Session, names: Sequence[str], force: bool) -> None:
     """Delete machines that the cluster has created."""
     query = "?force=true" if force else ""
-    for_each(session, names, lambda client, name: client.delete(f"/cloud/instances/{path_part(name)}{query}"))
+    run_for_each(session, names, lambda client, name: client.delete(f"/cloud/instances/{path_part(name)}{query}"))
 
 
 def _add_offer(command: str, key: str, columns: dict[str, str], text: str) -> None:
     @cloud.command(command, help=text)
     @click.argument("provider")
-    @list_options(columns, readable=_sized if key == "types" else lambda row: row)
+    @list_options(columns, readable=_format_sizes if key == "types" else lambda row: row)
     def offers(session: Session, provider: str) -> Sequence[Row]:
-        return _rows(session, f"/cloud/providers/{path_part(provider)}/{command}", key, "does not tell its prices")
+        return _fetch_rows(
+            session, f"/cloud/providers/{path_part(provider)}/{command}", key, "does not tell its prices"
+        )
 
 
 for _name, (_key, _columns, _text) in _OFFERS.items():

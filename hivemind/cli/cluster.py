@@ -10,8 +10,8 @@ import click
 
 from hivemind.cli.cluster_keys import keys
 from hivemind.cli.join_token import token
-from hivemind.cli.listing import all_rows
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.listing import fetch_all_rows
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_request
 from hivemind.client.address import path_part
 
@@ -26,7 +26,7 @@ add_request(cluster, "status", "GET", "/cluster", "Show the leader, voters, log 
 
 @cluster.command("transfer-leader")
 @click.argument("node", required=False)
-@session_options
+@pass_session
 def transfer_leader(session: Session, node: str | None) -> None:
     """Transfer leadership to NODE (default: the most up-to-date other voter).
 
@@ -48,7 +48,7 @@ add_request(
 
 @click.command()
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@session_options
+@pass_session
 def leave(session: Session, yes: bool) -> None:
     """Drain this machine's node, remove it from the cluster, and stop its daemon.
 
@@ -56,7 +56,7 @@ def leave(session: Session, yes: bool) -> None:
     named volumes stays on the machine: move it first with `hivemind volume move`.
     """
     info = session.ask(lambda client: client.get("/cluster"))
-    node_id, address = _leaving(session, info["node_id"])
+    node_id, address = _find_leaving_node(session, info["node_id"])
     if not yes:
         question = f"Drain node {node_id} at {address}, remove it from cluster {info['id']} and delete its state?"
         click.confirm(question, abort=True)
@@ -64,12 +64,12 @@ def leave(session: Session, yes: bool) -> None:
     click.echo(f"Node {node_id} at {address} is draining and will leave the cluster")
 
 
-def _leaving(session: Session, asked: str) -> tuple[str, str]:
+def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
     """The id and the address of the node that leaves. `asked`: the node at the server.
 
     Raises click.UsageError if the user may mean a node of this machine, and it is not known which member that is.
     """
-    addresses = {node["id"]: node["address"] for node in all_rows(session, "/nodes", "nodes")}
+    addresses = {node["id"]: node["address"] for node in fetch_all_rows(session, "/nodes", "nodes")}
     if session.server_is_given:
         return asked, addresses[asked]
     # Imported here, as no other command of this module needs it.
@@ -81,7 +81,7 @@ def _leaving(session: Session, asked: str) -> tuple[str, str]:
         return here[0], addresses[here[0]]
     hosts = {urlsplit(server if "://" in server else f"//{server}").hostname for server in session.servers}
     is_local = asked in here or hosts <= {"localhost", *own}
-    if not is_local and (here or any(map(os.path.exists, _data_dirs()))):
+    if not is_local and (here or any(map(os.path.exists, _list_data_dirs()))):
         raise click.UsageError(
             "this machine has or had a node, and no single member of the cluster has its address. Name the node that"
             f" leaves: `--server {session.servers[0]}` is node {asked}"
@@ -89,7 +89,7 @@ def _leaving(session: Session, asked: str) -> tuple[str, str]:
     return asked, addresses[asked]
 
 
-def _data_dirs() -> list[Path]:
+def _list_data_dirs() -> list[Path]:
     """The default data-dirs of the service and of this user's daemon. They stay when their node leaves."""
     from hivemind.config import default_data_dir
 

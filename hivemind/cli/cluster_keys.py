@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
 from hivemind.cli.rows import Row, list_options
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_request
 
 _COLUMNS = {"KEY": "fingerprint", "IN USE": "in_use", "USED BY": "used_by", "HELD BY": "held_by"}
@@ -26,7 +26,7 @@ def keys() -> None:
 @list_options(_COLUMNS)
 def ls(session: Session) -> list[Row]:
     """List the keys, and the members that use and accept them."""
-    rows = all_rows(session, "/cluster/keys", "keys")
+    rows = fetch_all_rows(session, "/cluster/keys", "keys")
     if rows and rows[0]["unanswered"]:
         click.echo(f"no answer from: {', '.join(rows[0]['unanswered'])}", err=True)
     return rows
@@ -34,7 +34,7 @@ def ls(session: Session) -> list[Row]:
 
 @keys.command()
 @click.argument("key", required=False)
-@session_options
+@pass_session
 def install(session: Session, key: str | None) -> None:
     """Make all members accept KEY (32 bytes in base64; default: a new random key)."""
     show(session.output, session.ask(lambda client: client.post("/cluster/keys", {"key": key})))

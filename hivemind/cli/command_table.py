@@ -136,21 +136,21 @@ class CommandTable(LazyCommands):
         super().__init__({**places, **dict.fromkeys(self._plain, "")})
         self.prepare = prepare
 
-    def sections(self) -> Iterator[tuple[str, list[str]]]:
+    def list_sections(self) -> Iterator[tuple[str, list[str]]]:
         """Heading → names of commands, in the order of the help."""
         for heading, commands in PLACES.items():
             yield heading, [*commands, *(self._plain if heading == NOUNS else ())]
 
     def load(self, name: str) -> click.Command:
         if ":" not in (full := self._places[name]) and full:
-            return self._short(name, full)
+            return self._make_alias(name, full)
         if name in self._plain:
-            from hivemind.cli.plain_noun import group_of
+            from hivemind.cli.plain_noun import make_group
 
-            return group_of(self._plain[name])
+            return make_group(self._plain[name])
         return super().load(name)
 
-    def _short(self, name: str, full: str) -> click.Command:
+    def _make_alias(self, name: str, full: str) -> click.Command:
         """The command `full` under another name."""
         group, _, verb = full.partition(" ")
         command = self[group]

@@ -64,13 +64,13 @@ class _Name(click.types.StringParamType):
         return [CompletionItem(name) for name in output.getvalue().split() if name.startswith(incomplete)]
 
 
-def names_of(noun: str) -> Callable[[click.Context, click.Parameter, str], list[CompletionItem]]:
+def make_completer(noun: str) -> Callable[[click.Context, click.Parameter, str], list[CompletionItem]]:
     """The `shell_complete` of an option whose value is the name of a `noun`."""
 
     def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
         root = context.find_root().command
         assert isinstance(root, click.Group)
-        return _Name(lambda: _list_of(root, noun), ["--quiet"], with_kind=False).shell_complete(
+        return _Name(lambda: _find_list_command(root, noun), ["--quiet"], with_kind=False).shell_complete(
             context, parameter, incomplete
         )
 
@@ -93,17 +93,17 @@ def complete_names(root: click.Group, name: str, command: click.Command) -> None
 
         if isinstance(commands, LazyCommands):
             commands.prepare = prepare
-        for name, command in commands.loaded() if isinstance(commands, LazyCommands) else commands.items():
+        for name, command in commands.list_loaded() if isinstance(commands, LazyCommands) else commands.items():
             prepare(name, command)
 
     if isinstance(command, click.Group):
         visit(command, with_kind=name in _WITH_KIND)
     elif name in _NOUN_OF:
         flags = ["--format={{.name}}"] if _NOUN_OF[name] == "container" else ["--quiet"]
-        _complete(command, lambda: _list_of(root, _NOUN_OF[name]), flags, with_kind=name != "rm")
+        _complete(command, lambda: _find_list_command(root, _NOUN_OF[name]), flags, with_kind=name != "rm")
 
 
-def _list_of(root: click.Group, noun: str) -> click.Command:
+def _find_list_command(root: click.Group, noun: str) -> click.Command:
     group = root.commands[noun]
     assert isinstance(group, click.Group)
     return group.commands["ls"]

@@ -24,7 +24,7 @@ _AFTER = {
 }
 
 
-def after(words: Sequence[str]) -> click.Group | None:
+def find_continuations(words: Sequence[str]) -> click.Group | None:
     """A group with the words that may follow, if `words` is only such a first word."""
     if len(words) != 1 or words[0] not in _AFTER:
         return None

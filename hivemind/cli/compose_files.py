@@ -18,11 +18,11 @@ _OVERRIDES = (
 )
 
 
-def default_files(environment: Mapping[str, str]) -> list[Path]:
+def find_default_files(environment: Mapping[str, str]) -> list[Path]:
     """As docker compose: COMPOSE_FILE, also in .env, or else compose.yaml with its override, here or further up."""
-    from hivemind.compose.loading import FILE_NAMES, project_variables
+    from hivemind.compose.loading import FILE_NAMES, read_project_variables
 
-    variables = {**project_variables(Path.cwd(), environment=environment), **environment}
+    variables = {**read_project_variables(Path.cwd(), environment=environment), **environment}
     if given := variables.get("COMPOSE_FILE"):
         return [Path(part) for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR", os.pathsep))]
     for folder in (Path.cwd(), *Path.cwd().parents):
@@ -31,7 +31,7 @@ def default_files(environment: Mapping[str, str]) -> list[Path]:
     raise click.UsageError(f"there is no {FILE_NAMES[0]} in this directory; name the file with --file")
 
 
-def stack_of(name: str) -> str:
+def resolve_stack(name: str) -> str:
     """The name of the stack `name`: ``.`` is that of the compose file here, and ``shop.yaml`` that of this file."""
     if "." not in name:
         return name
@@ -39,7 +39,7 @@ def stack_of(name: str) -> str:
     from hivemind.compose.loading import load
 
     try:
-        files = default_files(os.environ) if name == "." else [Path(name)]
+        files = find_default_files(os.environ) if name == "." else [Path(name)]
         return load(files, read=read, environment=os.environ).name
     except ComposeError as error:
         raise click.UsageError(str(error)) from None

@@ -32,7 +32,7 @@ _ANSWERS = {
 }
 
 
-def compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | None:
+def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | None:
     """What ``compose …``, ``up`` or ``down`` mean here; None for other words.
 
     `on_terminal`: whether input and output are a terminal, which `exec` passes on.
@@ -49,7 +49,7 @@ def compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | None:
     names = [value for flag, value in project if flag in _NAME]
     stack = [*names, *(value for flag, value in project if flag in _FILE), "."][0]
     verb, given = left[0], left[1:]
-    flags, services = _sorted(given)
+    flags, services = _split_flags(given)
     of_stack = ["--namespace", stack]
     match verb:
         case "down" if services:
@@ -71,7 +71,7 @@ def compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | None:
         case "run":
             return Meaning(["stack", "run", *of_stack, *given])
         case "exec":
-            return Meaning(["exec", *of_stack, *_exec(given, on_terminal=on_terminal)])
+            return Meaning(["exec", *of_stack, *_translate_exec(given, on_terminal=on_terminal)])
         case _ if verb in _SAME:
             return Meaning([*_SAME[verb].split(), *given])
         case _ if verb in _OF_SERVICES:
@@ -82,7 +82,7 @@ def compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | None:
     return None if answer is None else Meaning(answer=answer.format(stack=stack))
 
 
-def _sorted(given: Sequence[str]) -> tuple[list[str], list[str]]:
+def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
     """The flags that matter here, with their values, and the services."""
     flags, services, left = list[str](), list[str](), list(given)
     while left:
@@ -95,7 +95,7 @@ def _sorted(given: Sequence[str]) -> tuple[list[str], list[str]]:
     return flags, services
 
 
-def _exec(given: Sequence[str], *, on_terminal: bool) -> list[str]:
+def _translate_exec(given: Sequence[str], *, on_terminal: bool) -> list[str]:
     """As docker compose, `exec` has a terminal unless ``-T`` is given."""
     place = 0
     while place < len(given) and given[place].startswith("-"):

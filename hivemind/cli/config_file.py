@@ -9,11 +9,11 @@ from typing import Any
 
 import click
 
-from hivemind.cli.data_source import DATA_FILE, as_field, read_file
-from hivemind.cli.keyed_data import create_all, keyed_options, keyed_values
+from hivemind.cli.data_source import DATA_FILE, encode_field, read_file
+from hivemind.cli.keyed_data import add_keyed_options, create_all, read_keyed_values
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.short_forms import pair
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.short_forms import parse_pair
 from hivemind.cli.verbs import add_list, add_request, add_versions
 from hivemind.client.address import path_part
 
@@ -38,11 +38,11 @@ add_list(config_file, _PATH, "config_files", _COLUMNS, "List the config files.")
 add_request(config_file, "info", "GET", _PATH + "/{name}", "Show a config file and its users, without its contents.")
 
 
-def _body(file: Path | None, description: str | None, label: Sequence[str]) -> dict[str, Any]:
+def _make_body(file: Path | None, description: str | None, label: Sequence[str]) -> dict[str, Any]:
     body: dict[str, Any] = {} if description is None else {"description": description}
     if label:
-        body["labels"] = dict(pair("--label", text) for text in label)
-    return body if file is None else body | as_field("content", read_file(file))
+        body["labels"] = dict(parse_pair("--label", text) for text in label)
+    return body if file is None else body | encode_field("content", read_file(file))
 
 
 @config_file.command()
@@ -50,8 +50,8 @@ def _body(file: Path | None, description: str | None, label: Sequence[str]) -> d
 @click.argument("file", type=DATA_FILE, required=False)
 @_description
 @_label
-@keyed_options
-@session_options
+@add_keyed_options
+@pass_session
 def create(
     session: Session,
     name: str,
@@ -65,11 +65,13 @@ def create(
     if (file is None) != bool(literals or files or env_files):
         raise click.UsageError("expected either FILE or --from-literal, --from-file and --from-env-file")
     if file is None:
-        values = keyed_values(literals, files, env_files)
-        bodies = {key: {**_body(None, **options), **as_field("content", value)} for key, value in values.items()}
+        values = read_keyed_values(literals, files, env_files)
+        bodies = {
+            key: {**_make_body(None, **options), **encode_field("content", value)} for key, value in values.items()
+        }
         create_all(session, _PATH, name, bodies)
         return
-    body = {"name": name, **_body(file, **options)}
+    body = {"name": name, **_make_body(file, **options)}
     show(session.output, session.ask(lambda client: client.post(_PATH, body)))
 
 
@@ -78,13 +80,13 @@ def create(
 @click.argument("file", type=DATA_FILE, required=False)
 @_description
 @_label
-@session_options
+@pass_session
 def update(session: Session, name: str, file: Path | None, **options: Any) -> None:
     """Replace the contents of a config file by those of FILE (`-`: standard input), or its description.
 
     Apps and jobs that did not choose a version get the new contents.
     """
-    body = _body(file, **options)
+    body = _make_body(file, **options)
     if not body:
         raise click.UsageError("expected FILE, --description or --label")
     show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
@@ -93,7 +95,7 @@ def update(session: Session, name: str, file: Path | None, **options: Any) -> No
 @config_file.command()
 @click.argument("name")
 @click.option("--version", type=click.IntRange(min=1), help="Version to print (default: the newest one).")
-@session_options
+@pass_session
 def cat(session: Session, name: str, version: int | None) -> None:
     """Print the contents of a config file."""
     import base64

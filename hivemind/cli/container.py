@@ -7,15 +7,15 @@ from typing import Any
 
 import click
 
-from hivemind.cli.completed_names import names_of
-from hivemind.cli.diagnosis import notes
+from hivemind.cli.completed_names import make_completer
+from hivemind.cli.diagnosis import list_notes
 from hivemind.cli.lazy_commands import LazyCommands
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.logs import LogSource, choose_container, log_options, print_all_logs
 from hivemind.cli.output import show
-from hivemind.cli.readable import with_ports
+from hivemind.cli.readable import format_ports
 from hivemind.cli.rows import Row, list_options
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import SEVERAL, add_request
 from hivemind.client.address import path_part
 
@@ -39,25 +39,26 @@ def container() -> None:
     """Manage containers."""
 
 
-def _notes(rows: Sequence[Row]) -> Iterator[str]:
-    yield from notes(rows)
+def _list_notes(rows: Sequence[Row]) -> Iterator[str]:
+    yield from list_notes(rows)
     if not rows:
         yield "`hivemind app ls` also lists the apps that are stopped"
 
 
 @container.command("ls")
-@click.option("--app", help="Only containers of this app.", shell_complete=names_of("app"))
-@click.option("--node", help="Only containers on this node.", shell_complete=names_of("node"))
+@click.option("--app", help="Only containers of this app.", shell_complete=make_completer("app"))
+@click.option("--node", help="Only containers on this node.", shell_complete=make_completer("node"))
 @click.option("--status", help="Only containers with this status, such as running.")
-@list_options(_COLUMNS, readable=with_ports, notes=_notes)
+@list_options(_COLUMNS, readable=format_ports, notes=_list_notes)
 def ls(session: Session, app: str | None, node: str | None, status: str | None) -> Sequence[Row]:
     """List containers."""
-    rows = all_rows(session, "/containers", "containers", app=app, node=node, status=status)
+    rows = fetch_all_rows(session, "/containers", "containers", app=app, node=node, status=status)
     flags = click.get_current_context().params
     if flags["selectors"] or flags["show_labels"] or any(text.startswith("label") for text in flags["filters"]):
         # Containers have the labels of their apps.
         labels = {
-            (each["namespace"], each["name"]): each.get("labels") or {} for each in all_rows(session, "/apps", "apps")
+            (each["namespace"], each["name"]): each.get("labels") or {}
+            for each in fetch_all_rows(session, "/apps", "apps")
         }
         return [{**row, "labels": labels.get((row["namespace"], row["app"]), {})} for row in rows]
     return rows
@@ -77,7 +78,7 @@ def logs(session: Session, container_id: Sequence[str], **options: Any) -> None:
 @container.command()
 @click.argument("container_id")
 @choose_container
-@session_options
+@pass_session
 def stats(session: Session, container_id: str, container: str | None) -> None:
     """Show the resource usage of a container, in percent of one core and in bytes."""
     path = f"/containers/{path_part(container_id)}/stats"
@@ -87,7 +88,7 @@ def stats(session: Session, container_id: str, container: str | None) -> None:
 @container.command()
 @click.argument("container_id")
 @choose_container
-@session_options
+@pass_session
 def health(session: Session, container_id: str, container: str | None) -> None:
     """Show the latest health check results of a container."""
     path = f"/health/container/{path_part(container_id)}"

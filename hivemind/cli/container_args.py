@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.exits import remark
+from hivemind.cli.exits import print_remark
 
 
 class WithContainerArgs(click.Command):
@@ -19,5 +19,7 @@ class WithContainerArgs(click.Command):
             ):
                 raise click.UsageError(f"files follow --file: `{ctx.command_path} -f {words[0]}`", ctx)
             text = " ".join(map(repr, words))
-            remark(f"note: {text} became arguments of the container's command, as after --; --image sets the image")
+            print_remark(
+                f"note: {text} became arguments of the container's command, as after --; --image sets the image"
+            )
         return rest

@@ -7,24 +7,24 @@ from collections.abc import Sequence
 
 import click
 
-from hivemind.cli.env_options import with_env
+from hivemind.cli.env_options import apply_env_flags
 from hivemind.cli.logs import choose_container
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 
 
 class _Exec(click.Command):
     """Also takes flags between the container and the command, as kubectl's users write them: ``web-1 -it -- sh``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        command = self._words(ctx, args)[1:]
+        command = self._find_words(ctx, args)[1:]
         if command and command[0].startswith("-") and command[0] != "--":
             place = len(args) - len(command) - 1
             others = [*args[:place], *command]
-            last = len(others) - len(self._words(ctx, others))
+            last = len(others) - len(self._find_words(ctx, others))
             args = [*others[:last], args[place], *others[last:]]
         return super().parse_args(ctx, args)
 
-    def _words(self, ctx: click.Context, args: list[str]) -> list[str]:
+    def _find_words(self, ctx: click.Context, args: list[str]) -> list[str]:
         """The arguments after the flags."""
         found = self.make_parser(ctx).parse_args(args=list(args))[0]
         first, rest = found.get("container_id"), found.get("command")
@@ -49,7 +49,7 @@ class _Exec(click.Command):
 @choose_container
 @click.argument("container_id")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
-@session_options
+@pass_session
 def exec_command(
     session: Session,
     container_id: str,
@@ -87,6 +87,6 @@ def exec_command(
         container=container,
         user=user,
         workdir=workdir,
-        env=with_env({}, env, (), ()),
+        env=apply_env_flags({}, env, (), ()),
     )
     sys.exit(code)

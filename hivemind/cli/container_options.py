@@ -92,17 +92,17 @@ CONTAINER_OPTIONS = (
 )
 
 
-def plain_settings(options: Mapping[str, Any]) -> dict[str, Any]:
+def make_plain_settings(options: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of the spec that the flags replace."""
     fields = {field: options[flag] for flag, field in _PLAIN.items() if options[flag] is not None}
     fields |= {field: list(options[flag]) for flag, field in _LISTS.items() if options[flag]}
-    fields |= _networks(options["network"])
+    fields |= _parse_networks(options["network"])
     if options["entrypoint"] is not None:
-        fields["entrypoint"] = _words("--entrypoint", options["entrypoint"])
+        fields["entrypoint"] = _split_words("--entrypoint", options["entrypoint"])
     return fields
 
 
-def _networks(names: Sequence[str]) -> dict[str, Any]:
+def _parse_networks(names: Sequence[str]) -> dict[str, Any]:
     """Docker's network `bridge` is that of all containers without another one."""
     if not names:
         return {}
@@ -113,13 +113,13 @@ def _networks(names: Sequence[str]) -> dict[str, Any]:
     return {"networks": [name for name in names if name not in ("bridge", "default")]}
 
 
-def mapped_settings(options: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+def make_mapped_settings(options: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
     """The entries that the flags add to fields of the spec that are mappings."""
     return {
-        "ulimits": dict(_ulimit("--ulimit", text) for text in options["ulimit"]),
-        "extra_hosts": dict(_host("--add-host", text) for text in options["add_host"]),
-        "sysctls": dict(_assigned("--sysctl", text) for text in options["sysctl"]),
-        "env_fields": dict(_assigned("--env-field", text) for text in options["env_field"]),
+        "ulimits": dict(_parse_ulimit("--ulimit", text) for text in options["ulimit"]),
+        "extra_hosts": dict(_parse_host("--add-host", text) for text in options["add_host"]),
+        "sysctls": dict(_parse_assignment("--sysctl", text) for text in options["sysctl"]),
+        "env_fields": dict(_parse_assignment("--env-field", text) for text in options["env_field"]),
         "logging": dict(_log_option("--log-opt", text) for text in options["log_opt"]),
     }
 
@@ -127,32 +127,32 @@ def mapped_settings(options: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
 def expand_settings(body: dict[str, Any]) -> None:
     """Writes out the short forms that compose files allow. Raises click.UsageError, which names the malformed field."""
     if isinstance(text := body.get("entrypoint"), str):
-        body["entrypoint"] = _words("entrypoint", text)
+        body["entrypoint"] = _split_words("entrypoint", text)
     for field in ("dns", "dns_search"):
         if isinstance(text := body.get(field), str):
             body[field] = [text]
-    for field, read in (("extra_hosts", _host), ("sysctls", _assigned)):
+    for field, read in (("extra_hosts", _parse_host), ("sysctls", _parse_assignment)):
         if isinstance(items := body.get(field), list):
             body[field] = dict(read(f"{field}[{i}]", str(item)) for i, item in enumerate(items))
     if isinstance(values := body.get("sysctls"), dict):
         body["sysctls"] = {name: str(value) if type(value) is int else value for name, value in values.items()}
 
 
-def _words(where: str, text: str) -> list[str]:
+def _split_words(where: str, text: str) -> list[str]:
     try:
         return shlex.split(text)
     except ValueError as error:
         raise click.UsageError(f"{where}: {str(error).lower()} in {text!r}") from error
 
 
-def _assigned(where: str, text: str) -> tuple[str, str]:
+def _parse_assignment(where: str, text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not name or not equals:
         raise click.UsageError(f"{where}: expected NAME=VALUE, got {text!r}")
     return name, value
 
 
-def _host(where: str, text: str) -> tuple[str, str]:
+def _parse_host(where: str, text: str) -> tuple[str, str]:
     """Compose files also allow ``NAME=ADDRESS``, and both allow brackets around an IPv6 address."""
     name, _, address = text.partition("=" if "=" in text else ":")
     if not name or not address:
@@ -160,7 +160,7 @@ def _host(where: str, text: str) -> tuple[str, str]:
     return name, address.removeprefix("[").removesuffix("]")
 
 
-def _ulimit(where: str, text: str) -> tuple[str, int | dict[str, int]]:
+def _parse_ulimit(where: str, text: str) -> tuple[str, int | dict[str, int]]:
     name, _, limits = text.partition("=")
     soft, colon, hard = limits.partition(":")
     try:

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.durable import private_file
+from consensus.durable import open_private_file
 
 _API_PORT = 4483
 
@@ -44,17 +44,17 @@ class Contexts(Struct, frozen=True):
         return None if context is None else context.server
 
 
-def token_path() -> Path:
+def get_token_path() -> Path:
     return Path.home() / ".hivemind/token"
 
 
-def _path() -> Path:
+def _get_path() -> Path:
     return Path.home() / ".hivemind/contexts.json"
 
 
-def saved_token() -> str | None:
+def read_saved_token() -> str | None:
     try:
-        return token_path().read_text().strip() or None
+        return get_token_path().read_text().strip() or None
     except FileNotFoundError:
         return None
 
@@ -62,16 +62,16 @@ def saved_token() -> str | None:
 def load() -> Contexts:
     """Raises click.UsageError if the file is damaged."""
     try:
-        return msgspec.json.decode(_path().read_bytes(), type=Contexts)
+        return msgspec.json.decode(_get_path().read_bytes(), type=Contexts)
     except FileNotFoundError:
         return Contexts()
     except msgspec.MsgspecError as error:
-        raise click.UsageError(f"{_path()}: {error}; repair or delete the file") from error
+        raise click.UsageError(f"{_get_path()}: {error}; repair or delete the file") from error
 
 
 def log_in(name: str | None, server: str, token: str, ca: str | None) -> None:
     """Saves a context, by default under the name of the server's host, and makes it the current one."""
-    name = name or _host(server)
+    name = name or _get_host(server)
     saved = load()
     _save(Contexts(name, {**saved.contexts, name: Context(server, token, ca)}))
 
@@ -80,7 +80,7 @@ def pin(context: Context, ca: str) -> None:
     """Saves `ca` (PEM) in a context that has none."""
     saved = load()
     pinned = {name: replace(each, ca=ca) if each == context else each for name, each in saved.contexts.items()}
-    _write(_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2))
+    _write(_get_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2))
 
 
 def log_out() -> None:
@@ -105,7 +105,7 @@ def remove(name: str) -> None:
     find(saved, name)
     others = {other: context for other, context in saved.contexts.items() if other != name}
     if saved.current != name:
-        _write(_path(), msgspec.json.encode(replace(saved, contexts=others)))
+        _write(_get_path(), msgspec.json.encode(replace(saved, contexts=others)))
     else:
         _save(Contexts(None, others))
 
@@ -117,7 +117,7 @@ def find(saved: Contexts, name: str) -> Context:
     return saved.contexts[name]
 
 
-def _host(server: str) -> str:
+def _get_host(server: str) -> str:
     url = urlsplit(server.partition(",")[0].strip())
     return url.netloc.removesuffix(f":{_API_PORT}")
 
@@ -125,14 +125,14 @@ def _host(server: str) -> str:
 def _save(contexts: Contexts) -> None:
     """Writes both files."""
     context = None if contexts.current is None else contexts.contexts.get(contexts.current)
-    _write(_path(), msgspec.json.format(msgspec.json.encode(contexts), indent=2))
+    _write(_get_path(), msgspec.json.format(msgspec.json.encode(contexts), indent=2))
     if context is None or context.token is None:
-        token_path().unlink(missing_ok=True)
+        get_token_path().unlink(missing_ok=True)
     else:
-        _write(token_path(), f"{context.token}\n".encode())
+        _write(get_token_path(), f"{context.token}\n".encode())
 
 
 def _write(path: Path, data: bytes) -> None:
     path.parent.mkdir(mode=0o700, exist_ok=True)
-    with private_file(path) as file:
+    with open_private_file(path) as file:
         file.write(data)

@@ -15,7 +15,7 @@ from hivemind.config import ConfigError, load
 from hivemind.settings import SETTINGS
 
 
-def _with_settings(command: Any) -> Any:
+def _add_settings(command: Any) -> Any:
     for setting in reversed(SETTINGS):
         optional_value: dict[str, Any] = {"is_flag": False, "flag_value": "true"} if setting.switch else {}
         command = click.option(
@@ -31,7 +31,7 @@ def _with_settings(command: Any) -> Any:
 
 @click.command()
 @click.option("--config", type=click.Path(path_type=Path), help="YAML file with settings [HIVEMIND_CONFIG].")
-@_with_settings
+@_add_settings
 def daemon(config: Path | None, **flags: Any) -> None:
     """Run a node. Without --join and without existing state, it founds a new cluster."""
     # Imported here, so that other commands do not load the server's libraries.

@@ -46,7 +46,7 @@ def read_secret(file: Path | None, *, keep_newline: bool) -> bytes:
     return value
 
 
-def as_field(name: str, data: bytes) -> dict[str, Any]:
+def encode_field(name: str, data: bytes) -> dict[str, Any]:
     """The fields of a request body that contain `data`."""
     text, encoding = written(data)
     return {name: text} if encoding == "text" else {name: text, "encoding": encoding}

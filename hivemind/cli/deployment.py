@@ -8,14 +8,14 @@ from typing import Any
 
 import click
 
-from hivemind.cli.app_spec import mapping, merge, overlay
-from hivemind.cli.output import show, warned
+from hivemind.cli.app_spec import apply_options, get_mapping, merge
+from hivemind.cli.output import print_warnings, show
 from hivemind.cli.rows import Row, list_options
 from hivemind.cli.seconds import Seconds
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.short_forms import pair
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.short_forms import parse_pair
 from hivemind.cli.spec_file import BODY_FILE, read_body
-from hivemind.cli.strategy_options import strategy_body, strategy_options
+from hivemind.cli.strategy_options import add_strategy_options, make_strategy_body
 from hivemind.cli.verbs import add_request
 
 _COLUMNS = {
@@ -66,14 +66,14 @@ def ls(session: Session, app_name: str | None, status: str | None) -> Sequence[R
 @click.option("--env", "-e", multiple=True, metavar="KEY=VALUE", help="Set an environment variable (repeatable).")
 @click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
 @click.option("--execute", is_flag=True, help="Start the deployment, and wait for it to finish.")
-@strategy_options
+@add_strategy_options
 @_detach
 @_timeout
-@session_options
+@pass_session
 def create(session: Session, file: Path | None, execute: bool, detach: bool, timeout: float, **options: Any) -> None:
     """Create a deployment from --file and the flags, which take precedence."""
-    body = _body(file, **options)
-    answer = warned(session.output, session.ask(lambda client: client.post("/deployments", body)))
+    body = _make_body(file, **options)
+    answer = print_warnings(session.output, session.ask(lambda client: client.post("/deployments", body)))
     if execute:
         session.ask(lambda client: client.post(f"/deployments/{answer['id']}/execute"))
         if not detach:
@@ -83,12 +83,14 @@ def create(session: Session, file: Path | None, execute: bool, detach: bool, tim
     show(session.output, answer)
 
 
-def _body(file: Path | None, *, env: Sequence[str], label: Sequence[str], **options: Any) -> dict[str, Any]:
+def _make_body(file: Path | None, *, env: Sequence[str], label: Sequence[str], **options: Any) -> dict[str, Any]:
     body = {} if file is None else read_body(file)
-    strategy = strategy_body(options, mapping(body, "strategy"))
-    overlay(body, {**options, "strategy": strategy}, ("app_name", "image", "resolve_image", "replicas", "strategy"))
-    merge(body, "environment", dict(pair("--env", text) for text in env))
-    merge(body, "labels", dict(pair("--label", text) for text in label))
+    strategy = make_strategy_body(options, get_mapping(body, "strategy"))
+    apply_options(
+        body, {**options, "strategy": strategy}, ("app_name", "image", "resolve_image", "replicas", "strategy")
+    )
+    merge(body, "environment", dict(parse_pair("--env", text) for text in env))
+    merge(body, "labels", dict(parse_pair("--label", text) for text in label))
     if not body.get("app_name"):
         raise click.UsageError("APP_NAME is required (or `app_name` in the file)")
     return body
@@ -101,7 +103,7 @@ add_request(deployment, "info", "GET", "/deployments/{deployment_id}", "Show one
 @click.argument("deployment_id")
 @click.option("--wait", is_flag=True, help="Wait for the deployment to finish.")
 @_timeout
-@session_options
+@pass_session
 def status(session: Session, deployment_id: str, wait: bool, timeout: float) -> None:
     """Show the progress of a deployment."""
     if wait:
@@ -115,7 +117,7 @@ def status(session: Session, deployment_id: str, wait: bool, timeout: float) -> 
 @click.argument("deployment_id")
 @_detach
 @_timeout
-@session_options
+@pass_session
 def execute(session: Session, deployment_id: str, detach: bool, timeout: float) -> None:
     """Start a deployment."""
     answer = session.ask(lambda client: client.post(f"/deployments/{deployment_id}/execute"))
@@ -129,7 +131,7 @@ def execute(session: Session, deployment_id: str, detach: bool, timeout: float) 
 @deployment.command()
 @click.argument("deployment_id")
 @click.option("--variant", help="Winning variant of an A/B test.")
-@session_options
+@pass_session
 def promote(session: Session, deployment_id: str, variant: str | None) -> None:
     """Continue a deployment with its next step, even if it is paused."""
     body = {} if variant is None else {"variant": variant}

@@ -6,7 +6,7 @@ import math
 
 from consensus.model.namespace import DEFAULT, qualified
 from hivemind.cli.app_progress import wait_for_replicas
-from hivemind.cli.progress import bar
+from hivemind.cli.progress import show_bar
 from hivemind.cli.rollout_progress import follow, wait_for_rollout
 from hivemind.cli.session import Session
 from hivemind.client import ApiError
@@ -43,5 +43,5 @@ def undo_deployment(session: Session, deployment_id: str) -> None:
 
 def wait_for_undo(session: Session, deployment_id: str, timeout_s: float) -> None:
     """Waits until the deployment is rolled back."""
-    with bar(f"{deployment_id}: rolling back") as progress:
+    with show_bar(f"{deployment_id}: rolling back") as progress:
         session.run(lambda client: follow(client, deployment_id, timeout_s, progress))

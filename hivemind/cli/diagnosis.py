@@ -31,17 +31,17 @@ _STEPS = (
 """A part of the reason → what to do next."""
 
 
-def next_step(app: str, reason: str) -> str:
+def suggest_next_step(app: str, reason: str) -> str:
     """The command that helps with a problem of an app."""
-    return _remedy(app, reason) or f"`hivemind app info {app}` shows more"
+    return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
 
 
-def _remedy(app: str, reason: str) -> str:
+def _find_remedy(app: str, reason: str) -> str:
     """The command for this kind of problem; empty if there is none."""
     return next((step for part, step in _STEPS if part in reason), "").format(app=app)
 
 
-def _named(app: str, namespace: str | None) -> str:
+def _format_app(app: str, namespace: str | None) -> str:
     """The app as an argument of a command."""
     return app if namespace in (None, "default") or "/" in app else f"{app} -n {namespace}"
 
@@ -53,23 +53,23 @@ def is_failing(container: Mapping[str, Any]) -> bool:
     return bool(container.get("message")) and not (container["status"] == "running" and word in _SERVING)
 
 
-def notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
+def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
     """For a list of containers: a line for each app that has a problem."""
     seen = set()
     for container in containers:
         app, reason = container.get("app"), container.get("message")
         if app and app not in seen and container["status"] != "completed" and is_failing(container):
             seen.add(app)
-            yield f"{app}: {reason}; {next_step(_named(app, container.get('namespace')), str(reason))}"
+            yield f"{app}: {reason}; {suggest_next_step(_format_app(app, container.get('namespace')), str(reason))}"
 
 
 def explain(session: Session, app: str) -> None:
     """Prints to standard error why containers of the app do not serve. Prints nothing if all do."""
-    for text in session.ask(lambda client: explanations(client, app)):
+    for text in session.ask(lambda client: explain_containers(client, app)):
         click.echo(text, err=True)
 
 
-async def explanations(client: AsyncRequests, app: str) -> Sequence[str]:
+async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
     """A text for each container that does not serve, up to `_MOST`."""
     from hivemind.client import ClientError
 
@@ -78,28 +78,28 @@ async def explanations(client: AsyncRequests, app: str) -> Sequence[str]:
     troubled = [each for each in containers if each.get("health") not in _SERVING and each["status"] not in _LEAVING]
     for container in troubled[:_MOST]:
         try:
-            reason = container["message"] or await _failed_check(client, container["id"])
-            output = await _last_lines(client, container["id"]) if container["node_id"] else ""
+            reason = container["message"] or await _fetch_failed_check(client, container["id"])
+            output = await _fetch_last_lines(client, container["id"]) if container["node_id"] else ""
         except ClientError as error:
             # The node may be lost, which is then the reason.
             reason, output = container["message"] or str(error), ""
         if reason:
             where = f" on {container['node_id']}" if container["node_id"] else ""
             # `app info` prints these texts, so they do not name it as the next command.
-            remedy = _remedy(_named(app, client.namespace), reason)
+            remedy = _find_remedy(_format_app(app, client.namespace), reason)
             step = f"Next: {remedy}" if remedy else ""
             texts.append(f"\n{container['id']}{where}: {reason}\n{output}{step}".rstrip("\n"))
     return texts
 
 
-async def _failed_check(client: AsyncRequests, container_id: str) -> str:
+async def _fetch_failed_check(client: AsyncRequests, container_id: str) -> str:
     """The reason of the last health check, if it failed."""
     report = await client.get(f"/health/container/{path_part(container_id)}")
     message = next((check["message"] for check in report["health_history"]), "")
     return f"the health check fails: {message}" if message else ""
 
 
-async def _last_lines(client: AsyncRequests, container_id: str) -> str:
+async def _fetch_last_lines(client: AsyncRequests, container_id: str) -> str:
     from hivemind.client import ApiError
 
     try:

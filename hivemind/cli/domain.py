@@ -27,10 +27,10 @@ def domain() -> None:
     """
 
 
-def _with_answering(row: Row) -> Row:
+def _add_answering(row: Row) -> Row:
     apps = row["apps"] or ["(dashboard and API)"]
     return {**row, "apps": apps, "answering": f"{row['answering_nodes']}/{row['nodes']}"}
 
 
-add_list(domain, "/domains", "domains", _COLUMNS, "List the domains.", row=_with_answering)
+add_list(domain, "/domains", "domains", _COLUMNS, "List the domains.", row=_add_answering)
 add_request(domain, "info", "GET", "/domains/{name}", "Show a domain with its routes, certificate and nodes.")

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from hivemind.cli.exits import Exit
-from hivemind.cli.progress import bar
+from hivemind.cli.progress import show_bar
 from hivemind.cli.session import Session
 from hivemind.cli.waiting import look_until
 from hivemind.client import Client
@@ -16,12 +16,12 @@ from hivemind.client import Client
 
 def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None:
     """Returns when no container is left. Exits 1 after `timeout_s`, or if the drain is cancelled."""
-    with bar(f"{node_id}: draining") as progress:
+    with show_bar(f"{node_id}: draining") as progress:
         reported: set[str] = set()
 
         def show(drain: dict[str, Any]) -> None:
             progress.update(drain["done"], drain["total"])
-            for line in _blocked(drain):
+            for line in _list_blocked(drain):
                 if line not in reported:
                     reported.add(line)
                     progress.say(line)
@@ -37,7 +37,7 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None
         sys.exit(Exit.GENERAL)
 
 
-def _blocked(drain: dict[str, Any]) -> list[str]:
+def _list_blocked(drain: dict[str, Any]) -> list[str]:
     blocked = (container for container in drain["remaining"] if container["blocked"])
     return [f"blocked: {container['id']}: {container['message']}" for container in blocked]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from hivemind.cli.short_forms import pair
+from hivemind.cli.short_forms import parse_pair
 
 ENV_OPTIONS = (
     click.option(
@@ -29,7 +29,7 @@ ENV_OPTIONS = (
 )
 
 
-def with_env(
+def apply_env_flags(
     before: dict[str, str], env: Sequence[str], env_files: Sequence[Path], env_rm: Sequence[str]
 ) -> dict[str, str]:
     """The variables `before`, changed by the flags. --env takes precedence over files.
@@ -45,7 +45,7 @@ def with_env(
                 raise click.UsageError(f"--env: {text} is not set in this shell; expected KEY=VALUE")
             variables[text] = os.environ[text]
         else:
-            name, value = pair("--env", text)
+            name, value = parse_pair("--env", text)
             variables[name] = value
     return variables
 
@@ -53,11 +53,11 @@ def with_env(
 def _read(file: Path) -> dict[str, str]:
     """As with ``docker run``, quotes and dollar signs are part of a value."""
     from hivemind.cli.data_source import read_file
-    from hivemind.cli.spec_file import decoded
-    from hivemind.compose.env_file import env_variables
+    from hivemind.cli.spec_file import decode_text
+    from hivemind.compose.env_file import parse_env_variables
     from hivemind.compose.errors import ComposeError
 
     try:
-        return env_variables(decoded(read_file(file), file, fault="cannot be read"), os.environ, raw=True)
+        return parse_env_variables(decode_text(read_file(file), file, fault="cannot be read"), os.environ, raw=True)
     except ComposeError as error:
         raise click.UsageError(f"--env-file {file}, {error}") from error

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.output import as_yaml, show
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.table import visible
+from hivemind.cli.output import format_yaml, show
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.table import escape_controls
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _EVENT_ID = re.compile(r"\w+\.\d+\.\d+")
 
 
-def _by_time(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
+def _check_sort_order(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
     """kubectl's users ask for the order that events have here."""
     if value is not None and not value.lower().rstrip("}").endswith(("timestamp", "time")):
         raise click.BadParameter(f"expected .metadata.creationTimestamp, as events are sorted by time; got {value!r}")
@@ -34,14 +34,14 @@ def _by_time(context: click.Context, parameter: click.Parameter, value: str | No
 @click.option("--since", help="Only events after this event ID, or since a time such as 10m ago.")
 @click.option("--until", help="Only events until a time, such as 5m ago.")
 @click.option("--all-namespaces", "-A", is_flag=True, hidden=True, expose_value=False)
-@click.option("--sort-by", hidden=True, expose_value=False, callback=_by_time)
-@session_options
+@click.option("--sort-by", hidden=True, expose_value=False, callback=_check_sort_order)
+@pass_session
 def events(
     session: Session, follow: bool, types: str | None, resources: str | None, since: str | None, until: str | None
 ) -> None:
     """Show past events, or stream new ones with --follow."""
     is_id = since is not None and _EVENT_ID.fullmatch(since) is not None
-    first, last = None if is_id else _time(since), _time(until)
+    first, last = None if is_id else _parse_time(since), _parse_time(until)
     since = since if is_id else None
 
     async def past(client: AsyncRequests) -> str | None:
@@ -78,16 +78,16 @@ def events(
         click.echo()
 
 
-def _time(text: str | None) -> str | None:
+def _parse_time(text: str | None) -> str | None:
     """A time of events, as RFC 3339 in UTC, from the forms that `logs` accepts. Raises click.UsageError."""
     if text is None:
         return None
     from api.times import parse_time
     from consensus.model.quantity import duration_s
-    from consensus.timestamp import iso_utc
+    from consensus.timestamp import format_utc
 
     try:
-        return iso_utc(time.time() - duration_s(text) if text[-1:] in tuple("smhd") else parse_time(text))
+        return format_utc(time.time() - duration_s(text) if text[-1:] in tuple("smhd") else parse_time(text))
     except ValueError as error:
         raise click.UsageError(f"expected RFC 3339, Unix seconds, or a time ago such as 10m, got {text!r}") from error
 
@@ -98,7 +98,7 @@ def _split(text: str | None) -> list[str]:
 
 def _print(output: str, event: dict[str, Any]) -> None:
     if output == "yaml":
-        click.echo("---\n" + as_yaml(event), nl=False)
+        click.echo("---\n" + format_yaml(event), nl=False)
         return
     if output == "json":
         click.echo(json.dumps(event))
@@ -113,4 +113,4 @@ def _print(output: str, event: dict[str, Any]) -> None:
         if key not in ("timestamp", "container_id") and value not in (None, "")
     )
     # Messages may have several lines, and what a program has printed.
-    click.echo(f"{data.get('timestamp', '-')}  {event['type']:<26} {visible(' '.join(about.split()))}")
+    click.echo(f"{data.get('timestamp', '-')}  {event['type']:<26} {escape_controls(' '.join(about.split()))}")

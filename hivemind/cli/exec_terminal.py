@@ -32,12 +32,12 @@ def run(
     **settings: Any,
 ) -> int:
     """Returns the exit code of the command. `settings` are those of `open_exec`. Raises ClientError."""
-    with _raw_terminal(terminal):
+    with _open_raw_terminal(terminal):
         return trio.run(_run, session, container_id, command, interactive, terminal, settings)
 
 
 @contextmanager
-def _raw_terminal(wanted: bool) -> Iterator[None]:
+def _open_raw_terminal(wanted: bool) -> Iterator[None]:
     """Passes every key to the command at once, including Ctrl-C."""
     if not wanted:
         yield
@@ -61,7 +61,7 @@ async def _run(
     settings: Mapping[str, Any],
 ) -> int:
     code = 0
-    size = _size() if terminal else None
+    size = _get_size() if terminal else None
     opened = open_exec(
         session.link.servers,
         session.credentials,
@@ -86,7 +86,7 @@ async def _run(
     return code
 
 
-def _size() -> TerminalSize:
+def _get_size() -> TerminalSize:
     columns, rows = os.get_terminal_size(sys.stdout.fileno())
     return TerminalSize(max(1, columns), max(1, rows))
 
@@ -98,7 +98,7 @@ async def _watch_signals(running: ExecSession, terminal: bool) -> int:
         async for number in signals:
             if number != signal.SIGWINCH:
                 return KILLED + number
-            await running.resize(_size())
+            await running.resize(_get_size())
     return 0
 
 

@@ -61,7 +61,7 @@ _COMMANDS = {
 """The path of what the API changes → the command that does so."""
 
 
-def as_typed(message: str) -> str:
+def suggest_commands(message: str) -> str:
     """A message of the API, with commands in place of the requests that it recommends."""
 
     def command(call: re.Match[str]) -> str:
@@ -80,7 +80,7 @@ def as_typed(message: str) -> str:
     return _CALL.sub(command, message)
 
 
-def exit_code(error: ClientError) -> Exit:
+def choose_exit_code(error: ClientError) -> Exit:
     if isinstance(error, ServerUnreachable):
         return Exit.CONNECTION
     if isinstance(error, ApiError):
@@ -91,19 +91,19 @@ def exit_code(error: ClientError) -> Exit:
 def report(errors: Sequence[ApiError]) -> None:
     """Prints what failed of several things, and exits with the code of the first error, if there is one."""
     for error in errors:
-        click.echo(f"hivemind: {as_typed(str(error))}", err=True)
+        click.echo(f"hivemind: {suggest_commands(str(error))}", err=True)
     if errors:
-        sys.exit(exit_code(errors[0]))
+        sys.exit(choose_exit_code(errors[0]))
 
 
-def remark(text: str) -> None:
+def print_remark(text: str) -> None:
     """Prints a line to standard error, where a terminal gets it folded between words."""
     folded = click.wrap_text(text, shutil.get_terminal_size().columns, subsequent_indent="  ")
     click.echo(folded if sys.stderr.isatty() else text, err=True)
 
 
 @contextmanager
-def goes_on(text: str) -> Iterator[None]:
+def explain_interrupt(text: str) -> Iterator[None]:
     """Ctrl-C ends only the wait: prints `text`, which says what goes on, and exits as a shell does."""
     interrupted = False
     try:
@@ -112,11 +112,11 @@ def goes_on(text: str) -> Iterator[None]:
         interrupted = True
     if interrupted:
         click.echo(err=True)
-        remark(text)
+        print_remark(text)
         sys.exit(Exit.INTERRUPTED)
 
 
-def _exit_with(error: OSError) -> NoReturn:
+def _exit_on_error(error: OSError) -> NoReturn:
     """For a file that cannot be used, and for a full disk behind standard output."""
     name = "" if error.filename is None else f"{error.filename}: "
     click.echo(f"hivemind: {name}{error.strerror or error}", err=True)
@@ -140,7 +140,7 @@ class ExitCodes(click.Group):
         except BrokenPipeError:
             raise  # Click exits.
         except OSError as error:
-            _exit_with(error)
+            _exit_on_error(error)
         except BaseExceptionGroup as group:
             first = first_error(group)
             if isinstance(first, BrokenPipeError) and group.split(BrokenPipeError)[1] is None:
@@ -152,9 +152,9 @@ class ExitCodes(click.Group):
             if not isinstance(first, ClientError) or group.split(ClientError)[1] is not None:
                 raise
             problem = first
-        click.echo(f"hivemind: {as_typed(str(problem))}", err=True)
+        click.echo(f"hivemind: {suggest_commands(str(problem))}", err=True)
         if isinstance(problem, ApiError) and problem.status == 401:
             click.echo("hivemind: log in with `hivemind login`, or set HIVEMIND_TOKEN", err=True)
         if isinstance(problem, UntrustedServer):
             click.echo(_IF_UNTRUSTED, err=True)
-        sys.exit(exit_code(problem))
+        sys.exit(choose_exit_code(problem))

@@ -18,8 +18,8 @@ from gotpl.runtime.gofmt import sprintf
 from gotpl.runtime.values import UNTYPED_NIL
 
 from hivemind.cli.data_source import read_file
-from hivemind.cli.json_path import ADVICE, as_kubernetes
-from hivemind.cli.spec_file import decoded
+from hivemind.cli.json_path import ADVICE, add_kubernetes_fields
+from hivemind.cli.spec_file import decode_text
 
 
 class _Nothing(frozenset[Any]):
@@ -57,17 +57,17 @@ class _Text(str):
 
 def read(file: Path) -> str:
     """The template in `file`; `-` is standard input. Raises click.UsageError."""
-    return decoded(read_file(file), file, fault="is no template").replace("\r\n", "\n")
+    return decode_text(read_file(file), file, fault="is no template").replace("\r\n", "\n")
 
 
-def written(template: str, data: Any) -> str:
+def render_template(template: str, data: Any) -> str:
     """What `template` makes of `data`, whose fields also have Kubernetes' names.
 
     Raises ValueError if the template is malformed, or does not fit the data.
     """
-    prepared = parsed(template)
+    prepared = parse_template(template)
     try:
-        return prepared.render(_seen(data, as_kubernetes(data)))
+        return prepared.render(_make_view(data, add_kubernetes_fields(data)))
     except TemplateExecutionError as error:
         # The engine's sandbox keeps templates from the methods that lists and text have in Python.
         is_leaf = isinstance(error, SandboxViolationError)
@@ -76,7 +76,7 @@ def written(template: str, data: Any) -> str:
 
 
 @functools.cache
-def parsed(template: str) -> Template:
+def parse_template(template: str) -> Template:
     """Raises ValueError for malformed templates."""
     policy = SandboxPolicy(allow_functions=_FUNCTIONS, allow_custom_lookup=True, default_budget=ExecutionBudget())
     try:
@@ -86,18 +86,18 @@ def parsed(template: str) -> Template:
         raise ValueError(f"line {error.line}, column {error.column}: {fault}") from None
 
 
-def _seen(own: Any, other: Any) -> Any:
+def _make_view(own: Any, other: Any) -> Any:
     """`own` for a template. `other` is the same with the names that Kubernetes has, or None."""
     if isinstance(own, dict):
         others = other if isinstance(other, dict) else {}
-        rest = {name: _seen(value, None) for name, value in others.items() if name not in own}
-        return _Object({name: _seen(value, others.get(name)) for name, value in own.items()}, rest)
+        rest = {name: _make_view(value, None) for name, value in others.items() if name not in own}
+        return _Object({name: _make_view(value, others.get(name)) for name, value in own.items()}, rest)
     if isinstance(own, list):
         pairs = zip(own, other, strict=True) if isinstance(other, list) else ((each, None) for each in own)
-        return [_seen(*pair) for pair in pairs]
+        return [_make_view(*pair) for pair in pairs]
     if isinstance(own, str) and isinstance(other, dict):
         text = _Text(own)
-        text.others = _seen(other, None)
+        text.others = _make_view(other, None)
         return text
     return own
 
@@ -106,12 +106,12 @@ def _is_nothing(value: Any) -> bool:
     return value is None or value is UNTYPED_NIL or isinstance(value, _Nothing)
 
 
-def _kind(value: Any) -> str:
+def _describe_kind(value: Any) -> str:
     kinds = {bool: "true or false", int: "a whole number", float: "a decimal number", dict: "an object", list: "a list"}
     return "nothing" if _is_nothing(value) else next((kinds[each] for each in kinds if isinstance(value, each)), "text")
 
 
-def _equal(first: Any, second: Any, *others: Any) -> bool:
+def _is_equal(first: Any, second: Any, *others: Any) -> bool:
     """Go's ``eq``. Nothing equals only nothing."""
     return any(_is_same(first, each) for each in (second, *others))
 
@@ -119,8 +119,8 @@ def _equal(first: Any, second: Any, *others: Any) -> bool:
 def _is_same(left: Any, right: Any) -> bool:
     if _is_nothing(left) or _is_nothing(right):
         return _is_nothing(left) and _is_nothing(right)
-    if _kind(left) != _kind(right) or isinstance(left, dict | list):
-        raise ValueError(f"{_kind(left)} cannot be compared with {_kind(right)}")
+    if _describe_kind(left) != _describe_kind(right) or isinstance(left, dict | list):
+        raise ValueError(f"{_describe_kind(left)} cannot be compared with {_describe_kind(right)}")
     return bool(left == right)
 
 
@@ -134,7 +134,7 @@ def _index(value: Any, *keys: Any) -> Any:
                 raise ValueError(f"there is no item {key} in a list of {len(value)}")
             value = value[key]
         else:
-            raise ValueError(f"there is no {key!r} in {_kind(value)}")
+            raise ValueError(f"there is no {key!r} in {_describe_kind(value)}")
     return value
 
 
@@ -146,9 +146,9 @@ def _exists(value: Any, *keys: Any) -> bool:
         return False
 
 
-def _length(value: Any) -> int:
+def _measure_length(value: Any) -> int:
     if not isinstance(value, str | list | dict):
-        raise ValueError(f"{_kind(value)} has no length")
+        raise ValueError(f"{_describe_kind(value)} has no length")
     return len(value.encode() if isinstance(value, str) else value)
 
 
@@ -160,9 +160,9 @@ def _println(*values: Any) -> str:
     return " ".join(_printf("%v", value) for value in values) + "\n"
 
 
-def _base64decode(text: Any) -> str:
+def _decode_base64(text: Any) -> str:
     if not isinstance(text, str):
-        raise ValueError(f"expected text, got {_kind(text)}")
+        raise ValueError(f"expected text, got {_describe_kind(text)}")
     try:
         return base64.b64decode(text, validate=True).decode(errors="replace")
     except binascii.Error:
@@ -170,11 +170,11 @@ def _base64decode(text: Any) -> str:
 
 
 _FUNCTIONS: Mapping[str, Callable[..., Any]] = {
-    "base64decode": _base64decode,
-    "eq": _equal,
+    "base64decode": _decode_base64,
+    "eq": _is_equal,
     "exists": _exists,
     "index": _index,
-    "len": _length,
+    "len": _measure_length,
     "ne": lambda left, right: not _is_same(left, right),
     "printf": _printf,
     "println": _println,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_list, add_request
 
 _COLUMNS = {"NAME": "name", "ROLES": "roles", "MEMBERS": "members", "CREATED": "created_at"}
@@ -24,7 +24,7 @@ add_request(group, "info", "GET", "/groups/{name}", "Show one group.")
 @click.argument("name")
 @click.option("--role", "roles", multiple=True, help="Role of the members (repeatable).")
 @click.option("--member", "members", multiple=True, help="User ID of a member (repeatable).")
-@session_options
+@pass_session
 def create(session: Session, name: str, roles: tuple[str, ...], members: tuple[str, ...]) -> None:
     """Create a group."""
     body = {"name": name, "roles": list(roles), "members": list(members)}
@@ -35,7 +35,7 @@ def create(session: Session, name: str, roles: tuple[str, ...], members: tuple[s
 @click.argument("name")
 @click.option("--role", "roles", multiple=True, help="Role of the members (repeatable).")
 @click.option("--member", "members", multiple=True, help="User ID of a member (repeatable).")
-@session_options
+@pass_session
 def update(session: Session, name: str, roles: tuple[str, ...], members: tuple[str, ...]) -> None:
     """Replace the roles and members of a group."""
     body = {"roles": list(roles), "members": list(members)}

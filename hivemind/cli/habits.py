@@ -290,23 +290,23 @@ class Meaning(NamedTuple):
     may_lack: bool = False
 
 
-def meaning(words: Sequence[str]) -> Meaning | None:
+def translate_habit(words: Sequence[str]) -> Meaning | None:
     """What the words of another tool mean here; None for words that no rule knows."""
     for pattern, target in MEANINGS.items():
         if (found := _match(pattern, words)) is not None:
-            return Meaning(words=_replaced(target, *found))
+            return Meaning(words=_substitute(target, *found))
     for pattern, target in ANSWERS.items():
         if (found := _match(pattern, words)) is not None:
             values, rest = found
             named = [split_kind(word)[-1] for word in rest if word[:1] != "-" and not _KINDS.fullmatch(word)]
             flags = [part.partition("=")[0].partition("|")[0] for part in pattern.split() if part.startswith("-")]
-            typed = " ".join([*words[: len(_commands(pattern))], *flags])
-            answer = _filled(target, {"app": [*named, "NAME"][0], **values})
+            typed = " ".join([*words[: len(_list_commands(pattern))], *flags])
+            answer = _fill(target, {"app": [*named, "NAME"][0], **values})
             return Meaning(answer=f"There is no {typed!r} here: {answer}")
     return None
 
 
-def _replaced(target: str, values: Mapping[str, str], rest: Sequence[str]) -> list[str]:
+def _substitute(target: str, values: Mapping[str, str], rest: Sequence[str]) -> list[str]:
     """The words of the command here."""
     end = rest.index("--") if "--" in rest and "--..." in target else len(rest)
     made: list[str] = []
@@ -316,17 +316,17 @@ def _replaced(target: str, values: Mapping[str, str], rest: Sequence[str]) -> li
         elif word == "--...":
             made += rest[end + 1 :]
         else:
-            made.append(_filled(word, values))
+            made.append(_fill(word, values))
     return made
 
 
-def _filled(text: str, values: Mapping[str, str]) -> str:
+def _fill(text: str, values: Mapping[str, str]) -> str:
     return _PLACEHOLDER.sub(lambda match: values.get(match[1], match[0]), text)
 
 
 def _match(pattern: str, words: Sequence[str]) -> tuple[dict[str, str], list[str]] | None:
     """The values of the placeholders, and the words that `...` stands for."""
-    commands = _commands(pattern)
+    commands = _list_commands(pattern)
     parts, left = pattern.split()[len(commands) :], list(words[len(commands) :])
     values: dict[str, str] = {}
     if len(words) < len(commands) or any(words[place] not in part.split("|") for place, part in enumerate(commands)):
@@ -342,7 +342,7 @@ def _match(pattern: str, words: Sequence[str]) -> tuple[dict[str, str], list[str
     return (values, left) if not left or parts[-1:] == ["..."] else None
 
 
-def _commands(pattern: str) -> list[str]:
+def _list_commands(pattern: str) -> list[str]:
     """The words at the beginning of a pattern that are neither flags nor placeholders."""
     return list(takewhile(lambda part: part[0].isalpha(), pattern.split()))
 
@@ -388,7 +388,7 @@ def _take_value(pattern: str, value: str, values: dict[str, str]) -> bool:
     return len(parts) == len(names)
 
 
-def without_kind(names: Sequence[str]) -> list[str]:
+def drop_kind(names: Sequence[str]) -> list[str]:
     """The names without kubectl's kind, as in ``deploy web db`` or ``deploy/web``."""
     names = names[1:] if len(names) > 1 and _KINDS.fullmatch(names[0]) else names
     return [split_kind(name)[-1] for name in names]

@@ -15,16 +15,16 @@ from msgspec.structs import replace
 
 from hivemind.cli import helm_charts
 from hivemind.cli.exits import Exit
-from hivemind.cli.helm_chart import send, source_of, source_options, values_of, values_options
-from hivemind.cli.helm_flags import GoFlags, HelmCommands, helm_flags
+from hivemind.cli.helm_chart import add_source_options, add_values_options, collect_values, make_source, send
+from hivemind.cli.helm_flags import GoFlags, HelmCommands, add_helm_flags
 from hivemind.cli.helm_progress import follow, wait_for_apps
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.logs import print_logs
-from hivemind.cli.output import as_yaml, show
+from hivemind.cli.output import format_yaml, show
 from hivemind.cli.rows import Row, list_options
 from hivemind.cli.seconds import Seconds
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.stack import CHANGES, changed
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.stack import CHANGES, format_changes
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ _dry_run = click.option("--dry-run", is_flag=True, help="Show the changes withou
 _wait = click.option("--wait", is_flag=True, help="Run hooks after the change only when all apps are ready.")
 
 
-def _change_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def _add_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
     atomic = click.option(
         "--atomic",
         "--rollback-on-failure",
@@ -82,7 +82,7 @@ def _change_options(command: Callable[..., Any]) -> Callable[..., Any]:
     description = click.option("--description", default="", help="Description for the history.")
     hide_notes = click.option("--hide-notes", is_flag=True, help="Do not print the notes of the chart.")
     for option in (
-        hide_notes, description, _no_hooks, _timeout, _wait, atomic, _detach, _dry_run, values_options, source_options
+        hide_notes, description, _no_hooks, _timeout, _wait, atomic, _detach, _dry_run, add_values_options, add_source_options
     ):  # fmt: skip
         command = option(command)
     return command
@@ -91,9 +91,9 @@ def _change_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @helm.command(cls=GoFlags)
 @click.argument("names", metavar="[NAME] CHART", nargs=-1, required=True)
 @click.option("--generate-name", "-g", is_flag=True, help="Make up the name of the release.")
-@_change_options
-@helm_flags
-@session_options
+@_add_change_options
+@add_helm_flags
+@pass_session
 def install(session: Session, names: Sequence[str], generate_name: bool, **options: Any) -> None:
     """Install CHART as release NAME. CHART is REPOSITORY/CHART, oci://…, the URL of an archive, a folder or a .tgz."""
     if len(names) != 1 + (not generate_name):
@@ -105,7 +105,7 @@ def install(session: Session, names: Sequence[str], generate_name: bool, **optio
 
 
 def _install(session: Session, name: str, chart: str, options: dict[str, Any]) -> None:
-    body = {"name": name, "namespace": session.namespace or "default", **_body(chart, options)}
+    body = {"name": name, "namespace": session.namespace or "default", **_make_body(chart, options)}
     _finish(session, send(session, "POST", "/helm/releases", body), options)
 
 
@@ -120,9 +120,9 @@ def _install(session: Session, name: str, chart: str, options: dict[str, Any]) -
     help="Keep the values of the release, and change those that are given.",
 )
 @click.option("--reset-values", is_flag=True, help="Drop the values of the release, even if none are given.")
-@_change_options
-@helm_flags
-@session_options
+@_add_change_options
+@add_helm_flags
+@pass_session
 def upgrade(
     session: Session,
     name: str,
@@ -133,24 +133,28 @@ def upgrade(
     **options: Any,
 ) -> None:
     """Upgrade release NAME to CHART. Without new values, it keeps those that it has."""
-    if or_install and _release_or_none(session, name) is None:
+    if or_install and _find_release(session, name) is None:
         _install(session, name, chart, options)
         return
-    body = {**_body(chart, options), "reuse_values": reuse_values and not reset_values, "reset_values": reset_values}
-    _finish(session, send(session, "PUT", _path(name), body, namespace=session.namespace), options)
+    body = {
+        **_make_body(chart, options),
+        "reuse_values": reuse_values and not reset_values,
+        "reset_values": reset_values,
+    }
+    _finish(session, send(session, "PUT", _make_path(name), body, namespace=session.namespace), options)
 
 
-def _body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
+def _make_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
     return {
-        **source_of(chart, options),
-        "values": values_of(options),
+        **make_source(chart, options),
+        "values": collect_values(options),
         "skip_schema_validation": options["skip_schema_validation"],
         "description": options["description"],
-        **_how(options),
+        **_make_change_fields(options),
     }
 
 
-def _how(options: dict[str, Any]) -> dict[str, Any]:
+def _make_change_fields(options: dict[str, Any]) -> dict[str, Any]:
     """The fields that all changes have. The command follows the hooks itself."""
     return {
         "hooks": not options["no_hooks"],
@@ -185,7 +189,7 @@ def ls(session: Session, chosen: str | None, pattern: str) -> Sequence[Row]:
         matches = re.compile(pattern).search
     except re.error as error:
         raise click.UsageError(f"--filter: expected a regular expression, got {pattern!r}: {error}") from None
-    rows = all_rows(session, "/helm/releases", "releases")
+    rows = fetch_all_rows(session, "/helm/releases", "releases")
     return [row for row in rows if (chosen is None or row["status"].startswith(chosen)) and matches(row["name"])]
 
 
@@ -197,12 +201,12 @@ def ls(session: Session, chosen: str | None, pattern: str) -> Sequence[Row]:
 @_wait
 @_detach
 @_dry_run
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def rollback(session: Session, name: str, revision: int | None, **options: Any) -> None:
     """Install the objects of an earlier revision again (default: the previous one)."""
-    body = {"revision": revision or None, **_how(options)}
-    answer = send(session, "POST", f"{_path(name)}/rollback", body, namespace=session.namespace)
+    body = {"revision": revision or None, **_make_change_fields(options)}
+    answer = send(session, "POST", f"{_make_path(name)}/rollback", body, namespace=session.namespace)
     _finish(session, answer, options)
 
 
@@ -215,22 +219,22 @@ def rollback(session: Session, name: str, revision: int | None, **options: Any) 
 @click.option("--ignore-not-found", is_flag=True, help="Succeed if there is no such release.")
 @click.option("--wait", is_flag=True, hidden=True)
 @click.option("--description", hidden=True)
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **options: Any) -> None:
     """Delete releases. Their volumes stay."""
     for name in names:
-        if ignore_not_found and _release_or_none(session, name) is None:
+        if ignore_not_found and _find_release(session, name) is None:
             click.echo(f"there is no release {name!r}", err=True)
             continue
-        hooks = _release(session, name)["hooks"]
+        hooks = _fetch_release(session, name)["hooks"]
         if options["dry_run"]:
             click.echo(f"release {name!r} would be uninstalled")
             continue
         timeout, no_hooks = f"{options['timeout']:g}s", options["no_hooks"] or None
         namespace = session.namespace
         answer = send(
-            session, "DELETE", _path(name), namespace=namespace, no_hooks=no_hooks, timeout=timeout, detach=True
+            session, "DELETE", _make_path(name), namespace=namespace, no_hooks=no_hooks, timeout=timeout, detach=True
         )
         if not options["detach"]:
             follow(session, name)
@@ -242,7 +246,7 @@ def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **
 
 def _note_failures(session: Session, jobs: Sequence[str]) -> None:
     """Exits 1 if a hook failed after the release was deleted. Only the jobs of such hooks remain."""
-    for row in all_rows(session, "/jobs", "jobs") if jobs else ():
+    for row in fetch_all_rows(session, "/jobs", "jobs") if jobs else ():
         if row["name"] in jobs and row["namespace"] == (session.namespace or "default"):
             option = f" -n {session.namespace}" if session.namespace else ""
             click.echo(
@@ -257,14 +261,14 @@ def _note_failures(session: Session, jobs: Sequence[str]) -> None:
 @click.option("--filter", "filters", multiple=True, metavar="name=TEST", help="Run only this test; !name=TEST: not it.")
 @_timeout
 @click.option("--hide-notes", is_flag=True, hidden=True)
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeout: float, hide_notes: bool) -> None:
     """Run the tests of a release. Exits 1 if one fails."""
-    release = _release(session, name)
-    names = _chosen([hook["name"] for hook in release["hooks"] if "test" in hook["events"]], filters)
+    release = _fetch_release(session, name)
+    names = _choose_tests([hook["name"] for hook in release["hooks"] if "test" in hook["events"]], filters)
     body = {"names": names, "timeout": timeout, "detach": True}
-    send(session, "POST", f"{_path(name)}/test", body, namespace=session.namespace)
+    send(session, "POST", f"{_make_path(name)}/test", body, namespace=session.namespace)
     release = follow(session, name, exits=False) or release
     ran = [hook for hook in release["hooks"] if hook["name"] in names]
     show(session.output, ran, {"TEST": "name", "STATUS": "status", "STARTED": "started_at", "ENDED": "finished_at"})
@@ -278,7 +282,7 @@ def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeou
         sys.exit(Exit.GENERAL)
 
 
-def _chosen(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
+def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
     """The tests that ``--filter name=a,!name=b`` means."""
     wanted, unwanted = set[str](), set[str]()
     for part in ",".join(filters).split(",") if filters else ():
@@ -300,10 +304,10 @@ def _chosen(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
 @click.option("--skip-tests", is_flag=True, help="Leave out tests.")
 @click.option("--generate-name", "-g", is_flag=True, hidden=True)
 @click.option("--dry-run", is_flag=True, hidden=True)
-@values_options
-@source_options
-@helm_flags
-@session_options
+@add_values_options
+@add_source_options
+@add_helm_flags
+@pass_session
 def template(
     session: Session,
     names: Sequence[str],
@@ -317,7 +321,7 @@ def template(
     """Print the objects that CHART makes as release NAME."""
     if len(names) > 2:
         raise click.UsageError("expected NAME and CHART")
-    made = _template(session, names[0] if len(names) == 2 else "release-name", names[-1], options)
+    made = _render_template(session, names[0] if len(names) == 2 else "release-name", names[-1], options)
     pairs = list(zip(made["sources"], made["objects"], strict=True))
     known = {source.partition("/")[2] for source, _ in pairs}
     if unknown := sorted(set(only) - known):
@@ -325,13 +329,13 @@ def template(
             f"--show-only: {', '.join(unknown)} made no object; there are: {', '.join(sorted(known))}"
         )
     for source, document in pairs:
-        events = _events(document)
+        events = _format_events(document)
         left_out = (no_hooks and events) or (skip_tests and "test" in events)
         if not left_out and (not only or source.partition("/")[2] in only):
-            click.echo(f"---\n# Source: {source}\n{as_yaml(document)}", nl=False)
+            click.echo(f"---\n# Source: {source}\n{format_yaml(document)}", nl=False)
 
 
-def _events(document: dict[str, Any]) -> str:
+def _format_events(document: dict[str, Any]) -> str:
     """Those at which a hook is created; "" if it is none."""
     return str(((document.get("metadata") or {}).get("annotations") or {}).get("helm.sh/hook") or "")
 
@@ -339,14 +343,14 @@ def _events(document: dict[str, Any]) -> str:
 @helm.command()
 @click.argument("name")
 @click.argument("chart")
-@values_options
-@source_options
-@session_options
+@add_values_options
+@add_source_options
+@pass_session
 def diff(session: Session, name: str, chart: str, **options: Any) -> None:
     """Show how an upgrade of release NAME to CHART would change its objects. Values of secrets are hidden."""
     before, after = (
-        _manifest(map(_hidden, release["objects"])).splitlines()
-        for release in (_release(session, name), _template(session, name, chart, options))
+        _format_manifest(map(_hide_values, release["objects"])).splitlines()
+        for release in (_fetch_release(session, name), _render_template(session, name, chart, options))
     )
     click.echo("\n".join(difflib.unified_diff(before, after, "release", "chart", lineterm="")))
 
@@ -354,11 +358,11 @@ def diff(session: Session, name: str, chart: str, **options: Any) -> None:
 @helm.command(cls=GoFlags)
 @click.argument("name")
 @click.option("--revision", type=int, help="A revision (default: the newest).")
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def status(session: Session, name: str, revision: int | None) -> None:
     """Show a release and its notes."""
-    release = _release(session, name, revision=revision)
+    release = _fetch_release(session, name, revision=revision)
     if session.output != "table":
         show(session.output, release)
         return
@@ -371,12 +375,12 @@ def status(session: Session, name: str, revision: int | None) -> None:
 @helm.command(cls=GoFlags)
 @click.argument("name")
 @click.option("--max", "most", type=click.IntRange(min=1), default=256, help="Number of revisions, the newest.")
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def history(session: Session, name: str, most: int) -> None:
     """List the revisions of a release."""
-    numbers = _release(session, name)["revisions"][-most:]
-    releases = [_release(session, name, revision=number) for number in numbers]
+    numbers = _fetch_release(session, name)["revisions"][-most:]
+    releases = [_fetch_release(session, name, revision=number) for number in numbers]
     show(session.output, [{field: each[field] for field in _HISTORY.values()} for each in releases], _HISTORY)
 
 
@@ -385,15 +389,15 @@ def history(session: Session, name: str, most: int) -> None:
 @click.argument("name")
 @click.option("--revision", type=int, help="A revision (default: the newest).")
 @click.option("--all", "-a", "computed", is_flag=True, hidden=True)
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def get(session: Session, what: str, name: str, revision: int | None, computed: bool) -> None:
     """Print the values, the objects, the hooks or the notes of a release."""
     if computed:
         raise click.UsageError("--all is not supported: `hivemind helm show values CHART` prints the chart's defaults")
-    release = _release(session, name, revision=revision)
-    manifest = _manifest(each for each in release["objects"] if not _events(each))
-    hooks = _manifest(each for each in release["objects"] if _events(each))
+    release = _fetch_release(session, name, revision=revision)
+    manifest = _format_manifest(each for each in release["objects"] if not _format_events(each))
+    hooks = _format_manifest(each for each in release["objects"] if _format_events(each))
     metadata = {name: value for name, value in release.items() if isinstance(value, str | int) and name != "notes"}
     if what in ("values", "metadata"):
         show(
@@ -401,8 +405,8 @@ def get(session: Session, what: str, name: str, revision: int | None, computed: 
         )
     elif what == "all":
         for title, text in (
-            ("RELEASE", as_yaml(metadata)),
-            ("USER-SUPPLIED VALUES", as_yaml(release["values"])),
+            ("RELEASE", format_yaml(metadata)),
+            ("USER-SUPPLIED VALUES", format_yaml(release["values"])),
             ("HOOKS", hooks),
             ("MANIFEST", manifest),
             ("NOTES", f"{release['notes']}\n"),
@@ -412,53 +416,53 @@ def get(session: Session, what: str, name: str, revision: int | None, computed: 
         click.echo({"manifest": manifest, "hooks": hooks, "notes": f"{release['notes']}\n"}[what], nl=False)
 
 
-def _path(name: str) -> str:
+def _make_path(name: str) -> str:
     return f"/helm/releases/{path_part(name)}"
 
 
-def _release(session: Session, name: str, **query: Any) -> dict[str, Any]:
-    return send(session, "GET", _path(name), namespace=session.namespace, **query)
+def _fetch_release(session: Session, name: str, **query: Any) -> dict[str, Any]:
+    return send(session, "GET", _make_path(name), namespace=session.namespace, **query)
 
 
-def _release_or_none(session: Session, name: str) -> dict[str, Any] | None:
+def _find_release(session: Session, name: str) -> dict[str, Any] | None:
     from hivemind.client import ApiError
 
     try:
-        return _release(session, name)
+        return _fetch_release(session, name)
     except ApiError as error:
         if error.status != 404:
             raise
         return None
 
 
-def _template(session: Session, name: str, chart: str, options: dict[str, Any]) -> dict[str, Any]:
+def _render_template(session: Session, name: str, chart: str, options: dict[str, Any]) -> dict[str, Any]:
     body = {
         "name": name,
         "namespace": session.namespace or "default",
-        **source_of(chart, options),
-        "values": values_of(options),
+        **make_source(chart, options),
+        "values": collect_values(options),
         "skip_schema_validation": options["skip_schema_validation"],
     }
     return send(session, "POST", "/helm/templates", body)
 
 
-def _manifest(objects: Iterable[dict[str, Any]]) -> str:
-    return "---\n".join(map(as_yaml, objects))
+def _format_manifest(objects: Iterable[dict[str, Any]]) -> str:
+    return "---\n".join(map(format_yaml, objects))
 
 
-def _hidden(document: dict[str, Any]) -> dict[str, Any]:
+def _hide_values(document: dict[str, Any]) -> dict[str, Any]:
     """A Secret with a checksum for each value."""
     if document["kind"] != "Secret":
         return document
     hidden: dict[str, Any] = {
-        field: {key: _checksum(str(value)) for key, value in (document.get(field) or {}).items()}
+        field: {key: _compute_checksum(str(value)) for key, value in (document.get(field) or {}).items()}
         for field in ("data", "stringData")
         if field in document
     }
     return {**document, **hidden}
 
 
-def _checksum(value: str) -> str:
+def _compute_checksum(value: str) -> str:
     """The API has already replaced the values of an installed release by their checksums."""
     if value.startswith("<hidden> "):
         return value.removeprefix("<hidden> ")
@@ -486,7 +490,7 @@ def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -
     if session.output != "table":
         show(session.output, answer)
         return
-    show(session.output, changed(answer), CHANGES)
+    show(session.output, format_changes(answer), CHANGES)
     if answer["notes"] and not options.get("hide_notes"):
         click.echo(f"\n{answer['notes']}")
 
@@ -497,7 +501,7 @@ def _undo(session: Session, answer: dict[str, Any]) -> None:
     for change in answer["objects"]:
         if change.get("deployment_id"):
             undo_deployment(session, change["deployment_id"])
-    path, name = _path(answer["name"]), answer["name"]
+    path, name = _make_path(answer["name"]), answer["name"]
     if answer["revision"] == 1:
         send(session, "DELETE", path, namespace=session.namespace, no_hooks=True)
         click.echo(f"release {name!r} was uninstalled", err=True)

@@ -9,12 +9,12 @@ from typing import Any
 
 import click
 
-from api.helm.charts import ChartError, overlaid
+from api.helm.charts import ChartError, overlay_values
 from hivemind.cli.helm_flags import F
 from hivemind.cli.session import Session
-from hivemind.cli.spec_file import URLS, downloaded, read
+from hivemind.cli.spec_file import URLS, download, read
 from hivemind.helm.assignments import Kind, assign
-from hivemind.text_files import decoded
+from hivemind.text_files import decode_file
 
 _SETS: tuple[tuple[str, Kind, str], ...] = (
     ("json", "json", "Set a value to JSON: a='[1,2]'."),
@@ -31,7 +31,7 @@ def send(session: Session, method: str, path: str, body: dict[str, Any] | None =
     return dict(session.ask(lambda client: client.request(method, path, body=body, params=query)).data)
 
 
-def source_options(command: F) -> F:
+def add_source_options(command: F) -> F:
     """Where the chart is."""
     for option in reversed((
         click.option("--version", default="", help="Version or constraint such as ^1.2 (default: the newest)."),
@@ -44,7 +44,7 @@ def source_options(command: F) -> F:
     return command
 
 
-def values_options(command: F) -> F:
+def add_values_options(command: F) -> F:
     """The chart's values."""
     options = [
         click.option(
@@ -63,48 +63,48 @@ def values_options(command: F) -> F:
     return command
 
 
-def source_of(chart: str, options: dict[str, Any]) -> dict[str, Any]:
+def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:
     """The body that names the chart, or has it if it is a file or a folder. Raises click.UsageError."""
     names = ("version", "devel", "repo", "username", "password")
     body = {"chart": chart, **{name: options[name] for name in names if options.get(name)}}
     path = Path(chart)
     if "repo" not in body and path.exists():
-        body["archive"] = base64.b64encode(packed(path)).decode()
+        body["archive"] = base64.b64encode(pack_chart(path)).decode()
     elif chart.startswith((".", "/")):
         raise click.UsageError(f"CHART: there is no file or folder {chart}")
     return body
 
 
-def packed(path: Path) -> bytes:
+def pack_chart(path: Path) -> bytes:
     """The chart in a file or a folder as .tgz. Raises click.UsageError."""
-    from hivemind.helm.folder import archive
+    from hivemind.helm.folder import pack_folder
 
     try:
-        return path.read_bytes() if path.is_file() else archive(path)
+        return path.read_bytes() if path.is_file() else pack_folder(path)
     except (ChartError, OSError, ValueError) as error:
         raise click.UsageError(f"CHART: {path}: {error}") from None
 
 
-def values_of(options: dict[str, Any]) -> dict[str, Any]:
+def collect_values(options: dict[str, Any]) -> dict[str, Any]:
     """Raises click.UsageError."""
     values: dict[str, Any] = {}
-    for file in _several(options["files"]):
-        values = overlaid(values, _values(file))
+    for file in _split_files(options["files"]):
+        values = overlay_values(values, _load_values(file))
     for end, kind, _ in _SETS:
         for text in options[f"sets_{kind}"]:
             try:
-                assign(values, text, kind, read=_content)
+                assign(values, text, kind, read=_read_content)
             except ValueError as error:
                 raise click.UsageError(f"--set{'-' if end else ''}{end}: {error}") from None
     return values
 
 
-def _several(files: Sequence[str]) -> list[str]:
+def _split_files(files: Sequence[str]) -> list[str]:
     """As in Helm, also ``a.yaml,b.yaml``."""
     return [part for file in files for part in ([file] if Path(file).exists() else file.split(","))]
 
 
-def _values(file: str) -> dict[str, Any]:
+def _load_values(file: str) -> dict[str, Any]:
     """The values in a file or at a URL, as Helm reads them."""
     import yaml
 
@@ -112,8 +112,8 @@ def _values(file: str) -> dict[str, Any]:
     from hivemind import go_yaml
 
     try:
-        data = downloaded(file, "--values") if file.startswith(URLS) else read(Path(file))
-        values = go_yaml.load(decoded(data)) or {}
+        data = download(file, "--values") if file.startswith(URLS) else read(Path(file))
+        values = go_yaml.load(decode_file(data)) or {}
     except OSError as error:
         raise click.UsageError(f"--values: {file}: {error.strerror}") from error
     except TooLarge as error:
@@ -125,7 +125,7 @@ def _values(file: str) -> dict[str, Any]:
     return values
 
 
-def _content(file: str) -> str:
+def _read_content(file: str) -> str:
     try:
         return read(Path(file)).decode()
     except (OSError, UnicodeDecodeError) as error:

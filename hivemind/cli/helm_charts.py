@@ -14,12 +14,19 @@ import click
 from api.helm.charts import ChartError
 from consensus import durable
 from hivemind.cli.exits import Exit
-from hivemind.cli.helm_chart import packed, send, source_of, source_options, values_of, values_options
-from hivemind.cli.helm_flags import GoFlags, HelmCommands, helm_flags
-from hivemind.cli.listing import all_rows
+from hivemind.cli.helm_chart import (
+    add_source_options,
+    add_values_options,
+    collect_values,
+    make_source,
+    pack_chart,
+    send,
+)
+from hivemind.cli.helm_flags import GoFlags, HelmCommands, add_helm_flags
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
-from hivemind.cli.password_input import password_on_stdin, password_stdin_option
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.password_input import password_stdin_option, read_password
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_list
 from hivemind.client.address import path_part
 
@@ -44,8 +51,8 @@ add_list(repo, "/helm/repositories", "repositories", {"NAME": "name", "URL": "ur
 @click.option("--password")
 @password_stdin_option
 @click.option("--timeout", hidden=True)
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def add(
     session: Session,
     name: str,
@@ -57,7 +64,7 @@ def add(
 ) -> None:
     """Add the repository at URL (https:// or oci://), or change its login."""
     if password_stdin:
-        password = password_on_stdin()
+        password = read_password()
     if username is not None and password is None:
         password = click.prompt("Password", hide_input=True, err=True)
     body = {"name": name, "url": url, "username": username, "password": password}
@@ -66,7 +73,7 @@ def add(
 
 @repo.command()
 @click.argument("names", metavar="NAME", nargs=-1, required=True)
-@session_options
+@pass_session
 def remove(session: Session, names: Sequence[str]) -> None:
     """Remove repositories. Their releases stay."""
     for name in names:
@@ -76,11 +83,11 @@ def remove(session: Session, names: Sequence[str]) -> None:
 @repo.command(cls=GoFlags)
 @click.argument("names", metavar="[NAME]", nargs=-1)
 @click.option("--timeout", hidden=True)
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def update(session: Session, names: Sequence[str], timeout: str | None) -> None:
     """Check that the repositories answer. Nothing has to be updated, because each command reads them anew."""
-    rows = all_rows(session, "/helm/repositories", "repositories")
+    rows = fetch_all_rows(session, "/helm/repositories", "repositories")
     known = {row["name"]: row for row in rows if not row["is_oci"]}
     if unknown := [name for name in names if name not in {row["name"] for row in rows}]:
         raise click.UsageError(f"there is no repository {', '.join(unknown)}")
@@ -108,8 +115,8 @@ def search() -> None:
 @click.option("--devel", is_flag=True, help="Also list pre-releases.")
 @click.option("--regexp", "-r", is_flag=True, help="KEYWORD is a regular expression.")
 @click.option("--fail-on-no-result", is_flag=True, help="Exit 1 if there is no such chart.")
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def search_repositories(session: Session, keyword: str, regexp: bool, fail_on_no_result: bool, **query: Any) -> None:
     """Find charts whose name, description or keywords contain KEYWORD, in the repositories that were added."""
     try:
@@ -136,20 +143,20 @@ def search_hub(keyword: Sequence[str]) -> None:
     raise click.UsageError("search https://artifacthub.io in a browser, then add the repository that it names")
 
 
-def _archive(session: Session, chart: str, options: dict[str, Any]) -> bytes:
+def _fetch_archive(session: Session, chart: str, options: dict[str, Any]) -> bytes:
     """The chart as .tgz, from this machine or from its repository."""
-    body = source_of(chart, options)
+    body = make_source(chart, options)
     if "archive" in body:
         return base64.b64decode(body["archive"])
     body["namespace"] = session.namespace or "default"
     return base64.b64decode(send(session, "POST", "/helm/charts/fetch", body)["archive"])
 
 
-def _opened(archive: bytes) -> Chart:
-    from hivemind.helm.chart import from_archive
+def _open_chart(archive: bytes) -> Chart:
+    from hivemind.helm.chart import read_archive
 
     try:
-        return from_archive(archive)
+        return read_archive(archive)
     except ChartError as error:
         raise click.UsageError(f"CHART: {error}") from None
 
@@ -157,14 +164,18 @@ def _opened(archive: bytes) -> Chart:
 @click.command("show", cls=GoFlags)
 @click.argument("what", type=click.Choice(["all", "chart", "readme", "values", "crds"]))
 @click.argument("chart")
-@source_options
-@helm_flags
-@session_options
+@add_source_options
+@add_helm_flags
+@pass_session
 def show_chart(session: Session, what: str, chart: str, **options: Any) -> None:
     """Print Chart.yaml, the README or the default values of CHART."""
-    found = _opened(_archive(session, chart, options))
-    texts = {"chart": found.text("Chart.yaml"), "values": found.text("values.yaml"), "readme": found.text("README.md")}
-    texts["crds"] = "---\n".join(found.text(name) for name in found.files if name.startswith("crds/"))
+    found = _open_chart(_fetch_archive(session, chart, options))
+    texts = {
+        "chart": found.read_text("Chart.yaml"),
+        "values": found.text("values.yaml"),
+        "readme": found.text("README.md"),
+    }
+    texts["crds"] = "---\n".join(found.read_text(name) for name in found.files if name.startswith("crds/"))
     chosen = ("chart", "values", "readme") if what == "all" else (what,)
     click.echo("\n---\n".join(texts[name].rstrip("\n") for name in chosen if texts[name]))
 
@@ -174,19 +185,19 @@ def show_chart(session: Session, what: str, chart: str, **options: Any) -> None:
 @click.option("--untar", is_flag=True, help="Unpack the chart.")
 @click.option("--untardir", default=".", help="Directory for --untar, below that of --destination.")
 @click.option("--destination", "-d", default=".", help="Directory for the chart.")
-@source_options
-@helm_flags
-@session_options
+@add_source_options
+@add_helm_flags
+@pass_session
 def pull(session: Session, charts: Sequence[str], untar: bool, untardir: str, destination: str, **options: Any) -> None:
     """Download CHART (REPOSITORY/CHART, oci://… or the URL of an archive)."""
     for chart in charts:
-        archive = _archive(session, chart, options)
-        found = _opened(archive)
+        archive = _fetch_archive(session, chart, options)
+        found = _open_chart(archive)
         folder = Path(destination) / untardir if untar else Path(destination)
         try:
             folder.mkdir(parents=True, exist_ok=True)
             if untar:
-                _unpack(archive, folder / _file_name(found.name))
+                _unpack(archive, folder / _check_file_name(found.name))
                 continue
             path = _save(archive, folder)
         except OSError as error:
@@ -196,14 +207,14 @@ def pull(session: Session, charts: Sequence[str], untar: bool, untardir: str, de
 
 def _save(archive: bytes, folder: Path) -> Path:
     """Write a chart as NAME-VERSION.tgz, and return its path. Raises OSError, click.UsageError."""
-    chart = _opened(archive)
-    path = folder / _file_name(f"{chart.name}-{chart.version}.tgz")
-    with durable.replacing(path, 0o666) as file:
+    chart = _open_chart(archive)
+    path = folder / _check_file_name(f"{chart.name}-{chart.version}.tgz")
+    with durable.open_replacement(path, 0o666) as file:
         file.write(archive)
     return path
 
 
-def _file_name(text: str) -> str:
+def _check_file_name(text: str) -> str:
     """Refuse a text of Chart.yaml that would lead out of the folder. Raises click.UsageError."""
     if "/" in text or "\0" in text or text in (".", ".."):
         raise click.UsageError(f"Chart.yaml: expected a name and a version that are no path, got {text!r}")
@@ -212,11 +223,11 @@ def _file_name(text: str) -> str:
 
 def _unpack(archive: bytes, target: Path) -> None:
     """Write a chart to the new folder `target`, whatever the archive calls it. Raises OSError, click.UsageError."""
-    from hivemind.helm.chart import archived_files
+    from hivemind.helm.chart import extract_files
 
     if target.exists():
         raise click.UsageError(f"{target} exists already")
-    for name, content in archived_files(archive).items():
+    for name, content in extract_files(archive).items():
         path = target.joinpath(*name.split("/")[1:])
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content)
@@ -228,9 +239,9 @@ def _unpack(archive: bytes, target: Path) -> None:
 @click.option("--strict", is_flag=True, help="Also fail for warnings.")
 @click.option("--quiet", is_flag=True, hidden=True)
 @click.option("--with-subcharts", is_flag=True, hidden=True)
-@values_options
-@helm_flags
-@session_options
+@add_values_options
+@add_helm_flags
+@pass_session
 def lint(
     session: Session, paths: Sequence[str], strict: bool, quiet: bool, with_subcharts: bool, **options: Any
 ) -> None:
@@ -238,13 +249,13 @@ def lint(
     from hivemind.client import ApiError
 
     failed = 0
-    values, skips = values_of(options), options["skip_schema_validation"]
+    values, skips = collect_values(options), options["skip_schema_validation"]
     for path in paths or (".",):
-        archive = packed(Path(path))
+        archive = pack_chart(Path(path))
         problems = []
         try:
-            chart = _opened(archive)
-            problems = list(chart.problems())
+            chart = _open_chart(archive)
+            problems = list(chart.find_problems())
             body: dict[str, Any] = {
                 "name": "test-release",
                 "chart": path,
@@ -268,11 +279,11 @@ def lint(
 @click.command(cls=GoFlags)
 @click.argument("paths", metavar="PATH", nargs=-1, required=True)
 @click.option("--destination", "-d", default=".", help="Directory for the archive.")
-@helm_flags
+@add_helm_flags
 def package(paths: Sequence[str], destination: str) -> None:
     """Pack the chart in the folder PATH as .tgz."""
     for path in paths:
-        archive = packed(Path(path))
+        archive = pack_chart(Path(path))
         try:
             target = _save(archive, Path(destination))
         except OSError as error:
@@ -290,10 +301,10 @@ def dependency() -> None:
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table")
 def list_dependencies(path: str, output: str) -> None:
     """List the subcharts that the chart at PATH needs."""
-    from hivemind.helm.dependencies import missing
+    from hivemind.helm.dependencies import list_missing
 
-    chart = _opened(packed(Path(path)))
-    absent = {each["name"] for each in missing(chart)}
+    chart = _open_chart(pack_chart(Path(path)))
+    absent = {each["name"] for each in list_missing(chart)}
     rows = [
         {**{name: each.get(name, "") for name in ("name", "version", "repository")}, "status": status}
         for each in chart.dependencies
@@ -304,16 +315,16 @@ def list_dependencies(path: str, output: str) -> None:
 
 @dependency.command("update", cls=GoFlags)
 @click.argument("path", metavar="[PATH]", default=".")
-@helm_flags
-@session_options
+@add_helm_flags
+@pass_session
 def update_dependencies(session: Session, path: str) -> None:
     """Download the missing subcharts of the chart at PATH to its folder charts/."""
-    from hivemind.helm.dependencies import locked, missing
+    from hivemind.helm.dependencies import find_locked_version, list_missing
 
     folder = Path(path)
-    chart = _opened(packed(folder))
-    for each in missing(chart):
-        place, body = str(each.get("repository") or ""), {"version": locked(chart, each)}
+    chart = _open_chart(pack_chart(folder))
+    for each in list_missing(chart):
+        place, body = str(each.get("repository") or ""), {"version": find_locked_version(chart, each)}
         if place.startswith(("@", "alias:")):
             body["chart"] = f"{place.removeprefix('@').removeprefix('alias:')}/{each['name']}"
         elif place.startswith("oci://"):

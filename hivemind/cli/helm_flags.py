@@ -60,11 +60,11 @@ class GoFlags(click.Command):
             name for each in self.params if isinstance(each, click.Option) and each.is_flag for name in each.opts
         }
         end = args.index("--") if "--" in args else len(args)
-        plain = [word for text in args[:end] if (word := _plain(text, switches)) is not None]
+        plain = [word for text in args[:end] if (word := _strip_switch(text, switches)) is not None]
         return super().parse_args(ctx, [*plain, *args[end:]])
 
 
-def _plain(text: str, switches: Iterable[str]) -> str | None:
+def _strip_switch(text: str, switches: Iterable[str]) -> str | None:
     """`text` without the value of a switch; None if that turns it off."""
     name, equals, value = text.partition("=")
     if not equals or name not in switches:
@@ -73,7 +73,7 @@ def _plain(text: str, switches: Iterable[str]) -> str | None:
     return None if off else name
 
 
-def helm_flags(command: F) -> F:
+def add_helm_flags(command: F) -> F:
     """Adds the flags that `command` does not have itself, hidden from its help."""
     own = {name for each in getattr(command, "__click_params__", ()) for name in each.opts}
 

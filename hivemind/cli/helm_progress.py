@@ -25,9 +25,9 @@ def follow(session: Session, name: str, *, exits: bool = True) -> dict[str, Any]
     The node that carries out the change limits the time.
     """
     # Slow to import, and most commands for charts do not wait.
-    from hivemind.cli.progress import bar
+    from hivemind.cli.progress import show_bar
 
-    with bar(f"{name}: hooks are running"):
+    with show_bar(f"{name}: hooks are running"):
         release = session.run(lambda client: _follow(client, session.namespace or "default", name))
     if release is not None and release["message"] and exits:
         click.echo(f"hivemind: release {name!r}: {release['message']}", err=True)

@@ -10,11 +10,11 @@ import click
 from hivemind.cli.image_build import build
 from hivemind.cli.image_push import push
 from hivemind.cli.image_scan import scan
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
 from hivemind.cli.rows import Row, list_options
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.verbs import SEVERAL, for_each
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.verbs import SEVERAL, run_for_each
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -60,17 +60,17 @@ image.add_command(scan)
 
 @image.command()
 @_all_or_one
-@list_options(_COLUMNS, readable=lambda row: _readable(row))
+@list_options(_COLUMNS, readable=lambda row: _format_row(row))
 def ls(session: Session, node: str | None) -> Sequence[Row]:
     """List the images."""
-    rows = all_rows(session, "/images", "images", node=_chosen(node))
+    rows = fetch_all_rows(session, "/images", "images", node=_choose_node(node))
     if session.output == "table":
         for name in rows[0]["unanswered"] if rows else ():
             click.echo(f"warning: node {name} did not answer", err=True)
-    return rows if node is not None else [*rows, *_only_held(session, rows)]
+    return rows if node is not None else [*rows, *_list_only_held(session, rows)]
 
 
-def _only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
+def _list_only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
     """The images that the cluster holds and no node has on its engine yet, as rows without a node."""
     present = {name for row in rows for name in row["names"]}
     return [
@@ -86,21 +86,21 @@ def _only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
             "last_used": image["pushed_at"],
             "unanswered": [],
         }
-        for image in all_rows(session, "/images/held", "images")
+        for image in fetch_all_rows(session, "/images/held", "images")
         if image["name"] not in present and image.get("status") != "lost"
     ]
 
 
 @image.command()
-@list_options(_HELD, readable=lambda row: _readable({**row, "names": [row["name"]]}))
+@list_options(_HELD, readable=lambda row: _format_row({**row, "names": [row["name"]]}))
 def held(session: Session) -> Sequence[Row]:
     """List the images that the cluster itself holds, because they were built on a node or pushed."""
-    return all_rows(session, "/images/held", "images")
+    return fetch_all_rows(session, "/images/held", "images")
 
 
 @image.command()
 @click.argument("image", **SEVERAL)
-@session_options
+@pass_session
 def rm(session: Session, image: Sequence[str]) -> None:
     """Remove the names of images that the cluster holds.
 
@@ -110,14 +110,14 @@ def rm(session: Session, image: Sequence[str]) -> None:
     async def one(client: AsyncRequests, name: str) -> Any:
         return await client.post("/images/remove", {"image": name, "namespace": session.namespace or "default"})
 
-    for_each(session, image, one)
+    run_for_each(session, image, one)
 
 
-def _chosen(node: str | None) -> str | None:
+def _choose_node(node: str | None) -> str | None:
     return None if node == "all" else node
 
 
-def _readable(row: dict[str, Any]) -> dict[str, Any]:
+def _format_row(row: dict[str, Any]) -> dict[str, Any]:
     """The row with one name and with sizes in MiB, for tables."""
     names = row["names"] or row.get("digests") or [row["id"][:_ID_WIDTH]]
     sizes: dict[str, Any] = {name: f"{row[name] / _MEBIBYTE:.1f}MiB" for name in ("size", "freed") if name in row}
@@ -127,29 +127,29 @@ def _readable(row: dict[str, Any]) -> dict[str, Any]:
 @image.command()
 @click.argument("image")
 @_all_or_one
-@session_options
+@pass_session
 def pull(session: Session, image: str, node: str | None) -> None:
     """Pull an image on the nodes, with the logins of the namespace."""
     import trio
 
-    from hivemind.cli.progress import Bar, bar
+    from hivemind.cli.progress import Bar, show_bar
 
-    body = {"image": image, "node": _chosen(node), "namespace": session.namespace or "default"}
+    body = {"image": image, "node": _choose_node(node), "namespace": session.namespace or "default"}
     body = {name: value for name, value in body.items() if value is not None}
 
     async def follow(client: Client, shown: Bar) -> None:
         sizes: dict[tuple[str, str], int] = {}
         while True:
             await trio.sleep(_PROGRESS_INTERVAL_S)
-            pulls = (await client.get("/images/pulls", node=_chosen(node)))["pulls"]
-            done, total = pulled(pulls, sizes)
+            pulls = (await client.get("/images/pulls", node=_choose_node(node)))["pulls"]
+            done, total = sum_pulls(pulls, sizes)
             if total:
                 shown.update(done // _MEBIBYTE, total // _MEBIBYTE, f"{image}, MiB")
 
     async def work(client: Client) -> Any:
-        with bar(image) as shown:
+        with show_bar(image) as shown:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(_tolerant, follow, client, shown)
+                nursery.start_soon(_follow_if_possible, follow, client, shown)
                 answer = await client.request("POST", "/images/pull", body=body, timeout_s=_PULL_TIMEOUT_S)
                 nursery.cancel_scope.cancel()
         return answer.data
@@ -157,7 +157,7 @@ def pull(session: Session, image: str, node: str | None) -> None:
     _finish(session, session.run(work))
 
 
-def pulled(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], int]) -> tuple[int, int]:
+def sum_pulls(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], int]) -> tuple[int, int]:
     """The bytes that have arrived, and all that will.
 
     `pulls` lacks those that have ended, so `sizes` collects the sizes of all.
@@ -167,7 +167,7 @@ def pulled(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], int]
     return sum(current.get(pull, size) for pull, size in sizes.items()), sum(sizes.values())
 
 
-async def _tolerant(follow: Any, client: Client, shown: Any) -> None:
+async def _follow_if_possible(follow: Any, client: Client, shown: Any) -> None:
     """The progress is for people only: where it cannot be read, the pull goes on without it."""
     from hivemind.client import ClientError
 
@@ -181,18 +181,18 @@ async def _tolerant(follow: Any, client: Client, shown: Any) -> None:
 @_all_or_one
 @click.option("--all", "-a", "everything", is_flag=True, help="Also remove images that Hivemind did not pull.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be removed.")
-@session_options
+@pass_session
 def prune(session: Session, node: str | None, everything: bool, dry_run: bool) -> None:
     """Remove the images that nothing needs.
 
     Images of containers and jobs stay. So do those of apps' revisions that no registry has.
     """
     body: dict[str, Any] = {"all": everything, "dry_run": dry_run}
-    if _chosen(node) is not None:
+    if _choose_node(node) is not None:
         body["node"] = node
     answer = session.ask(lambda client: client.post("/images/prune", body))
     if session.output == "table" and answer["removed"]:
-        show(session.output, [_readable(row) for row in answer["removed"]], _REMOVED)
+        show(session.output, [_format_row(row) for row in answer["removed"]], _REMOVED)
         click.echo(f"{answer['freed'] / _MEBIBYTE:.1f} MiB {'would be freed' if dry_run else 'freed'}")
     _finish(session, answer)
 

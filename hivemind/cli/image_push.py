@@ -16,10 +16,10 @@ import click
 from consensus.model.cluster_image import tagged
 from consensus.model.namespace import DEFAULT
 from consensus.model.registry import LOOPBACK_HEADER, TOKEN_USER
-from hivemind.cli.exits import remark
-from hivemind.cli.listing import all_rows
+from hivemind.cli.exits import print_remark
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.client import Basic
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ _TIMEOUT_S = 5.0
 @click.command()
 @click.argument("image")
 @click.option("--as", "name", help="Name in the cluster (default: the same).")
-@session_options
+@pass_session
 def push(session: Session, image: str, name: str | None) -> None:
     """Push an image of this machine's Docker engine to the cluster. All nodes can then run it."""
     if session.credentials is None:
@@ -47,24 +47,28 @@ def push(session: Session, image: str, name: str | None) -> None:
 
     try:
         # Podman does not say what it has pushed.
-        digest = _push(session, session.credentials, image, name or image) or _held(session, name or image) or ""
+        digest = (
+            _push(session, session.credentials, image, name or image) or _find_held_digest(session, name or image) or ""
+        )
     except ImageNotFound as error:
         # `image build` stores images in the cluster itself.
-        held = _held(session, image) if name is None else None
+        held = _find_held_digest(session, image) if name is None else None
         if held is None:
             raise click.ClickException(str(error)) from None
         digest = held
-        remark(f"the cluster already has {tagged(image)}")
+        print_remark(f"the cluster already has {tagged(image)}")
     except EngineError as error:
         hint = _ELSEWHERE if isinstance(error, ImagePullFailed) and "connection refused" in str(error) else ""
         raise click.ClickException(f"{error}{hint}") from None
     show(session.output, {"image": tagged(name or image), "digest": digest})
 
 
-def _held(session: Session, image: str) -> str | None:
+def _find_held_digest(session: Session, image: str) -> str | None:
     """The digest of an image that the cluster holds."""
     namespace = session.namespace or DEFAULT
-    held = {(each["namespace"], each["name"]): each["digest"] for each in all_rows(session, "/images/held", "images")}
+    held = {
+        (each["namespace"], each["name"]): each["digest"] for each in fetch_all_rows(session, "/images/held", "images")
+    }
     return held.get((namespace, tagged(image)))
 
 
@@ -74,38 +78,38 @@ def _push(session: Session, credentials: Credentials, image: str, name: str) -> 
     from runtime.registry.paths import name_at
 
     engine = LocalEngine()
-    image_id = engine.image_id(image)
-    with _registry(session, credentials) as login:
+    image_id = engine.fetch_image_id(image)
+    with _open_registry(session, credentials) as login:
         passing = name_at(login.place, session.namespace or DEFAULT, name)
-        with engine.named(passing, image_id, lasting=tagged(name)):
+        with engine.lend_name(passing, image_id, lasting=tagged(name)):
             return engine.push(passing, login, partial(click.echo, err=True))
 
 
 @contextmanager
-def _registry(session: Session, credentials: Credentials) -> Iterator[RegistryLogin]:
+def _open_registry(session: Session, credentials: Credentials) -> Iterator[RegistryLogin]:
     """The login for a registry on loopback that stores images in the cluster."""
     from runtime.engine.registry_login import RegistryLogin
 
     link = session.link
-    server = session.ask(_answering, anonymous=True) if len(link.servers) > 1 else link.servers[0]
-    address = _registry_here(server, credentials, link.ca)
+    server = session.ask(_find_server, anonymous=True) if len(link.servers) > 1 else link.servers[0]
+    address = _find_local_registry(server, credentials, link.ca)
     if address:
         given = credentials if isinstance(credentials, Basic) else Basic(TOKEN_USER, credentials.token)
         yield RegistryLogin(place=address, username=given.username, password=given.password, source="")
         return
-    from hivemind.cli.registry_bridge import bridge
+    from hivemind.cli.registry_bridge import open_bridge
 
-    with bridge(server, credentials, link.ca) as address:
+    with open_bridge(server, credentials, link.ca) as address:
         yield RegistryLogin(place=address, username="", password="", source="")
 
 
-async def _answering(client: AsyncRequests) -> str:
+async def _find_server(client: AsyncRequests) -> str:
     """The first server that answers."""
     await client.request("GET", "/health")
     return client.server
 
 
-def _registry_here(server: str, credentials: Credentials, ca: str | None) -> str:
+def _find_local_registry(server: str, credentials: Credentials, ca: str | None) -> str:
     """The address on loopback of the registry of the server's node, if that is this machine; otherwise ""."""
     from hivemind.client.plain import is_plain
     from hivemind.client.trust import trusted
@@ -113,13 +117,13 @@ def _registry_here(server: str, credentials: Credentials, ca: str | None) -> str
     if not is_plain([server], ca):
         return ""
     tls = trusted(ca) if server.startswith("https:") else None
-    expected = _place_of(server, {"Authorization": credentials.header}, tls)
+    expected = _fetch_registry_address(server, {"Authorization": credentials.header}, tls)
     address = expected.partition(" ")[0]
     # Without the credentials: the server may be reached by a tunnel, and another program may listen here.
-    return address if address and _place_of(f"http://{address}", {}, None) == expected else ""
+    return address if address and _fetch_registry_address(f"http://{address}", {}, None) == expected else ""
 
 
-def _place_of(server: str, headers: dict[str, str], tls: ssl.SSLContext | None) -> str:
+def _fetch_registry_address(server: str, headers: dict[str, str], tls: ssl.SSLContext | None) -> str:
     """What the registry of `server` says about its place on loopback; "" if there is none."""
     import h11
 

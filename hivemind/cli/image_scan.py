@@ -8,7 +8,7 @@ import click
 
 from hivemind.cli.exits import Exit
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 
 SEVERITIES = ("unknown", "low", "medium", "high", "critical")
 _COLUMNS = {
@@ -30,17 +30,17 @@ _TIMEOUT_S = 3600.0
     help="Show, and fail for, only vulnerabilities of this severity or a higher one.",
 )
 @click.option("--ignore-unfixed", is_flag=True, help="Leave out vulnerabilities without a fixed version.")
-@session_options
+@pass_session
 def scan(session: Session, image: str, severity: str | None, ignore_unfixed: bool) -> None:
     """Scan an image for vulnerabilities.
 
     Exits with 8 if the image violates a security policy; with --severity or --ignore-unfixed, if vulnerabilities are
     shown.
     """
-    from hivemind.cli.progress import bar
+    from hivemind.cli.progress import show_bar
 
     body = {"image": image, **({} if session.namespace is None else {"namespace": session.namespace})}
-    with bar(f"scanning {image}"):
+    with show_bar(f"scanning {image}"):
         answer = session.ask(
             lambda client: client.request("POST", "/security/scan", body=body, timeout_s=_TIMEOUT_S)
         ).data

@@ -10,7 +10,7 @@ from contextlib import suppress
 _METADATA = re.compile(r"hivemind-([^-]+)\.dist-info")
 
 
-def installed_version() -> str:
+def read_installed_version() -> str:
     """As `importlib.metadata` finds it, whose import would take most of the time of ``hivemind --version``."""
     for folder in sys.path:
         with suppress(OSError):

@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.app_spec import add_settings, mapping, merge, overlay
+from hivemind.cli.app_spec import add_settings, apply_options, get_mapping, merge
 from hivemind.cli.container_args import WithContainerArgs
 from hivemind.cli.container_options import CONTAINER_OPTIONS, CORES
-from hivemind.cli.env_options import ENV_OPTIONS, with_env
-from hivemind.cli.listing import all_rows
+from hivemind.cli.env_options import ENV_OPTIONS, apply_env_flags
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.logs import log_options, print_logs
 from hivemind.cli.mount_forms import MOUNT_OPTIONS, add_mounts
-from hivemind.cli.output import show, warned
+from hivemind.cli.output import print_warnings, show
 from hivemind.cli.own_namespace import change_own
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.short_forms import expanded, pair
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.short_forms import expand_short_forms, parse_pair
 from hivemind.cli.spec_file import BODY_FILE, read_body
 from hivemind.cli.unset import clear, unset_option
 from hivemind.cli.verbs import add_list, add_request
@@ -60,7 +60,7 @@ def job() -> None:
     """Manage jobs, which run to completion, once or on a schedule."""
 
 
-def _body(
+def _make_body(
     base: Mapping[str, Any],
     *,
     env: Sequence[str],
@@ -82,11 +82,11 @@ def _body(
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
     body = dict(base)
-    overlay(body, options, _PLAIN)
+    apply_options(body, options, _PLAIN)
     merge(body, "resources", {k: v for k, v in (("cpu", cpu), ("memory", memory)) if v is not None})
     if env or env_files or env_rm:
-        body["env"] = with_env(mapping(body, "env"), env, env_files, env_rm)
-    merge(body, "labels", dict(pair("--label", text) for text in label))
+        body["env"] = apply_env_flags(get_mapping(body, "env"), env, env_files, env_rm)
+    merge(body, "labels", dict(parse_pair("--label", text) for text in label))
     add_mounts(body, volumes=volumes, tmpfs=tmpfs, secrets=secrets, configs=configs)
     add_settings(body, options)
     if args:
@@ -138,32 +138,32 @@ _SPEC_OPTIONS = (
 )
 
 
-def _spec_options(command: Any) -> Any:
+def _add_spec_options(command: Any) -> Any:
     for option in reversed(_SPEC_OPTIONS):
         command = option(command)
     return command
 
 
 @job.command(cls=WithContainerArgs)
-@_spec_options
+@_add_spec_options
 @click.option(
     "--wait/--detach", " /-d", help="Wait for the run that starts now, and fail if it fails (default: do not wait)."
 )
-@session_options
+@pass_session
 def create(session: Session, file: Path | None, wait: bool, **options: Any) -> None:
     """Create a job. ARGS after -- are the arguments of the container's command."""
-    body = _body({} if file is None else expanded(read_body(file)), **options)
-    session = session.of_spec(body)
-    answer = warned(session.output, session.ask(lambda client: client.post("/jobs", body)))
+    body = _make_body({} if file is None else expand_short_forms(read_body(file)), **options)
+    session = session.narrow_to(body)
+    answer = print_warnings(session.output, session.ask(lambda client: client.post("/jobs", body)))
     show(session.output, answer)
     if wait and answer["run_id"]:
         _wait(session, body["name"], answer["run_id"])
 
 
 @job.command(cls=WithContainerArgs)
-@_spec_options
+@_add_spec_options
 @unset_option
-@session_options
+@pass_session
 def update(session: Session, file: Path | None, unset: Sequence[str], **options: Any) -> None:
     """Update a job. Only new runs are affected.
 
@@ -172,15 +172,15 @@ def update(session: Session, file: Path | None, unset: Sequence[str], **options:
     """
     from consensus.model.job import JobSpec
 
-    base = _spec(session, options["name"]) if file is None else expanded(read_body(file))
+    base = _fetch_spec(session, options["name"]) if file is None else expand_short_forms(read_body(file))
     clear(base, unset, JobSpec, file=file)
-    body = _body(base, **options)
-    session = session.of_spec(body)
+    body = _make_body(base, **options)
+    session = session.narrow_to(body)
     answer = session.ask(lambda client: client.put(f"/jobs/{path_part(body['name'])}", body))
-    show(session.output, warned(session.output, answer))
+    show(session.output, print_warnings(session.output, answer))
 
 
-def _spec(session: Session, name: str | None) -> dict[str, Any]:
+def _fetch_spec(session: Session, name: str | None) -> dict[str, Any]:
     if not name:
         raise click.UsageError("--name is required (or `name` in the file)")
     spec: dict[str, Any] = session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))["spec"]
@@ -194,11 +194,11 @@ add_request(job, "info", "GET", "/jobs/{name}", "Show one job.")
 @job.command()
 @click.argument("name")
 @click.argument("run_id", required=False)
-@session_options
+@pass_session
 def runs(session: Session, name: str, run_id: str | None) -> None:
     """List the runs of a job, newest first, or show one run with its containers."""
     if run_id is None:
-        show(session.output, all_rows(session, f"/jobs/{path_part(name)}/runs", "runs"), _RUN_COLUMNS)
+        show(session.output, fetch_all_rows(session, f"/jobs/{path_part(name)}/runs", "runs"), _RUN_COLUMNS)
     else:
         show(session.output, session.ask(lambda client: client.get(f"/jobs/{path_part(name)}/runs/{run_id}")))
 
@@ -206,7 +206,7 @@ def runs(session: Session, name: str, run_id: str | None) -> None:
 @job.command("run")
 @click.argument("name")
 @click.option("--wait/--detach", " /-d", help="Wait for the run, and fail if it fails (default: do not wait).")
-@session_options
+@pass_session
 def trigger(session: Session, name: str, wait: bool) -> None:
     """Run a job now."""
     answer = session.ask(lambda client: client.post(f"/jobs/{path_part(name)}/trigger"))
@@ -223,7 +223,7 @@ add_request(job, "stop", "POST", "/jobs/{name}/runs/{run_id}/stop", "Stop a run.
 @job.command()
 @click.argument("name")
 @click.argument("run_id", required=False)
-@session_options
+@pass_session
 def delete(session: Session, name: str, run_id: str | None) -> None:
     """Delete a job and all its runs, or one finished run."""
     job = f"/jobs/{path_part(name)}"
@@ -237,11 +237,11 @@ def delete(session: Session, name: str, run_id: str | None) -> None:
 @log_options
 def logs(session: Session, name: str, run_id: str | None, **options: Any) -> None:
     """Show the logs of a run (default: the newest)."""
-    chosen = run_id or newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}")))
+    chosen = run_id or get_newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}")))
     print_logs(session, "jobs", name, "runs", chosen, **options)
 
 
-def newest_run(job: Mapping[str, Any]) -> str:
+def get_newest_run(job: Mapping[str, Any]) -> str:
     """The id of a job's newest run. Raises click.ClickException if there is none."""
     if job["last_run_id"] is None:
         raise click.ClickException(f"job {job['name']!r} has no runs yet")
@@ -250,7 +250,7 @@ def newest_run(job: Mapping[str, Any]) -> str:
 
 def wait_for_newest(session: Session, name: str, timeout_s: float) -> None:
     """Waits for the newest run of a job, and raises click.ClickException if it fails or takes longer."""
-    _wait(session, name, newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))), timeout_s)
+    _wait(session, name, get_newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))), timeout_s)
 
 
 def _wait(session: Session, name: str, run_id: str, timeout_s: float = math.inf) -> None:

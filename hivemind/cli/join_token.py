@@ -6,10 +6,10 @@ import sys
 
 import click
 
-from hivemind.cli.exits import remark
+from hivemind.cli.exits import print_remark
 from hivemind.cli.install_source import find_source
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_list, add_request
 
 _COLUMNS = {
@@ -26,7 +26,7 @@ _COLUMNS = {
 @click.option("--once", is_flag=True, help="Create a token for one node, instead of printing the cluster's own.")
 @click.option("--ttl", help="The same for a token that expires after this time, such as 1h.")
 @click.option("--command", is_flag=True, help="Print the whole command that installs and joins another machine.")
-@session_options
+@pass_session
 def token(session: Session, once: bool, ttl: str | None, command: bool) -> None:
     """Print the token that new nodes need to join, or manage join tokens.
 
@@ -65,12 +65,12 @@ def _install_command(session: Session, text: str) -> str:
     else:
         options = "-fsS"
         if source.url.startswith("http:"):
-            remark("warning: this node speaks no TLS, so others on the network can change the install script")
+            print_remark("warning: this node speaks no TLS, so others on the network can change the install script")
     return f"curl {options} {source.url}/install | sh -s -- --token {text}"
 
 
 @token.command()
-@session_options
+@pass_session
 def rotate(session: Session) -> None:
     """Replace the cluster's own token, and print the new one.
 
@@ -83,7 +83,7 @@ def rotate(session: Session) -> None:
 @click.option("--ttl", "--expires-in", help="Lifetime, such as 24h or 30m (default: no end).")
 @click.option("--uses", type=click.IntRange(min=1), help="How many nodes may join with it (default: any number).")
 @click.option("--description", default="", help="What the token is for.")
-@session_options
+@pass_session
 def create(session: Session, ttl: str | None, uses: int | None, description: str) -> None:
     """Create a join token. It is shown only once."""
     body = {"expires_in": ttl, "uses": uses, "description": description}

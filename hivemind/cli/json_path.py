@@ -35,7 +35,7 @@ class _Part(NamedTuple):
     body: Sequence[_Part | str] | None = None
 
 
-def filled(template: str, data: Any) -> str:
+def fill_template(template: str, data: Any) -> str:
     r"""`template` with values of `data`, such as ``{range .items[*]}{.metadata.name}{"\n"}{end}``.
 
     Raises ValueError for malformed templates and unknown fields.
@@ -43,10 +43,10 @@ def filled(template: str, data: Any) -> str:
     texts = _BLOCK.split(template if "{" in template else f"{{{template}}}")
     if any("{" in text or "}" in text for text in texts[::2]):
         raise ValueError(f"expected pairs of braces, got {template!r}")
-    return _written(_parsed(enumerate(texts)), data)
+    return _render(_parse(enumerate(texts)), data)
 
 
-def cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
+def make_cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
     """The cells of ``NAME:.metadata.name,IMAGE:.image``, by header. Raises ValueError."""
     paths = dict[str, str]()
     for column in columns.split(","):
@@ -54,10 +54,10 @@ def cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
         if not path:
             raise ValueError(f"expected HEADER:PATH, got {column!r}")
         paths[header] = path.strip("{}")
-    return [{header: _text(_found(row, path), ",") for header, path in paths.items()} for row in rows]
+    return [{header: _format_text(_find(row, path), ",") for header, path in paths.items()} for row in rows]
 
 
-def _parsed(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[_Part | str]:
+def _parse(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[_Part | str]:
     """`texts` are numbered: every second one is the content of a pair of braces."""
     parts: list[_Part | str] = []
     for number, text in texts:
@@ -67,7 +67,7 @@ def _parsed(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list
         elif block == "end" and in_range:
             return parts
         elif block.startswith("range "):
-            parts.append(_Part(block.removeprefix("range "), _parsed(texts, in_range=True)))
+            parts.append(_Part(block.removeprefix("range "), _parse(texts, in_range=True)))
         elif re.fullmatch(r"""(['"]).*\1""", block):
             parts.append(re.sub(r"\\.", lambda match: _ESCAPES.get(match[0], match[0][1]), block[1:-1]))
         else:
@@ -77,40 +77,40 @@ def _parsed(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list
     return parts
 
 
-def _written(parts: Sequence[_Part | str], data: Any) -> str:
+def _render(parts: Sequence[_Part | str], data: Any) -> str:
     made = ""
     for part in parts:
         if isinstance(part, str):
             made += part
         elif part.body is None:
-            made += _text(_found(data, part.path), " ")
+            made += _format_text(_find(data, part.path), " ")
         else:
-            made += "".join(_written(part.body, item) for item in _found(data, part.path))
+            made += "".join(_render(part.body, item) for item in _find(data, part.path))
     return made
 
 
-def _text(values: Sequence[Any], separator: str) -> str:
+def _format_text(values: Sequence[Any], separator: str) -> str:
     return separator.join(
         "" if value is None else value if isinstance(value, str) else json.dumps(value) for value in values
     )
 
 
-def _found(data: Any, path: str) -> list[Any]:
+def _find(data: Any, path: str) -> list[Any]:
     """The values at `path`. Raises ValueError if `data` has no such field."""
     try:
-        return _values(data, path)
+        return _collect_values(data, path)
     except LookupError:
         pass
     try:
-        return _values(as_kubernetes(data), path)
+        return _collect_values(add_kubernetes_fields(data), path)
     except LookupError as error:
         step = error.args[0]
         advice = ADVICE.get(step, "`-o json` shows the fields")
         raise ValueError(f"there is no {step!r} for {path!r}; {advice}") from None
 
 
-def _values(data: Any, path: str) -> list[Any]:
-    """As `_found`, but raises LookupError with the step of `path` that leads nowhere."""
+def _collect_values(data: Any, path: str) -> list[Any]:
+    """As `_find`, but raises LookupError with the step of `path` that leads nowhere."""
     values, end = [data], 0
     left = path.strip().removeprefix("$").removeprefix("@")
     while end < len(left) and left != ".":
@@ -118,17 +118,17 @@ def _values(data: Any, path: str) -> list[Any]:
         if step is None:
             raise ValueError(f"expected a path such as .items[0].metadata.name, got {path!r}")
         end = step.end()
-        values = _next(values, step)
+        values = _descend(values, step)
     return values
 
 
-def _next(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
+def _descend(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
     """The values one step below `values`."""
     if step["place"] == "*" or step["name"] == "*":
         return [item for value in values for item in (value.values() if isinstance(value, Mapping) else value or ())]
     if step["path"]:
         items = [item for value in values for item in value or ()]
-        return [item for item in items if _text(_values(item, step["path"]), " ") == step["value"]]
+        return [item for item in items if _format_text(_collect_values(item, step["path"]), " ") == step["value"]]
     key: Any = int(step["place"]) if step["place"] else step["key"] or re.sub(r"\\(.)", r"\1", step["name"])
     found = list[Any]()
     for value in values:
@@ -144,12 +144,12 @@ def _next(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
     return found
 
 
-def as_kubernetes(data: Any) -> Any:
+def add_kubernetes_fields(data: Any) -> Any:
     """What the API answers, with those fields of Kubernetes that scripts read most."""
     if not isinstance(data, Mapping):
         return data
     if isinstance(data.get("items"), list):
-        return {"items": [as_kubernetes(item) for item in data["items"]]}
+        return {"items": [add_kubernetes_fields(item) for item in data["items"]]}
     row = {"name": data["id"], **data} if "id" in data else data
 
     def given(**fields: str) -> dict[str, Any]:

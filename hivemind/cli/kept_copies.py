@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_list, add_request
-from hivemind.cli.volume_requests import backup_options
+from hivemind.cli.volume_requests import add_backup_options
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -41,8 +41,8 @@ add_request(kept, "delete", "DELETE", "/kept-copies/{id}", "Delete kept copies a
 @kept.command()
 @click.argument("id")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@backup_options
-@session_options
+@add_backup_options
+@pass_session
 def backup(session: Session, id: str, file: Path, compression: str, passphrase_file: Path | None) -> None:
     """Back up a kept copy to FILE, a compressed tar archive."""
     from hivemind.cli.volume_files import write_backup
@@ -56,7 +56,7 @@ def backup(session: Session, id: str, file: Path, compression: str, passphrase_f
 @kept.command()
 @click.argument("id")
 @click.option("--volume", help="Volume that gets the data, by default the one that had it. A new name creates one.")
-@session_options
+@pass_session
 def restore(session: Session, id: str, volume: str | None) -> None:
     """Make a kept copy the data of its volume.
 

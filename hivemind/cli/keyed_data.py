@@ -17,7 +17,7 @@ from consensus.model.namespace import NAME_PATTERN
 from hivemind.cli.data_source import read_file
 from hivemind.cli.output import show
 from hivemind.cli.session import Session
-from hivemind.cli.short_forms import pair
+from hivemind.cli.short_forms import parse_pair
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -48,14 +48,14 @@ _OPTIONS = (
 )
 
 
-def keyed_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the flags, which are the parameters of `keyed_values`."""
+def add_keyed_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the flags, which are the parameters of `read_keyed_values`."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
-def keyed_values(
+def read_keyed_values(
     literals: Sequence[str],
     files: Sequence[str],
     env_files: Sequence[Path],
@@ -65,9 +65,9 @@ def keyed_values(
     """Key → value. Raises click.UsageError."""
     values: dict[str, bytes] = {}
     given = [
-        *((key, value.encode()) for key, value in (pair("--from-literal", text) for text in literals)),
-        *((key, read(path)) for text in files for key, path in _files(text)),
-        *((key, value.encode()) for path in env_files for key, value in env_variables(path).items()),
+        *((key, value.encode()) for key, value in (parse_pair("--from-literal", text) for text in literals)),
+        *((key, read(path)) for text in files for key, path in _list_files(text)),
+        *((key, value.encode()) for path in env_files for key, value in read_env_variables(path).items()),
     ]
     for key, value in given:
         if key in values:
@@ -78,7 +78,7 @@ def keyed_values(
     return values
 
 
-def _files(text: str) -> Iterator[tuple[str, Path]]:
+def _list_files(text: str) -> Iterator[tuple[str, Path]]:
     """The files that ``PATH`` or ``KEY=PATH`` means, with their keys."""
     key, equals, name = text.rpartition("=")
     path = Path(name)
@@ -90,14 +90,14 @@ def _files(text: str) -> Iterator[tuple[str, Path]]:
         raise click.UsageError(f"--from-file: {name!r} is no file")
 
 
-def env_variables(file: Path, *, expand: bool | None = None) -> dict[str, str]:
-    """The variables of a `.env` file; `expand` is as in `imported_variables`. Raises click.UsageError."""
-    from hivemind.cli.spec_file import decoded
-    from hivemind.compose.env_file import imported_variables
+def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, str]:
+    """The variables of a `.env` file; `expand` is as in `parse_imported_variables`. Raises click.UsageError."""
+    from hivemind.cli.spec_file import decode_text
+    from hivemind.compose.env_file import parse_imported_variables
     from hivemind.compose.errors import ComposeError
 
     try:
-        return imported_variables(decoded(read_file(file), file, fault="cannot be read"), expand=expand)
+        return parse_imported_variables(decode_text(read_file(file), file, fault="cannot be read"), expand=expand)
     except ComposeError as error:
         raise click.UsageError(f"{file}, {error}") from error
 
@@ -107,9 +107,9 @@ def create_all(session: Session, path: str, name: str, bodies: Mapping[str, Mapp
 
     Raises click.UsageError if a key cannot be part of a name.
     """
-    rows = [{"name": _name(name, key, bodies), "key": key} for key in bodies]
+    rows = [{"name": _make_name(name, key, bodies), "key": key} for key in bodies]
     labelled = [
-        {**body, "name": row["name"], "labels": {**(body.get("labels") or {}), **_labels(name, row["key"])}}
+        {**body, "name": row["name"], "labels": {**(body.get("labels") or {}), **_make_labels(name, row["key"])}}
         for row, body in zip(rows, bodies.values(), strict=True)
     ]
 
@@ -125,12 +125,12 @@ def create_all(session: Session, path: str, name: str, bodies: Mapping[str, Mapp
     show(session.output, answer, _COLUMNS if answer is rows else None)
 
 
-def _labels(name: str, key: str) -> dict[str, str]:
+def _make_labels(name: str, key: str) -> dict[str, str]:
     """Those of the keys in Kubernetes manifests."""
     return {"kubernetes.object": name, "kubernetes.key": key}
 
 
-def _name(name: str, key: str, keys: Mapping[str, Any]) -> str:
+def _make_name(name: str, key: str, keys: Mapping[str, Any]) -> str:
     own = name if len(keys) == 1 else f"{name}.{key.lower()}"
     if re.fullmatch(NAME_PATTERN, own.rpartition("/")[2]) is None:
         raise click.UsageError(f"{own!r} is not a name: expected up to 63 characters of a-z, 0-9, . _ and -")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from hivemind.cli.habits import Meaning, without_kind
+from hivemind.cli.habits import Meaning, drop_kind
 
 _SWITCHES = ("--all", "--list", "--overwrite", "--record", "-d")
 """All other flags of these commands have a value."""
@@ -26,7 +26,7 @@ _RESOURCES = {
 }
 
 
-def by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[list[str]]:
+def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[list[str]]:
     """``get deploy,svc web`` and ``get deploy/web svc/web`` as a command for each kind, all with the same flags.
 
     Other words of ``get``, ``describe`` and ``delete`` make one command. Names come before the flags. ``delete web``
@@ -41,18 +41,18 @@ def by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[list[s
             flags += [f"{word}={left.pop(0)}"] if word.startswith("--") else [word, left.pop(0)]
         else:
             flags.append(word)
-    flags = _with_template(flags)
+    flags = _translate_template(flags)
     if verb == "describe" and len(names) == 1 and "/" not in names[0]:
         verb = "get"
     if (verb, names) == ("get", ["all"]):
         names = ["pods,services,deployments,jobs"]
     if verb == "delete" and len(names) == 1 and not any(flag.startswith(("-f", "--file")) for flag in flags):
-        is_app = names[0] != "all" and not any(map(is_kind, _kind(names[0]).split(",")))
+        is_app = names[0] != "all" and not any(map(is_kind, _parse_kind(names[0]).split(",")))
         verb = "rm" if is_app else verb
     groups = dict[str, list[str]]()
-    if names and all("/" in name and is_kind(_kind(name)) for name in names):
+    if names and all("/" in name and is_kind(_parse_kind(name)) for name in names):
         for name in names:
-            groups.setdefault(_kind(name), []).append(name.partition("/")[2])
+            groups.setdefault(_parse_kind(name), []).append(name.partition("/")[2])
     elif names:
         groups = dict.fromkeys(names[0].split(","), names[1:])
     else:
@@ -66,7 +66,7 @@ def by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[list[s
     return [[verb, kind, *group, *flags] for kind, group in groups.items()]
 
 
-def _with_template(flags: list[str]) -> list[str]:
+def _translate_template(flags: list[str]) -> list[str]:
     """``--template T`` as ``--output=go-template=T``, or as a part of the ``-o`` that needs it."""
     templates = [flag.partition("=")[2] for flag in flags if flag.startswith("--template=")]
     if not templates:
@@ -80,16 +80,16 @@ def _with_template(flags: list[str]) -> list[str]:
     return [*others, f"--output=go-template={templates[-1]}"]
 
 
-def _kind(name: str) -> str:
+def _parse_kind(name: str) -> str:
     """``deployments.apps/web`` → ``deployments``"""
     return name.partition("/")[0].partition(".")[0]
 
 
-def kubectl(words: Sequence[str]) -> Meaning | None:
+def translate_kubectl(words: Sequence[str]) -> Meaning | None:
     """What ``set …``, ``autoscale``, ``expose``, ``label`` and ``scale`` mean here; else None."""
     length = 2 if words[0] == "set" else 1
-    flags, names = _parsed(words[length:])
-    names = without_kind(names)
+    flags, names = _split_flags(words[length:])
+    names = drop_kind(names)
     if not names or "--all" in flags:
         return None
     app, others = names[0], names[1:]
@@ -99,9 +99,9 @@ def kubectl(words: Sequence[str]) -> Meaning | None:
         case ["set", "env"] if "--list" in flags:
             return Meaning(["inspect", app, "--format", "{{.env}}"])
         case ["set", "env"] if others and not flags:
-            return Meaning(["app", "update", app, *_assigned(others, "--env", "--env-rm")])
+            return Meaning(["app", "update", app, *_translate_assignments(others, "--env", "--env-rm")])
         case ["set", "resources"] if flags and flags.keys() <= {"--limits", "--requests"}:
-            return _resources(app, flags)
+            return _translate_resources(app, flags)
         case ["autoscale"] if "--max" in flags:
             percent = (flags.get("--cpu-percent") or flags.get("--cpu") or "80").rstrip("%")
             return Meaning(
@@ -111,14 +111,14 @@ def kubectl(words: Sequence[str]) -> Meaning | None:
             port = f"{flags['--port']}:{flags.get('--target-port', flags['--port'])}"
             return Meaning(["app", "update", app, "--add", "--publish", port])
         case ["label"] if others and words[1].partition("/")[0].rstrip("s") not in ("node", "no"):
-            return Meaning(["app", "update", app, *_assigned(others, "--label", "--unset", "labels.")])
+            return Meaning(["app", "update", app, *_translate_assignments(others, "--label", "--unset", "labels.")])
         case ["scale"] if "--replicas" in flags and flags.keys() <= {"--replicas", "--timeout", "-d"}:
             others = [f"{flag}={flags[flag]}" if flags[flag] else flag for flag in ("--timeout", "-d") if flag in flags]
             return Meaning(["scale", *(f"{name}={flags['--replicas']}" for name in names), *others])
     return None
 
 
-def _parsed(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
+def _split_flags(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     """The flags with their values, and the other words."""
     flags, names, left = dict[str, str](), list[str](), list(words)
     while left:
@@ -133,14 +133,14 @@ def _parsed(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     return {flag: value for flag, value in flags.items() if flag not in _NEEDLESS}, names
 
 
-def _assigned(words: Sequence[str], sets: str, removes: str, prefix: str = "") -> list[str]:
+def _translate_assignments(words: Sequence[str], sets: str, removes: str, prefix: str = "") -> list[str]:
     """``A=1`` sets A, and ``A-`` removes it."""
     return [
         part for word in words for part in ((sets, word) if "=" in word else (removes, prefix + word.removesuffix("-")))
     ]
 
 
-def _resources(app: str, flags: dict[str, str]) -> Meaning | None:
+def _translate_resources(app: str, flags: dict[str, str]) -> Meaning | None:
     update = ["app", "update", app]
     for flag, values in flags.items():
         for text in values.split(","):

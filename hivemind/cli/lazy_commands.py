@@ -37,7 +37,7 @@ class LazyCommands(dict[str, click.Command]):
         self[name] = command
         return command
 
-    def loaded(self) -> list[tuple[str, click.Command]]:
+    def list_loaded(self) -> list[tuple[str, click.Command]]:
         return list(super().items())
 
     def __contains__(self, name: object) -> bool:

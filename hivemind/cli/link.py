@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from hivemind.cli import contexts
 from hivemind.cli.contexts import Context
-from hivemind.cli.exits import remark
+from hivemind.cli.exits import print_remark
 from hivemind.client.errors import ServerUnreachable, UntrustedServer
 
 FINGERPRINT_VARIABLE = "HIVEMIND_CA_FINGERPRINT"
@@ -43,22 +43,22 @@ def find_link(servers: Sequence[str], token: str | None) -> Link:
         UntrustedServer: their CA is not that of HIVEMIND_CA_FINGERPRINT.
         click.UsageError: that variable or the file of contexts is malformed.
     """
-    saved = _saved()
+    saved = _load_contexts()
     if expected := os.environ.get(FINGERPRINT_VARIABLE):
-        return _by_fingerprint(servers, expected, saved)
+        return _link_by_fingerprint(servers, expected, saved)
     owner = next((each for each in saved if token is not None and each.token == token), None)
     if owner is not None and owner.ca is not None:
         # The token is that cluster's, whichever node gets it. Only a public domain of the cluster has another CA.
-        if _shares_a_node(owner, servers) or _plain(servers) or _first_answer(servers)[1] is not None:
-            return _pinned(servers, owner.ca)
+        if _shares_a_node(owner, servers) or _list_plain(servers) or _find_server(servers)[1] is not None:
+            return _make_pinned_link(servers, owner.ca)
         return Link(servers)
     if are_local(servers):
         return Link(servers)
-    if known := _pins(saved, servers):
-        return _pinned(servers, known[0])
-    if not _plain(servers):
+    if known := _list_pins(saved, servers):
+        return _make_pinned_link(servers, known[0])
+    if not _list_plain(servers):
         return Link(servers)
-    server, ca = _first_answer(servers)
+    server, ca = _find_server(servers)
     if ca is None:
         _warn_of_plain(servers)
         return Link(servers)
@@ -67,41 +67,41 @@ def find_link(servers: Sequence[str], token: str | None) -> Link:
         contexts.pin(owner, ca)
         _say_pinned(server, ca)
     # The servers before this one have not answered.
-    return _pinned([server, *(other for other in servers if other != server)], ca)
+    return _make_pinned_link([server, *(other for other in servers if other != server)], ca)
 
 
-def link_for_login(servers: Sequence[str], expected: str | None) -> Link:
+def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
     """The link of a login, whose CA is to be saved. `expected` is the fingerprint that the user gave.
 
     Raises as `find_link`, also if the CA has changed or the user does not accept it.
     """
-    saved = _saved()
+    saved = _load_contexts()
     if expected:
-        return _by_fingerprint(servers, expected, saved)
-    server, ca = _first_answer(servers)
-    if ca is not None and ca in _pins(saved, servers):
-        return _pinned(servers, ca)
+        return _link_by_fingerprint(servers, expected, saved)
+    server, ca = _find_server(servers)
+    if ca is not None and ca in _list_pins(saved, servers):
+        return _make_pinned_link(servers, ca)
     # A machine's own clusters come and go at the same address, and no network lies between.
-    known = [] if ca is not None and are_local(servers) else _pins(saved, servers)
+    known = [] if ca is not None and are_local(servers) else _list_pins(saved, servers)
     if known:
-        found = "no longer speaks TLS with a cluster's CA" if ca is None else f"has the CA {_fingerprint(ca)}"
+        found = "no longer speaks TLS with a cluster's CA" if ca is None else f"has the CA {_compute_fingerprint(ca)}"
         advice = "" if ca is not None else "; `hivemind context rm NAME` forgets the pin"
-        raise UntrustedServer(f"{server} {found}, but {_fingerprint(known[0])} is pinned{advice}")
+        raise UntrustedServer(f"{server} {found}, but {_compute_fingerprint(known[0])} is pinned{advice}")
     if ca is None:
         _warn_of_plain(servers)
         return Link(servers)
     if not any(each.ca == ca for each in saved):
-        if _plain([server]):
+        if _list_plain([server]):
             # Scripts with http:// must go on, and lose nothing by TLS.
             _say_pinned(server, ca)
         elif _is_vouched_for(server):
             return Link(servers)
         else:
             _ask(server, ca)
-    return _pinned(servers, ca)
+    return _make_pinned_link(servers, ca)
 
 
-def _saved() -> list[Context]:
+def _load_contexts() -> list[Context]:
     """The saved contexts, the current one first."""
     try:
         saved = contexts.load()
@@ -111,15 +111,15 @@ def _saved() -> list[Context]:
     return [each for name, each in sorted(saved.contexts.items(), key=lambda item: item[0] != saved.current)]
 
 
-def _pins(saved: Sequence[Context], servers: Sequence[str]) -> list[str]:
+def _list_pins(saved: Sequence[Context], servers: Sequence[str]) -> list[str]:
     return [each.ca for each in saved if each.ca is not None and _shares_a_node(each, servers)]
 
 
 def _shares_a_node(context: Context, servers: Sequence[str]) -> bool:
-    return not set(map(_place, context.server.split(","))).isdisjoint(map(_place, servers))
+    return not set(map(_get_place, context.server.split(","))).isdisjoint(map(_get_place, servers))
 
 
-def _place(server: str) -> str:
+def _get_place(server: str) -> str:
     """Host and port, which are the same with and without TLS."""
     url = urlsplit(server.strip())
     place = url.netloc.rpartition("@")[2].lower()
@@ -127,13 +127,13 @@ def _place(server: str) -> str:
     return place if has_port else f"{place}:{443 if url.scheme == 'https' else 80}"
 
 
-def _plain(servers: Sequence[str]) -> list[str]:
+def _list_plain(servers: Sequence[str]) -> list[str]:
     return [server for server in servers if urlsplit(server).scheme == "http"]
 
 
 def are_local(servers: Sequence[str]) -> bool:
     """Whether all are ``http://`` URLs on loopback."""
-    return len(_plain(servers)) == len(servers) and all(map(_is_loopback, servers))
+    return len(_list_plain(servers)) == len(servers) and all(map(_is_loopback, servers))
 
 
 def _is_loopback(server: str) -> bool:
@@ -146,30 +146,30 @@ def _is_loopback(server: str) -> bool:
         return host == "localhost"
 
 
-def _pinned(servers: Sequence[str], ca: str) -> Link:
+def _make_pinned_link(servers: Sequence[str], ca: str) -> Link:
     from hivemind.client.trust import urls_for
 
     return Link(urls_for(servers, ca), ca)
 
 
-def _fingerprint(ca: str) -> str:
+def _compute_fingerprint(ca: str) -> str:
     from hivemind.client.pinning import fingerprint
 
     return fingerprint(ca)
 
 
-def _by_fingerprint(servers: Sequence[str], expected: str, saved: Sequence[Context]) -> Link:
+def _link_by_fingerprint(servers: Sequence[str], expected: str, saved: Sequence[Context]) -> Link:
     from hivemind.client.pinning import FINGERPRINT, fetch_ca
 
     if FINGERPRINT.fullmatch(expected) is None:
         raise click.UsageError(
             f"--ca-fingerprint or {FINGERPRINT_VARIABLE}: expected 52 characters of a-z and 2-7; {_COMPARE}"
         )
-    known = (each.ca for each in saved if each.ca is not None and _fingerprint(each.ca) == expected)
-    return _pinned(servers, next(known, None) or fetch_ca(*servers, fingerprint=expected))
+    known = (each.ca for each in saved if each.ca is not None and _compute_fingerprint(each.ca) == expected)
+    return _make_pinned_link(servers, next(known, None) or fetch_ca(*servers, fingerprint=expected))
 
 
-def _first_answer(servers: Sequence[str]) -> tuple[str, str | None]:
+def _find_server(servers: Sequence[str]) -> tuple[str, str | None]:
     """The first server that answers, and the CA that it presents. Raises ServerUnreachable."""
     from hivemind.client.pinning import offered_ca
 
@@ -194,22 +194,22 @@ def _ask(server: str, ca: str) -> None:
     found = f"{server} belongs to a cluster that is not known yet. The fingerprint of its CA is"
     if not sys.stdin.isatty():
         raise ServerUnreachable(
-            f"{found} {_fingerprint(ca)}. There is no terminal to confirm it: use --ca-fingerprint; {_COMPARE}",
+            f"{found} {_compute_fingerprint(ca)}. There is no terminal to confirm it: use --ca-fingerprint; {_COMPARE}",
             refused=True,
         )
-    click.echo(f"{found}\n\n    {_fingerprint(ca)}\n\n{_COMPARE}.", err=True)
+    click.echo(f"{found}\n\n    {_compute_fingerprint(ca)}\n\n{_COMPARE}.", err=True)
     if not click.confirm("Is it the same?", err=True):
         raise click.Abort
 
 
 def _say_pinned(server: str, ca: str) -> None:
     compare = "" if _is_loopback(server) else f"; {_COMPARE}"
-    remark(f"Pinning the cluster's CA, whose fingerprint is {_fingerprint(ca)}{compare}")
+    print_remark(f"Pinning the cluster's CA, whose fingerprint is {_compute_fingerprint(ca)}{compare}")
 
 
 def _warn_of_plain(servers: Sequence[str]) -> None:
-    if exposed := [server for server in _plain(servers) if not _is_loopback(server)]:
-        remark(
+    if exposed := [server for server in _list_plain(servers) if not _is_loopback(server)]:
+        print_remark(
             f"warning: passwords, tokens and secrets travel in clear text to {', '.join(exposed)}: the server offers no"
             " TLS with a cluster's CA. Upgrade the node or remove its `tls: off`; see `hivemind help tls`"
         )

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 _PAGE = 1000
 
 
-def labelled_apps(session: Session, selector: str) -> list[str]:
+def fetch_labelled_apps(session: Session, selector: str) -> list[str]:
     """The apps with these labels, or for ``app=web`` also the one of this name. Raises click.UsageError."""
     from hivemind.cli.label_selector import selects
 
@@ -23,7 +23,7 @@ def labelled_apps(session: Session, selector: str) -> list[str]:
         return selects(selector, {"app": row["name"], **(row.get("labels") or {})}.get)
 
     try:
-        found = [row["name"] for row in all_rows(session, "/apps", "apps") if is_one(row)]
+        found = [row["name"] for row in fetch_all_rows(session, "/apps", "apps") if is_one(row)]
     except ValueError as error:
         raise click.UsageError(f"--selector: {error}") from None
     if not found:
@@ -31,7 +31,7 @@ def labelled_apps(session: Session, selector: str) -> list[str]:
     return found
 
 
-def all_rows(
+def fetch_all_rows(
     session: Session, path: str, key: str, *, look: Callable[[Any], None] = lambda page: None, **query: Any
 ) -> list[dict[str, Any]]:
     """All items of the list at `path`, which the answers have under `key`. Filters in `query` may be None.

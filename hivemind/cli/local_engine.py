@@ -43,19 +43,19 @@ class LocalEngine:
         self._address = f"{_SCHEMES[scheme]}://{place}"
         self._tls = authorities() if scheme == "https" else None
 
-    def image_id(self, name: str) -> str:
+    def fetch_image_id(self, name: str) -> str:
         """Raises ImageNotFound."""
-        return str(self._image(name)["Id"])
+        return str(self._inspect_image(name)["Id"])
 
     @contextmanager
-    def named(self, name: str, image_id: str, *, lasting: str) -> Iterator[None]:
+    def lend_name(self, name: str, image_id: str, *, lasting: str) -> Iterator[None]:
         """Give an image this name until the end of the block.
 
         Engines delete an image with its last name. One without any gets the name `lasting` for good, or keeps `name` if
         that is taken.
         """
         before = self._find(name)
-        has_another = bool(self._image(image_id).get("RepoTags")) or self._name(image_id, lasting)
+        has_another = bool(self._inspect_image(image_id).get("RepoTags")) or self._assign_name(image_id, lasting)
         self._tag(image_id, name)
         try:
             yield
@@ -63,7 +63,7 @@ class LocalEngine:
             if before:
                 self._tag(before, name)
             elif has_another:
-                self._json("DELETE", f"/images/{_quoted(name)}")
+                self._request_json("DELETE", f"/images/{_quote_name(name)}")
 
     def push(self, name: str, login: RegistryLogin, show: Callable[[str], object]) -> str:
         """Push an image. `show` gets a line for each finished layer. Returns the digest, "" if the engine is Podman.
@@ -73,10 +73,10 @@ class LocalEngine:
         auth = {"username": login.username, "password": login.password, "serveraddress": login.place}
         headers = {"X-Registry-Auth": base64.urlsafe_b64encode(json.dumps(auth).encode()).decode()}
         # Docker uses HTTP for registries on loopback by itself, and ignores this parameter of Podman.
-        path = f"/images/{_quoted(name)}/push?tlsVerify=false"
+        path = f"/images/{_quote_name(name)}/push?tlsVerify=false"
         digest = ""
         try:
-            for line in self._lines("POST", path, headers):
+            for line in self._request_lines("POST", path, headers):
                 document = json.loads(line)
                 if "error" in document:
                     raise EngineError(document["error"])
@@ -89,18 +89,18 @@ class LocalEngine:
             raise ImagePullFailed(f"cannot store {name}: {error}") from error
         return digest
 
-    def _image(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = self._json("GET", f"/images/{_quoted(name)}/json")
+    def _inspect_image(self, name: str) -> dict[str, Any]:
+        found: dict[str, Any] = self._request_json("GET", f"/images/{_quote_name(name)}/json")
         return found
 
     def _find(self, name: str) -> str:
         """The id of the image with this name; "" if there is none."""
         try:
-            return self.image_id(name)
+            return self.fetch_image_id(name)
         except ImageNotFound:
             return ""
 
-    def _name(self, image_id: str, name: str) -> bool:
+    def _assign_name(self, image_id: str, name: str) -> bool:
         """Give an image a name. False if another image has it, or the engine refuses it."""
         try:
             if self._find(name):
@@ -114,13 +114,13 @@ class LocalEngine:
 
     def _tag(self, image_id: str, name: str) -> None:
         repository, _, tag = name.rpartition(":")
-        self._json("POST", f"/images/{_quoted(image_id)}/tag?{urlencode({'repo': repository, 'tag': tag})}")
+        self._request_json("POST", f"/images/{_quote_name(image_id)}/tag?{urlencode({'repo': repository, 'tag': tag})}")
 
-    def _json(self, method: str, path: str) -> Any:
-        body = b"\n".join(self._lines(method, path, {}, timeout_s=_ANSWER_TIMEOUT_S))
+    def _request_json(self, method: str, path: str) -> Any:
+        body = b"\n".join(self._request_lines(method, path, {}, timeout_s=_ANSWER_TIMEOUT_S))
         return json.loads(body) if body else None
 
-    def _lines(
+    def _request_lines(
         self, method: str, path: str, headers: Mapping[str, str], timeout_s: float | None = None
     ) -> Iterator[bytes]:
         """The lines of the answer, as they arrive. `timeout_s`: the longest pause."""
@@ -129,7 +129,7 @@ class LocalEngine:
             try:
                 status, _ = connection.send(method, path, headers, None if method == "GET" else b"", timeout_s)
                 if status >= 400:
-                    raise _refusal(status, b"".join(connection.pieces()))
+                    raise _make_refusal(status, b"".join(connection.pieces()))
                 rest = b""
                 for piece in connection.pieces():
                     *lines, rest = (rest + piece).split(b"\n")
@@ -144,11 +144,11 @@ class LocalEngine:
             raise EngineUnavailable(f"the answer of {self.url} broke off: {error}") from error
 
 
-def _quoted(name: str) -> str:
+def _quote_name(name: str) -> str:
     return quote(name, safe="/:@")
 
 
-def _refusal(status: int, body: bytes) -> EngineError:
+def _make_refusal(status: int, body: bytes) -> EngineError:
     try:
         message = str(json.loads(body)["message"]).strip()
     except (ValueError, KeyError, TypeError):

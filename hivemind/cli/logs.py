@@ -14,7 +14,7 @@ import click
 from msgspec.structs import replace
 
 from consensus.model.quantity import duration_s
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.terminal_text import ByteOutput
 from hivemind.client.address import path_part
 
@@ -30,7 +30,7 @@ _PRINT_S = 2.0
 _TIME = "RFC 3339, Unix seconds, or a time ago such as 5m"
 
 
-def moment(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+def parse_moment(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
     """Unix seconds for a time ago; every other text is for the API."""
     if value is None or value[-1:] not in "smhd":
         return value
@@ -56,8 +56,8 @@ _OPTIONS = (
         metavar="N",
         help="Number of lines to show from the end of each container's logs; also -n N.",
     ),
-    click.option("--since", callback=moment, help=f"Show logs since this time ({_TIME})."),
-    click.option("--until", callback=moment, help=f"Show logs until this time ({_TIME})."),
+    click.option("--since", callback=parse_moment, help=f"Show logs since this time ({_TIME})."),
+    click.option("--until", callback=parse_moment, help=f"Show logs until this time ({_TIME})."),
     click.option("--timestamps", "-t", is_flag=True, help="Begin each line with its time."),
     click.option("--grep", "-g", metavar="TEXT", help="Only lines that contain this text; --tail then counts these."),
     click.option("--ignore-case", "-i", is_flag=True, help="Search for capital and small letters alike."),
@@ -73,7 +73,7 @@ _OPTIONS = (
 
 
 def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the flags, which are the parameters of `print_logs`, and those of `session_options`."""
+    """Adds the flags, which are the parameters of `print_logs`, and those of `pass_session`."""
 
     @functools.wraps(command)
     def with_lines(session: Session, /, tail: int | None, **rest: Any) -> Any:
@@ -83,13 +83,13 @@ def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
             session = replace(session, namespace=os.environ.get("HIVEMIND_NAMESPACE"), namespace_by_flag=False)
         return command(session, tail=tail, **rest)
 
-    decorated = session_options(with_lines)
+    decorated = pass_session(with_lines)
     for option in reversed(_OPTIONS):
         decorated = option(decorated)
     return decorated
 
 
-def _left_s(until: Scalar) -> float:
+def _compute_left_s(until: Scalar) -> float:
     """How long a log is followed that ends at `until`: at least long enough to print what there is."""
     from api.times import parse_time
 
@@ -157,7 +157,7 @@ def print_all_logs(
     async def copy_until_then(client: Client) -> None:
         import trio
 
-        with trio.move_on_after(_left_s(query.get("until"))):
+        with trio.move_on_after(_compute_left_s(query.get("until"))):
             async with trio.open_nursery() as nursery:
                 for source in sources:
                     nursery.start_soon(copy, client, source, write)

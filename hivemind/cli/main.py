@@ -6,7 +6,7 @@ import click
 
 from hivemind.cli.command_table import CommandTable
 from hivemind.cli.completed_names import complete_names
-from hivemind.cli.session import outer_options
+from hivemind.cli.session import add_outer_options
 from hivemind.cli.terminal_text import protect_terminal
 from hivemind.cli.words import Words
 
@@ -15,11 +15,11 @@ def _prepare(name: str, command: click.Command) -> None:
     complete_names(cli, name, command)
 
 
-def _version(context: click.Context, parameter: click.Parameter, value: bool) -> None:
+def _print_version(context: click.Context, parameter: click.Parameter, value: bool) -> None:
     if value and not context.resilient_parsing:
-        from hivemind.cli.installed_version import installed_version
+        from hivemind.cli.installed_version import read_installed_version
 
-        click.echo(installed_version())
+        click.echo(read_installed_version())
         context.exit()
 
 
@@ -34,10 +34,10 @@ def _version(context: click.Context, parameter: click.Parameter, value: bool) ->
     is_flag=True,
     is_eager=True,
     expose_value=False,
-    callback=_version,
+    callback=_print_version,
     help="Show the version and exit.",
 )
-@outer_options
+@add_outer_options
 def cli() -> None:
     """Run containers on a cluster of machines.
 

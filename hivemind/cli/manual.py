@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 import click
 
-from hivemind.cli.table import lines_of, widths_of
-from hivemind.cli.words import canonical
+from hivemind.cli.table import compute_widths, lay_out_row
+from hivemind.cli.words import canonicalise
 from hivemind.manual.pages import Page, pages
 from hivemind.manual.terminal import page_text, topics_text
 
@@ -21,7 +21,7 @@ _GAP = 2
 
 
 @click.command("help")
-@click.argument("topic", nargs=-1, shell_complete=lambda context, parameter, text: _topics(text))
+@click.argument("topic", nargs=-1, shell_complete=lambda context, parameter, text: _list_topics(text))
 @click.option("--manual", is_flag=True, help="Show the page of the manual, where a command has the same name.")
 @click.pass_context
 def help_command(context: click.Context, topic: Sequence[str], manual: bool) -> None:
@@ -41,19 +41,21 @@ def help_command(context: click.Context, topic: Sequence[str], manual: bool) -> 
     elif not topic:
         click.echo(root.get_help(context.find_root()))
         click.echo(f"\n{topics_text()}\nhivemind help TOPIC shows a page; every node has them at /docs.")
-    elif manual or canonical(root, topic)[0] not in root.commands:
-        raise click.UsageError(f"No such command or topic: {' '.join(topic)!r}.{_hint(name, [*found, *root.commands])}")
+    elif manual or canonicalise(root, topic)[0] not in root.commands:
+        raise click.UsageError(
+            f"No such command or topic: {' '.join(topic)!r}.{_make_hint(name, [*found, *root.commands])}"
+        )
     else:
         if name in found:
             click.echo(f"The manual has a page, too: `hivemind help --manual {name}`\n")
         root.main([*topic, "--help"], prog_name="hivemind")
 
 
-def _topics(start: str) -> list[str]:
+def _list_topics(start: str) -> list[str]:
     return [page.topic for page in pages() if page.topic.startswith(start)]
 
 
-def _hint(name: str, names: Sequence[str]) -> str:
+def _make_hint(name: str, names: Sequence[str]) -> str:
     """What the user may have meant: a similar name, or pages that contain the word."""
     near = difflib.get_close_matches(name, names, n=3, cutoff=0.7)
     if not near:
@@ -69,17 +71,17 @@ def _rank(topic: str, word: re.Pattern[str]) -> int:
 
 def _print(page: Page) -> None:
     size = shutil.get_terminal_size()
-    text = page_text(page, min(size.columns, _WIDEST), _columns, lambda title: click.style(title, bold=True))
+    text = page_text(page, min(size.columns, _WIDEST), _format_columns, lambda title: click.style(title, bold=True))
     if sys.stdout.isatty() and text.count("\n") >= size.lines:
         click.echo_via_pager(text)
     else:
         click.echo(text, nl=False)
 
 
-def _columns(rows: Sequence[Sequence[str]], width: int) -> list[str]:
+def _format_columns(rows: Sequence[Sequence[str]], width: int) -> list[str]:
     """A table, with lines between its rows where cells are folded."""
-    widths = widths_of(rows, width - _GAP * (len(rows[0]) - 1))
-    folded = [[(" " * _GAP).join(line).rstrip() for line in lines_of(row, widths)] for row in rows]
+    widths = compute_widths(rows, width - _GAP * (len(rows[0]) - 1))
+    folded = [[(" " * _GAP).join(line).rstrip() for line in lay_out_row(row, widths)] for row in rows]
     rule = (" " * _GAP).join("-" * each for each in widths)
     apart = "\n\n" if any(len(lines) > 1 for lines in folded[1:]) else "\n"
     return [*folded[0], rule, *apart.join("\n".join(lines) for lines in folded[1:]).split("\n")]

@@ -69,7 +69,7 @@ MOUNT_OPTIONS = (
 """The flags of commands that take a spec. `add_mounts` reads them."""
 
 
-def mounts(volumes: Sequence[tuple[str, Any]], tmpfs: Sequence[tuple[str, Any]] = ()) -> dict[str, list[Any]]:
+def parse_mounts(volumes: Sequence[tuple[str, Any]], tmpfs: Sequence[tuple[str, Any]] = ()) -> dict[str, list[Any]]:
     """The fields `volumes`, `anonymous_volumes`, `binds` and `scratch` of a spec, those with mounts.
 
     `volumes` and `tmpfs` are pairs of a field or flag, for messages, and a short form. Long forms are returned as they
@@ -77,10 +77,10 @@ def mounts(volumes: Sequence[tuple[str, Any]], tmpfs: Sequence[tuple[str, Any]] 
     """
     fields: dict[str, list[Any]] = {}
     for where, item in volumes:
-        field, mount = _volume(where, item) if isinstance(item, str) else ("volumes", item)
+        field, mount = _parse_volume(where, item) if isinstance(item, str) else ("volumes", item)
         fields.setdefault(field, []).append(mount)
     if tmpfs:
-        fields["scratch"] = [_tmpfs(where, item) if isinstance(item, str) else item for where, item in tmpfs]
+        fields["scratch"] = [_parse_tmpfs(where, item) if isinstance(item, str) else item for where, item in tmpfs]
     return fields
 
 
@@ -93,33 +93,35 @@ def add_mounts(
     configs: Sequence[str],
 ) -> None:
     """Replace the mounts of the spec `body` that the flags set."""
-    given = mounts([("--volume", text) for text in volumes], [("--tmpfs", text) for text in tmpfs])
+    given = parse_mounts([("--volume", text) for text in volumes], [("--tmpfs", text) for text in tmpfs])
     if isinstance(body.get("anonymous_volumes"), list):
         # A mount at the path of an anonymous volume takes its place.
         taken = [mount["mount_path"] for name in ("volumes", "binds", "scratch") for mount in given.get(name, ())]
         body["anonymous_volumes"] = [path for path in body["anonymous_volumes"] if path not in taken]
     body.update(given)
     if secrets:
-        body["secrets"] = [_data("--secret", text) for text in secrets]
+        body["secrets"] = [_parse_data("--secret", text) for text in secrets]
     if configs:
-        body["configs"] = [_data("--config", text) for text in configs]
+        body["configs"] = [_parse_data("--config", text) for text in configs]
 
 
 def expand_mounts(body: dict[str, Any]) -> None:
     """Write out the short forms in the spec `body`."""
     short: Mapping[str, Any] = {name: body[name] for name in ("volumes", "scratch") if isinstance(body.get(name), list)}
     items = {name: [(f"{name}[{i}]", item) for i, item in enumerate(short[name])] for name in short}
-    long = mounts(items.get("volumes", []), items.get("scratch", []))
+    long = parse_mounts(items.get("volumes", []), items.get("scratch", []))
     for name in ("binds", "anonymous_volumes"):
         if name in long and isinstance(body.get(name), list):
             long[name] = [*body[name], *long[name]]
     body.update({name: [] for name in short} | long)
     for name in ("secrets", "configs"):
         if isinstance(data := body.get(name), list):
-            body[name] = [_data(f"{name}[{i}]", item) if isinstance(item, str) else item for i, item in enumerate(data)]
+            body[name] = [
+                _parse_data(f"{name}[{i}]", item) if isinstance(item, str) else item for i, item in enumerate(data)
+            ]
 
 
-def _data(where: str, text: str) -> dict[str, Any]:
+def _parse_data(where: str, text: str) -> dict[str, Any]:
     variable, equals, source = text.partition("=")
     if equals and variable and source and ":" not in source:
         return {"name": source, "env": variable}
@@ -129,7 +131,7 @@ def _data(where: str, text: str) -> dict[str, Any]:
     return {"name": name, **({"target": path} if path else {})}
 
 
-def _volume(where: str, text: str) -> tuple[str, dict[str, Any] | str]:
+def _parse_volume(where: str, text: str) -> tuple[str, dict[str, Any] | str]:
     if text.startswith("/") and ":" not in text:
         return "anonymous_volumes", text
     source, _, rest = text.partition(":")
@@ -144,7 +146,7 @@ def _volume(where: str, text: str) -> tuple[str, dict[str, Any] | str]:
     return "volumes", {"name": source, "mount_path": path, **_MODES[mode]}
 
 
-def _tmpfs(where: str, text: str) -> dict[str, Any]:
+def _parse_tmpfs(where: str, text: str) -> dict[str, Any]:
     path, _, options = text.partition(":")
     mount: dict[str, Any] = {"mount_path": path, "memory": True}
     for option in filter(None, options.split(",")):

@@ -11,8 +11,8 @@ from hivemind.cli.node_add import add
 from hivemind.cli.output import show
 from hivemind.cli.rows import Row
 from hivemind.cli.seconds import Seconds
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.verbs import SEVERAL, add_list, add_request, for_each
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.verbs import SEVERAL, add_list, add_request, run_for_each
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ _GIBIBYTE = 1 << 30
 EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
-def _with_room(row: Row) -> Row:
+def _add_room(row: Row) -> Row:
     """The node with its free CPU and memory, and how much it has."""
     has = row["resources"]
     free, total = (has[name] / _GIBIBYTE for name in ("memory_available", "memory_total"))
@@ -52,7 +52,7 @@ def node() -> None:
 
 
 node.add_command(add)
-add_list(node, "/nodes", "nodes", _COLUMNS, "List the nodes.", row=lambda row: _with_room(row))
+add_list(node, "/nodes", "nodes", _COLUMNS, "List the nodes.", row=lambda row: _add_room(row))
 add_request(
     node,
     "info",
@@ -68,7 +68,7 @@ add_request(node, "health", "GET", "/health/node/{node_id}", "Show the current a
 @click.option("--drain/--no-drain", default=False, help="Also move its containers to other nodes.")
 @click.option("--wait", is_flag=True, help="With --drain: wait until no container is left, and report what blocks it.")
 @click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait.")
-@session_options
+@pass_session
 def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: bool, timeout: float) -> None:
     """Stop scheduling new containers on nodes, until `node activate`."""
     _put_into_maintenance(session, node_id, drain=drain, wait=wait, timeout=timeout)
@@ -78,7 +78,7 @@ def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: boo
 @click.argument("node_id", **SEVERAL)
 @click.option("--wait", is_flag=True, help="Wait until no container is left, and report what blocks it.")
 @click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait.")
-@session_options
+@pass_session
 def drain(session: Session, node_id: Sequence[str], wait: bool, timeout: float) -> None:
     """Move all containers to other nodes, and stop scheduling new ones on these nodes.
 
@@ -105,15 +105,15 @@ def _put_into_maintenance(
         for node_id in changed if wait else ():
             wait_until_drained(session, node_id, timeout)
 
-    for_each(session, node_ids, work, before_output=wait_for_all)
+    run_for_each(session, node_ids, work, before_output=wait_for_all)
 
 
 @node.command()
 @click.argument("node_id", **SEVERAL)
-@session_options
+@pass_session
 def activate(session: Session, node_id: Sequence[str]) -> None:
     """Take nodes out of maintenance."""
-    for_each(
+    run_for_each(
         session, node_id, lambda client, each: client.post(f"/nodes/{path_part(each)}/maintenance", {"enable": False})
     )
 
@@ -121,7 +121,7 @@ def activate(session: Session, node_id: Sequence[str]) -> None:
 @node.command()
 @click.argument("node_id")
 @click.argument("changes", nargs=-1, required=True, metavar="KEY=VALUE|KEY-…")
-@session_options
+@pass_session
 def label(session: Session, node_id: str, changes: tuple[str, ...]) -> None:
     """Set labels on a node. KEY- removes a label."""
     labels: dict[str, str | None] = {}
@@ -139,7 +139,7 @@ def label(session: Session, node_id: str, changes: tuple[str, ...]) -> None:
 @node.command()
 @click.argument("node_id")
 @click.argument("changes", nargs=-1, required=True, metavar="KEY[=VALUE]:EFFECT|KEY[:EFFECT]-…")
-@session_options
+@pass_session
 def taint(session: Session, node_id: str, changes: tuple[str, ...]) -> None:
     """Set taints on a node. A trailing - removes a taint.
 
@@ -173,7 +173,7 @@ def _change_labels(session: Session, node_id: str, body: dict[str, Any]) -> None
     is_flag=True,
     help="Lock the machines out: replace the join token and the keys of gossip, secrets and logins. All logins end.",
 )
-@session_options
+@pass_session
 def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool) -> None:
     """Remove nodes from the cluster. Without --force, they must have no containers.
 
@@ -181,7 +181,7 @@ def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool)
     --rotate-keys, which also works for a node that is removed already.
     """
     if not rotate_keys:
-        for_each(session, node_id, lambda client, each: client.delete(f"/nodes/{path_part(each)}", force=force))
+        run_for_each(session, node_id, lambda client, each: client.delete(f"/nodes/{path_part(each)}", force=force))
         return
     if len(node_id) > 1:
         # The second machine would be a member when the keys change, and the login would end before its removal.

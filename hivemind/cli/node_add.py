@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.install_source import InstallSource, find_source
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -29,7 +29,7 @@ _CHECKS = """\
 @click.option("--port", "-p", type=click.IntRange(1, 65535), help="The port of SSH.")
 @click.option("--identity", "-i", type=click.Path(exists=True), help="The file with the private key.")
 @click.option("--sudo", is_flag=True, help="Become root by sudo, which must not ask for a password.")
-@session_options
+@pass_session
 def add(session: Session, destination: str, port: int | None, identity: str | None, sudo: bool) -> None:
     """Install Hivemind on another machine over SSH, and join it.
 
@@ -59,10 +59,10 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
         session.ask(lambda client: client.delete(f"/cluster/join-tokens/{token['id']}"))
         click.echo(f"hivemind: {destination} is not installed: ssh ended with {done.returncode}", err=True)
         sys.exit(1)
-    click.echo(f"{destination} is node {session.run(lambda client: _joined(client, token['id']))}")
+    click.echo(f"{destination} is node {session.run(lambda client: _wait_for_join(client, token['id']))}")
 
 
-async def _joined(client: Client, token_id: str) -> str:
+async def _wait_for_join(client: Client, token_id: str) -> str:
     """The name of the node that joined with the token."""
     from hivemind.cli.waiting import look_until
 

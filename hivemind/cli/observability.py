@@ -8,7 +8,7 @@ import click
 
 from hivemind.cli.exits import Exit
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 
 _COLUMNS = {
     "NODE": "node_id",
@@ -26,7 +26,7 @@ def observability() -> None:
 
 
 @observability.command("status")
-@session_options
+@pass_session
 def status(session: Session) -> None:
     """Show the exports of each node, and how they do."""
     answer = session.ask(lambda client: client.get("/observability"))
@@ -42,7 +42,7 @@ def status(session: Session) -> None:
 @click.option("--port", type=click.IntRange(1, 65535), help="The port on every node; 9090 if there was none.")
 @click.option("--path", help="The path of the metrics; /metrics if there was none.")
 @click.option("--collector", "collectors", multiple=True, help="A group of metrics to serve; by default all.")
-@session_options
+@pass_session
 def metrics(session: Session, **options: Any) -> None:
     """Serve the metrics of every node at a port of their own, without a login."""
     body = {name: list(value) if isinstance(value, tuple) else value for name, value in options.items() if value}
@@ -54,7 +54,7 @@ def metrics(session: Session, **options: Any) -> None:
 @click.option("--service-name", help="The name of the cluster in traces.")
 @click.option("--sample-rate", type=click.FloatRange(0, 1), help="The share of requests that are traced.")
 @click.option("--secret", help="The secret with the login: `user:password` or a token.")
-@session_options
+@pass_session
 def tracing(session: Session, **options: Any) -> None:
     """Send traces of requests to Jaeger or an OTLP receiver, with the containers that they start."""
     body = {name: value for name, value in options.items() if value is not None}
@@ -66,7 +66,7 @@ def tracing(session: Session, **options: Any) -> None:
 @click.option("--index", help="The index in Elasticsearch, or the name of the source in other targets.")
 @click.option("--level", help="The lowest level of the nodes' own lines: debug, info, warning or error.")
 @click.option("--secret", help="The secret with the login: `user:password` or a token.")
-@session_options
+@pass_session
 def logging(session: Session, **options: str | None) -> None:
     """Send the logs of all containers and nodes to Elasticsearch, Loki, an OTLP receiver or syslog."""
     body = {name: value for name, value in options.items() if value is not None}
@@ -75,7 +75,7 @@ def logging(session: Session, **options: str | None) -> None:
 
 @observability.command("test")
 @click.argument("export", type=click.Choice(["tracing", "logging"]))
-@session_options
+@pass_session
 def test(session: Session, export: str) -> None:
     """Send a test item, and show whether the target has taken it."""
     answer = session.ask(lambda client: client.post(f"/observability/{export}/test"))
@@ -86,7 +86,7 @@ def test(session: Session, export: str) -> None:
 
 @observability.command("off")
 @click.argument("export", type=click.Choice(["metrics", "tracing", "logging"]))
-@session_options
+@pass_session
 def off(session: Session, export: str) -> None:
     """End the export of metrics, tracing or logging."""
     show(session.output, session.ask(lambda client: client.delete(f"/observability/{export}")))

@@ -7,7 +7,7 @@ import click
 from consensus.model.network import Encryption
 from hivemind.cli.output import show
 from hivemind.cli.rows import Row, list_options
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_request
 
 _COLUMNS = {
@@ -36,7 +36,7 @@ add_request(overlay, "info", "GET", "/overlay", "Show the address ranges and the
 
 @overlay.command()
 @click.argument("how", type=click.Choice([each.value for each in Encryption]))
-@session_options
+@pass_session
 def encrypt(session: Session, how: str) -> None:
     """Turn WireGuard encryption between nodes on or off. All nodes must support it."""
     show(session.output, session.ask(lambda client: client.put("/overlay", {"encryption": how})))
@@ -44,7 +44,7 @@ def encrypt(session: Session, how: str) -> None:
 
 @overlay.command()
 @click.argument("cidr")
-@session_options
+@pass_session
 def extend(session: Session, cidr: str) -> None:
     """Add an address range for containers, such as 10.246.0.0/16.
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from consensus.model.namespace import DEFAULT
-from hivemind.cli.exits import remark
+from hivemind.cli.exits import print_remark
 from hivemind.cli.session import TYPED
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ async def change_own(
     if client.namespace is not None or "%2F" in path:
         return await change()
     try:
-        return await _within(client, DEFAULT, change)
+        return await _change_within(client, DEFAULT, change)
     except ApiError as error:
         if error.status == 400 and "unknown parameter 'namespace'" in error.message:
             return await change()  # a server of the first version
@@ -67,7 +67,7 @@ async def change_own(
     except ApiError as error:
         if error.status != 404:
             raise
-        raise (await _of_container(client, path) or missing) from None
+        raise (await _explain_container_name(client, path) or missing) from None
     if namespace == DEFAULT:
         raise missing  # of something else
     if await _sees_only(client, namespace):
@@ -75,22 +75,22 @@ async def change_own(
     name = path.rpartition("/")[2]
     place = f"{name!r} is in namespace {namespace!r}, not in {DEFAULT!r}"
     context = click.get_current_context()
-    if context.meta.get(TYPED, ())[:2] not in _FIRST_VERSION and _words(context) not in _ASKING:
+    if context.meta.get(TYPED, ())[:2] not in _FIRST_VERSION and _list_command_names(context) not in _ASKING:
         missing.args = (f"{place}: `{context.command_path} -n {namespace} {typed or name}`",)
         raise missing
     if sys.stdin.isatty():
         click.confirm(f"{place}. Continue?", abort=True, err=True)
     else:
-        remark(f"note: {place}")
-    return await _within(client, namespace, change)
+        print_remark(f"note: {place}")
+    return await _change_within(client, namespace, change)
 
 
-def _words(context: click.Context) -> tuple[str | None, ...]:
+def _list_command_names(context: click.Context) -> tuple[str | None, ...]:
     """The names of the command and its groups, without that of the program."""
-    return () if context.parent is None else (*_words(context.parent), context.command.name)
+    return () if context.parent is None else (*_list_command_names(context.parent), context.command.name)
 
 
-async def _within(client: AsyncRequests, namespace: str, change: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def _change_within(client: AsyncRequests, namespace: str, change: Callable[[], Coroutine[Any, Any, T]]) -> T:
     client.namespace = namespace
     try:
         return await change()
@@ -98,7 +98,7 @@ async def _within(client: AsyncRequests, namespace: str, change: Callable[[], Co
         client.namespace = None
 
 
-async def _of_container(client: AsyncRequests, path: str) -> ApiError | None:
+async def _explain_container_name(client: AsyncRequests, path: str) -> ApiError | None:
     """The error for a path such as ``/apps/web-1``, which has a container in the place of its app."""
     from hivemind.client import ApiError
 

@@ -11,7 +11,7 @@ import click
 password_stdin_option = click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")
 
 
-def asked_password(text: str, *, twice: bool = False) -> str:
+def ask_password(text: str, *, twice: bool = False) -> str:
     """Without a terminal, it is a line of standard input, which `twice` may repeat. Raises click.UsageError."""
     with warnings.catch_warnings():
         warnings.simplefilter("error", getpass.GetPassWarning)
@@ -26,7 +26,7 @@ def asked_password(text: str, *, twice: bool = False) -> str:
     return password
 
 
-def password_on_stdin() -> str:
+def read_password() -> str:
     """Without the newline at its end. Raises click.UsageError if there is none."""
     password = sys.stdin.read().rstrip("\r\n")
     if not password:

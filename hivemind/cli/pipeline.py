@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.app_spec import given, mapping, merge
-from hivemind.cli.listing import all_rows
-from hivemind.cli.output import show, warned
+from hivemind.cli.app_spec import get_mapping, merge, pick_given
+from hivemind.cli.listing import fetch_all_rows
+from hivemind.cli.output import print_warnings, show
 from hivemind.cli.rows import list_options
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.short_forms import pair
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.short_forms import parse_pair
 from hivemind.cli.spec_file import BODY_FILE, read_body
 from hivemind.cli.strategy_options import TYPES
 from hivemind.cli.verbs import add_list, add_request
@@ -105,26 +105,26 @@ _PLAIN = (
 """Options that are fields of the body."""
 
 
-def _spec_options(command: Any) -> Any:
+def _add_spec_options(command: Any) -> Any:
     for option in reversed(_SPEC_OPTIONS):
         command = option(command)
     return command
 
 
 @pipeline.command()
-@_spec_options
-@session_options
+@_add_spec_options
+@pass_session
 def create(session: Session, file: Path | None, **options: Any) -> None:
     """Create a pipeline."""
     _take_name(options)
-    body = _body({} if file is None else read_body(file), options)
-    answer = session.of_spec(body).run(lambda client: client.post("/cicd/pipelines", body))
-    show(session.output, warned(session.output, answer))
+    body = _make_body({} if file is None else read_body(file), options)
+    answer = session.narrow_to(body).run(lambda client: client.post("/cicd/pipelines", body))
+    show(session.output, print_warnings(session.output, answer))
 
 
 @pipeline.command()
-@_spec_options
-@session_options
+@_add_spec_options
+@pass_session
 def update(session: Session, file: Path | None, **options: Any) -> None:
     """Change a pipeline. The flags overlay its current settings, or --file; --schedule '' ends the schedule."""
     _take_name(options)
@@ -134,9 +134,9 @@ def update(session: Session, file: Path | None, **options: Any) -> None:
         base = session.ask(lambda client: client.get(f"/cicd/pipelines/{path_part(options['name'])}"))
     else:
         raise click.UsageError("NAME is required (or `name` in the file)")
-    body = _body(base, options)
+    body = _make_body(base, options)
     path = f"/cicd/pipelines/{path_part(body['name'])}"
-    show(session.output, session.of_spec(body).run(lambda client: client.put(path, body)))
+    show(session.output, session.narrow_to(body).run(lambda client: client.put(path, body)))
 
 
 def _take_name(options: dict[str, Any]) -> None:
@@ -147,53 +147,53 @@ def _take_name(options: dict[str, Any]) -> None:
     options["name"] = name or options["name"]
 
 
-def _body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
+def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
     """`base`, overlaid by the flags. Raises click.UsageError."""
     body = dict(base)
-    body |= given(options, _PLAIN)
+    body |= pick_given(options, _PLAIN)
     for part, names in (
         ("build_config", ("docker_image", "build_command")),
         ("test_config", ("test_command", "reports_path")),
     ):
-        merge(body, part, given(options, names))
+        merge(body, part, pick_given(options, names))
     merge(body, "trigger_config", {name: list(options[name]) for name in ("paths", "tags") if options[name]})
-    merge(body, "trigger_config", given(options, ("schedule", "time_zone")))
+    merge(body, "trigger_config", pick_given(options, ("schedule", "time_zone")))
     if options["schedule"] == "":
         body["trigger_config"].pop("time_zone", None)
-    merge(body, "run_config", given(options, ("timeout",)))
+    merge(body, "run_config", pick_given(options, ("timeout",)))
     status = {"type": options["commit_status"], "secret": options["status_secret"]}
     merge(body, "status_config", {name: value for name, value in status.items() if value is not None})
     if options["cache"]:
         merge(body, "cache_config", {"paths": list(options["cache"])})
     if options["build_arg"]:
-        before = mapping(mapping(body, "build_config"), "build_args")
-        added = dict(pair("--build-arg", text) for text in options["build_arg"])
+        before = get_mapping(get_mapping(body, "build_config"), "build_args")
+        added = dict(parse_pair("--build-arg", text) for text in options["build_arg"])
         merge(body, "build_config", {"build_args": {**before, **added}})
     if options["no_deploy"]:
         body.pop("deployment_config", None)
     else:
         body.setdefault("deployment_config", {})
-        merge(body, "deployment_config", given(options, ("replicas",)))
+        merge(body, "deployment_config", pick_given(options, ("replicas",)))
         if options["strategy"] is not None:
-            body["deployment_config"] = _with_strategy(mapping(body, "deployment_config"), options["strategy"])
+            body["deployment_config"] = _set_strategy(get_mapping(body, "deployment_config"), options["strategy"])
     if options["commit_status"] == "none":
         body.pop("status_config")
     for field, flag in (("name", "NAME"), ("repository_url", "--repository")):
         if not body.get(field):
             raise click.UsageError(f"{flag} is required (or `{field}` in the file)")
     return {
-        name: _without_empty(value) if name.endswith("_config") and value else value
-        for name, value in _without_empty(body).items()
+        name: _drop_empty(value) if name.endswith("_config") and value else value
+        for name, value in _drop_empty(body).items()
     }
 
 
-def _with_strategy(deployment: dict[str, Any], kind: str) -> dict[str, Any]:
+def _set_strategy(deployment: dict[str, Any], kind: str) -> dict[str, Any]:
     """Settings of the same strategy stay."""
-    is_same = mapping(deployment, "strategy").get("type") == kind
+    is_same = get_mapping(deployment, "strategy").get("type") == kind
     return deployment if is_same else {**deployment, "strategy": {"type": kind}}
 
 
-def _without_empty(settings: Mapping[str, Any]) -> dict[str, Any]:
+def _drop_empty(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Flags with an empty text remove a setting."""
     return {name: value for name, value in settings.items() if value not in ("", [""])}
 
@@ -205,7 +205,7 @@ add_request(pipeline, "delete", "DELETE", "/cicd/pipelines/{name}", "Delete a pi
 
 @pipeline.command()
 @click.argument("name")
-@session_options
+@pass_session
 def webhook(session: Session, name: str) -> None:
     """Create a webhook, which starts a run after each push. An earlier one of the pipeline ends."""
     answer = session.ask(lambda client: client.post(f"/cicd/pipelines/{path_part(name)}/webhook"))
@@ -213,7 +213,7 @@ def webhook(session: Session, name: str) -> None:
     show(session.output, answer)
 
 
-def _path(name: str, run_id: str = "") -> str:
+def _make_path(name: str, run_id: str = "") -> str:
     return f"/cicd/pipelines/{path_part(name)}/runs{run_id and '/'}{path_part(run_id)}"
 
 
@@ -222,7 +222,7 @@ def _path(name: str, run_id: str = "") -> str:
 @list_options(_RUN_COLUMNS, readable=lambda row: {**row, "commit_hash": (row["commit_hash"] or "")[:_SHORT_HASH]})
 def runs(session: Session, name: str) -> Any:
     """List the runs of a pipeline, newest first."""
-    return all_rows(session, _path(name), "runs")
+    return fetch_all_rows(session, _make_path(name), "runs")
 
 
 _FOLLOW = click.option("--follow", "-f", is_flag=True, help="Show the log until the run ends, and fail if it fails.")
@@ -232,40 +232,40 @@ _FOLLOW = click.option("--follow", "-f", is_flag=True, help="Show the log until 
 @click.argument("name")
 @click.option("--tag", help="Build this tag.")
 @_FOLLOW
-@session_options
+@pass_session
 def trigger(session: Session, name: str, tag: str | None, follow: bool) -> None:
     """Start a run with the newest commit, or with the highest tag if the pipeline builds tags."""
     path = f"/cicd/pipelines/{path_part(name)}/trigger"
-    _started(session, name, session.ask(lambda client: client.post(path, {"tag": tag} if tag else None)), follow)
+    _report_run(session, name, session.ask(lambda client: client.post(path, {"tag": tag} if tag else None)), follow)
 
 
 @pipeline.command()
 @click.argument("name")
 @click.argument("run_id", required=False)
 @_FOLLOW
-@session_options
+@pass_session
 def rerun(session: Session, name: str, run_id: str | None, follow: bool) -> None:
     """Start a run with the same commit as an earlier one (default: the newest)."""
-    path = f"{_path(name, run_id or _newest(session, name))}/rerun"
-    _started(session, name, session.ask(lambda client: client.post(path)), follow)
+    path = f"{_make_path(name, run_id or _fetch_newest_run(session, name))}/rerun"
+    _report_run(session, name, session.ask(lambda client: client.post(path)), follow)
 
 
 @pipeline.command()
 @click.argument("name")
 @click.argument("run_id", required=False)
-@session_options
+@pass_session
 def cancel(session: Session, name: str, run_id: str | None) -> None:
     """Cancel a run (default: the newest)."""
-    path = f"{_path(name, run_id or _newest(session, name))}/cancel"
+    path = f"{_make_path(name, run_id or _fetch_newest_run(session, name))}/cancel"
     show(session.output, session.ask(lambda client: client.post(path)))
 
 
-def _started(session: Session, name: str, answer: dict[str, Any], follow: bool) -> None:
+def _report_run(session: Session, name: str, answer: dict[str, Any], follow: bool) -> None:
     if not follow:
         show(session.output, answer)
         return
     _print_log(session, name, answer["run_id"], follow=True)
-    run = session.ask(lambda client: client.get(_path(name, answer["run_id"])))
+    run = session.ask(lambda client: client.get(_make_path(name, answer["run_id"])))
     if run["status"] != "success":
         raise click.ClickException(f"run {run['id']}: {run['status']}: {run['message']}")
     steps = ", ".join(f"{step['name']} {step['duration_seconds']:g} s" for step in run["steps"])
@@ -276,18 +276,18 @@ def _started(session: Session, name: str, answer: dict[str, Any], follow: bool) 
 @click.argument("name")
 @click.argument("run_id", required=False)
 @click.option("--follow", "-f", is_flag=True, help="Show new lines until the run ends.")
-@session_options
+@pass_session
 def logs(session: Session, name: str, run_id: str | None, follow: bool) -> None:
     """Show the log of a run (default: the newest)."""
-    chosen = run_id or _newest(session, name)
+    chosen = run_id or _fetch_newest_run(session, name)
     reason = _print_log(session, name, chosen, follow=follow)
     if reason:
         click.echo(f"run {chosen}: {reason}", err=True)
 
 
-def _newest(session: Session, name: str) -> str:
+def _fetch_newest_run(session: Session, name: str) -> str:
     """The id of the newest run."""
-    newest = session.ask(lambda client: client.get(_path(name), limit=1))["runs"]
+    newest = session.ask(lambda client: client.get(_make_path(name), limit=1))["runs"]
     if not newest:
         raise click.ClickException(f"pipeline {name!r} has no runs yet")
     return str(newest[0]["id"])
@@ -303,7 +303,7 @@ def _print_log(session: Session, name: str, run_id: str, *, follow: bool) -> str
         async def is_complete() -> bool:
             nonlocal offset, attempt, waits_for, reason
             while True:
-                part = await client.get(f"{_path(name, run_id)}/log", offset=offset)
+                part = await client.get(f"{_make_path(name, run_id)}/log", offset=offset)
                 if part["attempt"] != attempt:
                     attempt = part["attempt"]
                     if offset:

@@ -30,11 +30,11 @@ class PlainNoun(NamedTuple):
     columns: Mapping[str, str]
 
 
-def group_of(noun: PlainNoun) -> click.Group:
+def make_group(noun: PlainNoun) -> click.Group:
     """``hivemind NOUN``, with `ls`, `info`, `create`, `update` and `delete`."""
     # Imported here, because every command imports the list of plain nouns.
     from hivemind.cli.output import show
-    from hivemind.cli.session import Session, session_options
+    from hivemind.cli.session import Session, pass_session
     from hivemind.cli.spec_file import BODY_FILE, read_body
     from hivemind.cli.verbs import add_list, add_request
     from hivemind.client.address import path_part
@@ -45,14 +45,14 @@ def group_of(noun: PlainNoun) -> click.Group:
 
     @group.command(help=f"Create {noun.one}.")
     @file
-    @session_options
+    @pass_session
     def create(session: Session, file: Path) -> None:
         show(session.output, session.ask(lambda client: client.post(noun.path, read_body(file))))
 
     @group.command(help=f"Replace {noun.one}.")
     @click.argument("name")
     @file
-    @session_options
+    @pass_session
     def update(session: Session, name: str, file: Path) -> None:
         show(
             session.output,

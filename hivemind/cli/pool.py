@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
-from hivemind.cli.cloud import pairs
+from hivemind.cli.cloud import parse_pairs
 from hivemind.cli.output import show
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.spec_file import BODY_FILE, read_body
 from hivemind.cli.verbs import add_list, add_request
 from hivemind.client.address import path_part
@@ -45,17 +45,17 @@ _FIELDS = (
 )
 
 
-def _fields(command: Callable[..., None]) -> Callable[..., None]:
+def _add_field_options(command: Callable[..., None]) -> Callable[..., None]:
     for option in reversed(_FIELDS):
         command = option(command)
     return command
 
 
-def _given(file: Path | None, options: dict[str, Any]) -> dict[str, Any]:
+def _collect_fields(file: Path | None, options: dict[str, Any]) -> dict[str, Any]:
     """The fields of the file and of the options; options win."""
     body: dict[str, Any] = {} if file is None else read_body(file)
     for name in ("tags", "labels"):
-        options[name] = pairs(options[name], f"--{name.removesuffix('s')}")
+        options[name] = parse_pairs(options[name], f"--{name.removesuffix('s')}")
     return {**body, **{name: value for name, value in options.items() if value not in (None, (), {})}}
 
 
@@ -69,14 +69,14 @@ add_list(pool, "/cloud/pools", "pools", _COLUMNS, "List the node pools.")
 
 @pool.command()
 @click.argument("name")
-@_fields
-@session_options
+@_add_field_options
+@pass_session
 def create(session: Session, name: str, file: Path | None, **options: Any) -> None:
     """Create a node pool.
 
     `--max`, `--provider` and `--type` are required, here or in the file.
     """
-    body = {**_given(file, options), "name": name}
+    body = {**_collect_fields(file, options), "name": name}
     missing = [flag for flag, field in _REQUIRED.items() if field not in body]
     if missing:
         raise click.UsageError(f"missing: {', '.join(missing)}")
@@ -90,12 +90,12 @@ add_request(pool, "info", "GET", "/cloud/pools/{name}", "Show a node pool.")
 
 @pool.command()
 @click.argument("name")
-@_fields
-@session_options
+@_add_field_options
+@pass_session
 def update(session: Session, name: str, file: Path | None, **options: Any) -> None:
     """Change the given fields of a node pool. Failed machines are forgotten, so it tries again at once."""
     path = f"/cloud/pools/{path_part(name)}"
-    changes = _given(file, options)
+    changes = _collect_fields(file, options)
 
     async def change(client: Any) -> Any:
         return await client.put(path, {**(await client.get(path)), **changes})

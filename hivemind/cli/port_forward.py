@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class _Port(NamedTuple):
     show_default=True,
     help="Address of this machine to listen at (repeatable).",
 )
-@session_options
+@pass_session
 def port_forward(session: Session, name: str, ports: Sequence[str], addresses: Sequence[str]) -> None:
     """Forward ports of this machine to a container, until Ctrl-C.
 
@@ -51,7 +51,7 @@ def port_forward(session: Session, name: str, ports: Sequence[str], addresses: S
     """
     import trio
 
-    forwarded = [_port(text) for text in ports]
+    forwarded = [_parse_port(text) for text in ports]
     session.run(lambda client: _check(client, name))
     listening = [address for text in addresses for address in text.split(",")]
     try:
@@ -60,7 +60,7 @@ def port_forward(session: Session, name: str, ports: Sequence[str], addresses: S
         click.echo()
 
 
-def _port(text: str) -> _Port:
+def _parse_port(text: str) -> _Port:
     """Raises click.UsageError."""
     local, colon, remote = text.rpartition(":")
     try:
@@ -90,11 +90,11 @@ async def _forward(session: Session, name: str, ports: Sequence[_Port], addresse
                 for listener in listeners:
                     number = listener.socket.getsockname()[1]
                     click.echo(f"Forwarding from {address}:{number} to port {port.remote} of {name}")
-                connect = functools.partial(_connection, session, name, port.remote)
+                connect = functools.partial(_forward_connection, session, name, port.remote)
                 nursery.start_soon(trio.serve_listeners, connect, listeners)
 
 
-async def _connection(session: Session, name: str, port: int, local: trio.SocketStream) -> None:
+async def _forward_connection(session: Session, name: str, port: int, local: trio.SocketStream) -> None:
     """Carries one connection. A failure ends it, and is printed; the others go on."""
     import trio
 
@@ -113,7 +113,7 @@ async def _connection(session: Session, name: str, port: int, local: trio.Socket
                     await remote.send(bytes(data))
                 await remote.send_eof()
 
-            nursery.start_soon(_until_broken, send)
+            nursery.start_soon(_run_until_broken, send)
             while not isinstance(message := await remote.receive(), Ended):
                 await local.send_all(message.data)
             nursery.cancel_scope.cancel()
@@ -125,7 +125,7 @@ async def _connection(session: Session, name: str, port: int, local: trio.Socket
             raise
 
 
-async def _until_broken(work: Callable[[], Awaitable[None]]) -> None:
+async def _run_until_broken(work: Callable[[], Awaitable[None]]) -> None:
     """The program on this machine may reset its connection at any time."""
     import trio
 

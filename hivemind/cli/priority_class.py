@@ -6,7 +6,7 @@ import click
 
 from hivemind.cli.output import show
 from hivemind.cli.rows import Row, list_options
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_request
 
 _COLUMNS = {"NAME": "name", "VALUE": "value", "BUILT IN": "built_in", "DESCRIPTION": "description"}
@@ -28,7 +28,7 @@ def ls(session: Session) -> list[Row]:
 @click.argument("name")
 @click.argument("value", type=int)
 @click.option("--description", default="")
-@session_options
+@pass_session
 def create(session: Session, name: str, value: int, description: str) -> None:
     """Create a priority class. Apps with a higher VALUE are scheduled first."""
     body = {"name": name, "value": value, "description": description}

@@ -10,7 +10,7 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
-from hivemind.cli.terminal_text import escape_controls, unfiltered
+from hivemind.cli.terminal_text import escape_controls, get_unfiltered
 
 
 class Bar:
@@ -40,9 +40,9 @@ class Bar:
 
 
 @contextmanager
-def bar(description: str) -> Iterator[Bar]:
+def show_bar(description: str) -> Iterator[Bar]:
     """Shows a progress bar while the context is open."""
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
-    console = Console(file=unfiltered(sys.stderr))
+    console = Console(file=get_unfiltered(sys.stderr))
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as progress:
         yield Bar(progress, description)

@@ -16,7 +16,7 @@ _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
 _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
 
 
-def size(size_bytes: float) -> str:
+def format_size(size_bytes: float) -> str:
     """``18.5MiB``"""
     for unit in ("B", "KiB", "MiB"):
         if size_bytes < 1024:
@@ -25,13 +25,13 @@ def size(size_bytes: float) -> str:
     return f"{size_bytes:.1f}GiB"
 
 
-def with_unit(name: str, value: Any) -> Any:
+def format_with_unit(name: str, value: Any) -> Any:
     """The value of the field `name`; bytes get a unit."""
     is_size = type(value) is int and value > 0 and (_SIZES.fullmatch(name) or _MEMORY.fullmatch(name))
-    return size(value) if is_size else value
+    return format_size(value) if is_size else value
 
 
-def ago(text: str, now_s: float) -> str:
+def format_age(text: str, now_s: float) -> str:
     """A time of the API as ``5m ago`` or ``in 89d``; other text stays."""
     if not _TIME.fullmatch(text):
         return text
@@ -42,7 +42,7 @@ def ago(text: str, now_s: float) -> str:
     return f"{number} ago" if past_s > -2 else f"in {number}"
 
 
-def with_ports(row: Mapping[str, Any]) -> dict[str, Any]:
+def format_ports(row: Mapping[str, Any]) -> dict[str, Any]:
     """An app or a container with its ports as Docker writes them: ``8080->80/tcp, 9000-9100/udp``."""
     runs: list[list[Mapping[str, Any]]] = []
     for port in row.get("ports") or ():  # Servers of the first version list none.
@@ -51,7 +51,7 @@ def with_ports(row: Mapping[str, Any]) -> dict[str, Any]:
         else:
             runs.append([port])
     ranges = [part for run in runs for part in ([run] if len(run) >= _MIN_RANGE else [[port] for port in run])]
-    return {**row, "ports": [_range_text(ports) for ports in ranges]}
+    return {**row, "ports": [_format_range(ports) for ports in ranges]}
 
 
 def _follows(port: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
@@ -59,7 +59,7 @@ def _follows(port: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
     return (port["protocol"], port["container_port"], port["host_port"]) == expected
 
 
-def _range_text(ports: Sequence[Mapping[str, Any]]) -> str:
+def _format_range(ports: Sequence[Mapping[str, Any]]) -> str:
     def numbers(field: str) -> str:
         return f"{ports[0][field]}-{ports[-1][field]}" if len(ports) > 1 else str(ports[0][field])
 

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
-from hivemind.cli.password_input import password_on_stdin, password_stdin_option
+from hivemind.cli.password_input import password_stdin_option, read_password
 from hivemind.cli.rows import Row, list_options
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ def registry() -> None:
 @click.option("--username", "-u", help="User name (default: that with which the registry takes tokens).")
 @password_stdin_option
 @click.option("--check/--no-check", default=True, help="Whether to try the login before it is stored (default: yes).")
-@session_options
+@pass_session
 def login(session: Session, host: str, username: str | None, password_stdin: bool, check: bool) -> None:
     """Log in to the image registry HOST, such as ghcr.io, or to a part of it, such as ghcr.io/team.
 
@@ -48,12 +48,12 @@ def login(session: Session, host: str, username: str | None, password_stdin: boo
     username = username or usual_username(place)
     if not is_place(place):
         raise click.UsageError(f"HOST: expected a registry such as ghcr.io, got {host!r}")
-    password = _password(from_stdin=password_stdin)
+    password = _get_password(from_stdin=password_stdin)
 
     async def store(client: AsyncRequests) -> Any:
         if check:
             await _check(client, place, username, password)
-        before = await _of_host(client, session, place)
+        before = await _find_login(client, session, place)
         body = {"value": password, "host": place, "username": username}
         if before is not None:
             return await client.put(f"{_PATH}/{path_part(before)}", body)
@@ -64,12 +64,12 @@ def login(session: Session, host: str, username: str | None, password_stdin: boo
     show(session.output, {"host": place, "username": username, "secret": stored["name"], "message": "Login stored"})
 
 
-def _password(*, from_stdin: bool) -> str:
+def _get_password(*, from_stdin: bool) -> str:
     if not from_stdin:
         if not sys.stdin.isatty():
             raise click.UsageError("expected --password-stdin, because standard input is not a terminal")
         return str(click.prompt("Password", hide_input=True, err=True))
-    return password_on_stdin()
+    return read_password()
 
 
 async def _check(client: AsyncRequests, place: str, username: str, password: str) -> None:
@@ -84,7 +84,7 @@ async def _check(client: AsyncRequests, place: str, username: str, password: str
         click.echo(f"warning: the login was not checked: {error}", err=True)
 
 
-async def _of_host(client: AsyncRequests, session: Session, place: str) -> str | None:
+async def _find_login(client: AsyncRequests, session: Session, place: str) -> str | None:
     """The secret with the login for `place` in the session's namespace."""
     namespace = session.namespace or "default"
     data = await client.get(_PATH, type="registry", host=place, namespace=namespace)
@@ -95,12 +95,12 @@ async def _of_host(client: AsyncRequests, session: Session, place: str) -> str |
 @list_options(_COLUMNS)
 def ls(session: Session) -> list[Row]:
     """List the logins, without their passwords."""
-    return all_rows(session, _PATH, "secrets", type="registry")
+    return fetch_all_rows(session, _PATH, "secrets", type="registry")
 
 
 @registry.command()
 @click.argument("host")
-@session_options
+@pass_session
 def logout(session: Session, host: str) -> None:
     """Delete the login to the image registry HOST."""
     from runtime.engine.registry_login import place_of
@@ -108,7 +108,7 @@ def logout(session: Session, host: str) -> None:
     place = place_of(host)
 
     async def delete(client: AsyncRequests) -> Any:
-        name = await _of_host(client, session, place)
+        name = await _find_login(client, session, place)
         if name is None:
             raise click.ClickException(f"namespace {session.namespace or 'default'!r} has no login for {place}")
         return await client.delete(f"{_PATH}/{path_part(name)}")

@@ -26,7 +26,7 @@ _RETURNED = frozenset({"content-type", "location", "range", "docker-content-dige
 
 
 @contextmanager
-def bridge(server: str, credentials: Credentials, ca: str | None) -> Iterator[str]:
+def open_bridge(server: str, credentials: Credentials, ca: str | None) -> Iterator[str]:
     """The address of the registry, which runs in a thread until the end of the block. `ca` is as for `Client`."""
     with start_blocking_portal("trio") as portal:
         running, address = portal.start_task(_serve, server, credentials, ca)
@@ -51,7 +51,7 @@ async def _serve(server: str, credentials: Credentials, ca: str | None, *, task_
         await trio.serve_listeners(partial(serve_connection, handler=partial(_forward, cluster)), listeners)
 
 
-async def _in_large_pieces(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
+async def _coalesce(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
     """The engine sends 32 KiB at a time, and each piece costs both sides the same CPU whatever its size."""
     buffer = bytearray()
     async for piece in body:
@@ -66,7 +66,7 @@ async def _in_large_pieces(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
 async def _forward(cluster: httpx2.AsyncClient, request: RegistryRequest) -> RegistryAnswer:
     """The cluster's answer to a request of the engine."""
     headers = {name: value for name, value in request.headers.items() if name in _PASSED_ON}
-    content = _in_large_pieces(request.body) if request.method in ("POST", "PUT", "PATCH") else None
+    content = _coalesce(request.body) if request.method in ("POST", "PUT", "PATCH") else None
     try:
         answer = await cluster.request(
             request.method, request.path, params=request.query, headers=headers, content=content

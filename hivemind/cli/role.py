@@ -6,7 +6,7 @@ import click
 
 from hivemind.cli.output import show
 from hivemind.cli.rows import Row
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_list, add_request
 
 _COLUMNS = {"NAME": "name", "PERMISSIONS": "permissions", "DESCRIPTION": "description"}
@@ -25,11 +25,11 @@ def role() -> None:
     """Manage roles: viewer, operator, admin, and custom roles."""
 
 
-def _row(role: Row) -> Row:
-    return {**role, "permissions": list(map(_text, role["permissions"]))}
+def _format_row(role: Row) -> Row:
+    return {**role, "permissions": list(map(_format_permission, role["permissions"]))}
 
 
-add_list(role, "/roles", "roles", _COLUMNS, "List the roles.", row=_row)
+add_list(role, "/roles", "roles", _COLUMNS, "List the roles.", row=_format_row)
 add_request(role, "info", "GET", "/roles/{name}", "Show one role.")
 
 
@@ -37,10 +37,10 @@ add_request(role, "info", "GET", "/roles/{name}", "Show one role.")
 @click.argument("name")
 @_PERMISSION
 @click.option("--description", default="")
-@session_options
+@pass_session
 def create(session: Session, name: str, permissions: tuple[str, ...], description: str) -> None:
     """Create a role. A permission with the scope namespace/NAME is limited to that namespace."""
-    body = {"name": name, "permissions": list(map(_permission, permissions)), "description": description}
+    body = {"name": name, "permissions": list(map(_parse_permission, permissions)), "description": description}
     show(session.output, session.ask(lambda client: client.post("/roles", body)))
 
 
@@ -48,17 +48,17 @@ def create(session: Session, name: str, permissions: tuple[str, ...], descriptio
 @click.argument("name")
 @_PERMISSION
 @click.option("--description", default="")
-@session_options
+@pass_session
 def update(session: Session, name: str, permissions: tuple[str, ...], description: str) -> None:
     """Replace the permissions and the description of a role."""
-    body = {"permissions": list(map(_permission, permissions)), "description": description}
+    body = {"permissions": list(map(_parse_permission, permissions)), "description": description}
     show(session.output, session.ask(lambda client: client.put(f"/roles/{name}", body)))
 
 
 add_request(role, "delete", "DELETE", "/roles/{name}", "Delete a role that no user or group has.")
 
 
-def _permission(text: str) -> dict[str, str]:
+def _parse_permission(text: str) -> dict[str, str]:
     operation, _, scope = text.partition("@")
     resource, colon, verb = operation.partition(":")
     if not (resource and colon and verb):
@@ -66,6 +66,6 @@ def _permission(text: str) -> dict[str, str]:
     return {"resource": resource, "verb": verb, "scope": scope or "*"}
 
 
-def _text(permission: dict[str, str]) -> str:
+def _format_permission(permission: dict[str, str]) -> str:
     scope = "" if permission["scope"] == "*" else f"@{permission['scope']}"
     return f"{permission['resource']}:{permission['verb']}{scope}"

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from hivemind.cli.exits import Exit, goes_on
-from hivemind.cli.progress import Bar, bar
+from hivemind.cli.exits import Exit, explain_interrupt
+from hivemind.cli.progress import Bar, show_bar
 from hivemind.cli.session import Session
 from hivemind.cli.waiting import look_on_events
 from hivemind.client import Client
@@ -25,7 +25,7 @@ def wait_for_rollout(session: Session, deployment_id: str, timeout_s: float) -> 
     Exits 1 if it fails, is rolled back or paused, or after `timeout_s`.
     """
     status = f"`hivemind deployment status {deployment_id}` shows it, `hivemind deployment rollback` undoes it"
-    with goes_on(f"{deployment_id} goes on: {status}"), bar(f"{deployment_id}: starting") as progress:
+    with explain_interrupt(f"{deployment_id} goes on: {status}"), show_bar(f"{deployment_id}: starting") as progress:
         last = session.run(lambda client: follow(client, deployment_id, timeout_s, progress))
     if last["status"] != "completed":
         outcome = _PROBLEMS.get(last["status"], f"is not finished after {timeout_s:g} s")

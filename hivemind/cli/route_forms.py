@@ -16,7 +16,7 @@ DOMAIN_OPTION = click.option(
 )
 
 
-def route(where: str, text: str) -> dict[str, Any]:
+def parse_route(where: str, text: str) -> dict[str, Any]:
     """The route that `text` means. Raises click.UsageError."""
     from consensus.model.http_route import route_fields
 
@@ -30,7 +30,7 @@ def expand_routes(body: dict[str, Any]) -> None:
     """Writes out the short forms in `routes` of a spec."""
     if isinstance(routes := body.get("routes"), list):
         body["routes"] = [
-            route(f"routes[{i}]", each) if isinstance(each, str) else each for i, each in enumerate(routes)
+            parse_route(f"routes[{i}]", each) if isinstance(each, str) else each for i, each in enumerate(routes)
         ]
         _add_ports(body, body["routes"])
 
@@ -41,7 +41,7 @@ def add_domains(body: dict[str, Any], domains: Iterable[str]) -> None:
     Raises click.UsageError.
     """
     known = {(each["domain"], each.get("path", "/")): each for each in body.get("routes") or () if "domain" in each}
-    routes = [route("--domain", text) for text in domains]
+    routes = [parse_route("--domain", text) for text in domains]
     if routes:
         body["routes"] = [{**known.get((each["domain"], each.get("path", "/")), {}), **each} for each in routes]
         _add_ports(body, routes)

@@ -15,11 +15,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.namespace import DEFAULT
-from hivemind.cli.exits import remark
-from hivemind.cli.output import field, show, text_of
-from hivemind.cli.session import OUTPUTS, TEMPLATES, Outputs, Session, session_options
-from hivemind.cli.table import visible
-from hivemind.cli.terminal_text import unfiltered
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output import format_cell, get_field, show
+from hivemind.cli.session import OUTPUTS, TEMPLATES, Outputs, Session, pass_session
+from hivemind.cli.table import escape_controls
+from hivemind.cli.terminal_text import get_unfiltered
 
 Row = dict[str, Any]
 
@@ -132,20 +132,20 @@ class View(Struct, frozen=True):
     qualified: bool = False
 
     @classmethod
-    def of_template(cls, template: str) -> View:
+    def from_template(cls, template: str) -> View:
         """Only the fields that `template` names."""
         return cls({}, lambda row: row, quiet=False, no_headers=False, filters=(), template=template)
 
     def print(self, output: str, rows: Sequence[Row]) -> None:
         """Raises click.UsageError for fields that the rows do not have."""
-        rows = self.filtered(rows)
+        rows = self.filter_rows(rows)
         if output in ("json", "yaml") or output.startswith(TEMPLATES):
             show(output, rows, headers=not self.no_headers)
             return
         cells = list(map(self.readable, rows))
         if self.quiet or output == "name":
             for row in cells:
-                click.echo(self._name(row))
+                click.echo(self._format_name(row))
         elif self.template is not None and (self.template == "json" or _WHOLE.fullmatch(self.template)):
             for item in rows:
                 click.echo(json.dumps(item))
@@ -154,12 +154,12 @@ class View(Struct, frozen=True):
         else:
             show("table", cells, self.columns, headers=not self.no_headers, wide=output == "wide")
 
-    def _name(self, row: Row) -> str:
+    def _format_name(self, row: Row) -> str:
         path = next(iter(self.columns.values()))
         outside = self.qualified and path == "name" and row.get("namespace") not in (None, DEFAULT)
-        return f"{row['namespace']}/{row['name']}" if outside else text_of(field(row, path))
+        return f"{row['namespace']}/{row['name']}" if outside else format_cell(get_field(row, path))
 
-    def filtered(self, rows: Sequence[Row]) -> list[Row]:
+    def filter_rows(self, rows: Sequence[Row]) -> list[Row]:
         wanted = [text.partition("=") for text in self.filters]
         for name, equals, _ in wanted:
             if not name or not equals:
@@ -171,16 +171,16 @@ class View(Struct, frozen=True):
             )
 
         found = list(filter(chosen, rows))
-        return found if self.sort_by is None else self._sorted(found, self.sort_by)
+        return found if self.sort_by is None else self._sort(found, self.sort_by)
 
-    def _sorted(self, rows: list[Row], path: str) -> list[Row]:
+    def _sort(self, rows: list[Row], path: str) -> list[Row]:
         """`path` is a field, also in kubectl's form such as ``{.metadata.name}``."""
         name = path.strip("{}").removeprefix(".").removeprefix("metadata.")
 
         def key(row: Row) -> tuple[bool, Any]:
             times = [each for each in _TIMES if each in row] if name.lower().endswith("timestamp") else []
-            value = self._value("--sort-by", row, times[0] if times else name)
-            return value is None, value if isinstance(value, int | float) else text_of(value)
+            value = self._get_value("--sort-by", row, times[0] if times else name)
+            return value is None, value if isinstance(value, int | float) else format_cell(value)
 
         return sorted(rows, key=key)
 
@@ -198,7 +198,7 @@ class View(Struct, frozen=True):
                 return row.get("status") in _DOCKER_STATUSES[value]
         # As with Docker, the name of an app also finds its containers.
         is_of_app = name == "name" and "app" in row and _has(row["app"], value)
-        return is_of_app or _has(self._value("--filter", row, name), value)
+        return is_of_app or _has(self._get_value("--filter", row, name), value)
 
     def _is_labelled(self, row: Row, selector: str) -> bool:
         """Whether the row has these labels; also ``app=web`` for a container of the app, which has no such label."""
@@ -225,66 +225,66 @@ class View(Struct, frozen=True):
             raise click.UsageError(f"--format: expected fields such as {{{{.Name}}}}, got {template!r}; {advice}")
         if table:
             names = [match["name"] for match in _PLACEHOLDER.finditer(template)]
-            cells = [{name: self._value("--format", row, name) for name in names} for row in rows]
+            cells = [{name: self._get_value("--format", row, name) for name in names} for row in rows]
             show("table", cells, {name.upper(): name for name in names}, headers=not self.no_headers)
             return
         for row in rows:
-            click.echo(self._filled(template, row))
+            click.echo(self._fill(template, row))
 
-    def _filled(self, template: str, row: Row) -> str:
+    def _fill(self, template: str, row: Row) -> str:
         template = _WHOLE.sub(lambda match: json.dumps(row), template)
 
         def text(match: re.Match[str]) -> str:
-            value = self._value("--format", row, match["name"])
-            return json.dumps(value) if match["json"] else text_of(value)
+            value = self._get_value("--format", row, match["name"])
+            return json.dumps(value) if match["json"] else format_cell(value)
 
         return _PLACEHOLDER.sub(text, template)
 
-    def _value(self, flag: str, row: Row, name: str) -> Any:
+    def _get_value(self, flag: str, row: Row, name: str) -> Any:
         """The field that `name` means: a field's name as in JSON or in Docker's spelling, or a column's header."""
         if name.lower() == "state.running":
             return str(row.get("status") == "running").lower()
         if name.lower() == "health" and isinstance(row.get("health"), Mapping):
             return row["health"]["status"]
         name = _DOCKER_FIELDS.get(name.lower(), name)
-        known = {_plain(header): path for header, path in self.columns.items()}
-        known |= {_plain(key).removesuffix("s"): key for key in row} | {_plain(key): key for key in row}
+        known = {_normalise(header): path for header, path in self.columns.items()}
+        known |= {_normalise(key).removesuffix("s"): key for key in row} | {_normalise(key): key for key in row}
         whole, (head, dot, rest) = (
-            known.get(_plain(name)) or known.get(_plain(name).removesuffix("s")),
+            known.get(_normalise(name)) or known.get(_normalise(name).removesuffix("s")),
             name.partition("."),
         )
         if whole is None:
-            whole = known.get(_DOCKER_COLUMNS.get(_plain(name), ""))
+            whole = known.get(_DOCKER_COLUMNS.get(_normalise(name), ""))
         if whole is not None:
-            return field(row, whole)
-        if dot and (first := known.get(_plain(head))) is not None:
-            return field(row, f"{first}.{rest}")
+            return get_field(row, whole)
+        if dot and (first := known.get(_normalise(head))) is not None:
+            return get_field(row, f"{first}.{rest}")
         raise click.UsageError(f"{flag}: there is no field {name!r}; there are {', '.join(row)}")
 
 
-def _none(session: Session, rows: Sequence[Row]) -> str:
+def _explain_empty(session: Session, rows: Sequence[Row]) -> str:
     """Why a list is empty."""
     if rows:
         return f"none of {len(rows)} has these values"
     return "none" if session.namespace is None else f"none in namespace {session.namespace!r}"
 
 
-def _plain(name: str) -> str:
+def _normalise(name: str) -> str:
     return re.sub(r"[^a-z0-9.]", "", name.lower())
 
 
 def _has(value: Any, wanted: str) -> bool:
     """Whether `value`, or an item of it, is `wanted`. Items of a mapping are ``KEY`` and ``KEY=VALUE``."""
-    return any(fnmatchcase(text, wanted) for text in _texts(value))
+    return any(fnmatchcase(text, wanted) for text in _list_texts(value))
 
 
-def _texts(value: Any) -> Iterator[str]:
+def _list_texts(value: Any) -> Iterator[str]:
     if isinstance(value, Mapping):
         yield from value
         yield from (f"{key}={item}" for key, item in value.items())
     elif isinstance(value, list):
         for item in value:
-            yield from _texts(item)
+            yield from _list_texts(item)
     elif value is None:
         yield ""
     else:
@@ -298,7 +298,7 @@ def list_options(
     notes: Callable[[Sequence[Row]], Iterable[str]] = lambda rows: (),
     qualified: bool = False,
 ) -> Callable[[Callable[..., Sequence[Row]]], Callable[..., None]]:
-    """Makes the callback of an ``ls`` command from a function that returns the rows. Adds `session_options`.
+    """Makes the callback of an ``ls`` command from a function that returns the rows. Adds `pass_session`.
 
     `columns`, `readable` and `qualified` are as in `View`. `notes` are printed below a table on a terminal. The
     function gets a session whose output is that of `Session`.
@@ -323,8 +323,8 @@ def list_options(
             bare: bool,
             **options: Any,
         ) -> None:
-            filters = [*filters, *_selected(field_selector)]
-            shown = _with_labels(columns) if show_labels else columns
+            filters = [*filters, *_translate_selector(field_selector)]
+            shown = _add_label_column(columns) if show_labels else columns
             view = View(shown, readable, quiet, no_headers, filters, template, selectors, sort_by)
             if is_wide and session.output == "table":
                 session = replace(session, output="wide")
@@ -336,16 +336,16 @@ def list_options(
             def write(rows: Sequence[Row]) -> None:
                 view.print(session.output, rows)
                 if session.output == "table" and not quiet and template is None and sys.stdout.isatty():
-                    found = view.filtered(rows)
-                    for note in (*(() if found else [_none(session, rows)]), *notes(found)):
-                        remark(visible(note))
+                    found = view.filter_rows(rows)
+                    for note in (*(() if found else [_explain_empty(session, rows)]), *notes(found)):
+                        print_remark(escape_controls(note))
 
             if watch:
                 _watch(lambda: read(own, **options), write)
             else:
                 write(read(own, **options))
 
-        command = session_options(ls, outputs=_OUTPUTS)
+        command = pass_session(ls, outputs=_OUTPUTS)
         for option in reversed((*_OPTIONS, *_HABITS)):
             command = option(command)
         return command
@@ -353,7 +353,7 @@ def list_options(
     return decorate
 
 
-def _selected(fields: str | None) -> Iterator[str]:
+def _translate_selector(fields: str | None) -> Iterator[str]:
     """kubectl's ``status.phase=Running,spec.nodeName=node-1`` as filters."""
     for text in (fields or "").split(",") if fields else ():
         name, _, value = text.replace("==", "=").partition("=")
@@ -364,7 +364,7 @@ def _selected(fields: str | None) -> Iterator[str]:
         yield f"{_FIELDS[name]}={value.lower()}"
 
 
-def _with_labels(columns: Mapping[str, str]) -> Mapping[str, str]:
+def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
     """The labels come second, because narrow terminals get the first columns."""
     (first, *others) = columns.items()
     return dict([first, ("LABELS", "labels"), *others])
@@ -378,7 +378,7 @@ def _watch(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], N
         while True:
             rows = read()
             if rows != before:
-                click.echo(_CLEAR_SCREEN if sys.stdout.isatty() else "", unfiltered(sys.stdout), nl=False)
+                click.echo(_CLEAR_SCREEN if sys.stdout.isatty() else "", get_unfiltered(sys.stdout), nl=False)
                 write(rows)
             before = rows
             trio.run(trio.sleep, _WATCH_S)

@@ -10,8 +10,8 @@ import click
 
 from hivemind.cli.app_deploy import deploy, deploy_app
 from hivemind.cli.app_spec import deploy_body
-from hivemind.cli.exits import remark
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.exits import print_remark
+from hivemind.cli.session import Session, pass_session
 
 _ANSWERS = {
     "--annotation": "--label KEY=VALUE sets a label",
@@ -56,7 +56,7 @@ class _Run(click.Command):
 @click.option("--interactive", "-i", is_flag=True, help="Run until the command ends, with this standard input.")
 @click.option("--tty", "-t", "terminal", is_flag=True, help="Run until the command ends, with this terminal.")
 @click.option("--rm", "remove", is_flag=True, help="Run until the command ends, print its output, and delete the app.")
-@session_options
+@pass_session
 def run(
     session: Session,
     image: str,
@@ -81,26 +81,28 @@ def run(
     """
     flags = {flag for each in run.params for flag in each.opts if isinstance(each, click.Option)}
     if args and args[0].partition("=")[0] in flags:
-        remark(f"note: {args[0]} is an argument of the container's command, because it comes after the image")
+        print_remark(f"note: {args[0]} is an argument of the container's command, because it comes after the image")
     # kubectl has "--" between the image and the arguments.
     args = args[1:] if args[:1] == ("--",) else args
     if not (interactive or terminal or remove) or options["detach"]:
         if remove:
-            remark(f"note: with --detach, the app runs until `hivemind rm {name or _name_of(image)}`, in spite of --rm")
-        deploy_app(session, file=None, image=image, args=args, name=name or _name_of(image), **options)
+            print_remark(
+                f"note: with --detach, the app runs until `hivemind rm {name or _derive_name(image)}`, in spite of --rm"
+            )
+        deploy_app(session, file=None, image=image, args=args, name=name or _derive_name(image), **options)
         return
-    from hivemind.cli.run_once import new_name, run_once
+    from hivemind.cli.run_once import make_name, run_once
 
     del options["detach"], options["timeout"]
-    body = deploy_body(None, image=image, args=args, name=name or new_name(_name_of(image)), **options)
-    sys.exit(run_once(session.of_spec(body), body, interactive=interactive or terminal, terminal=terminal))
+    body = deploy_body(None, image=image, args=args, name=name or make_name(_derive_name(image)), **options)
+    sys.exit(run_once(session.narrow_to(body), body, interactive=interactive or terminal, terminal=terminal))
 
 
 _own = {"file", *(each.name for each in run.params)}
 run.params += [each for each in deploy.params if each.name not in _own]
 
 
-def _name_of(image: str) -> str:
+def _derive_name(image: str) -> str:
     """ghcr.io/team/My_app:1.2 → my-app"""
     last = image.partition("@")[0].rpartition("/")[2].partition(":")[0]
     return re.sub(r"[^a-z0-9-]+", "-", last.lower()).strip("-")

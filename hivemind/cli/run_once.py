@@ -25,7 +25,7 @@ _FOREVER = ["sleep", "2147483647"]
 _SHELL = ("sh",)
 
 
-def new_name(name: str) -> str:
+def make_name(name: str) -> str:
     """A name that no app has yet, such as ``busybox-3f9a1c``."""
     return f"{name[:40]}-{secrets.token_hex(3)}"
 
@@ -51,7 +51,7 @@ def run_once(session: Session, body: dict[str, Any], *, interactive: bool, termi
             # Once the app is gone, its bare name would mean an app of another namespace.
             app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
             session = replace(session, namespace=app.get("namespace"))
-        container = session.run(lambda client: _started(client, name))
+        container = session.run(lambda client: _wait_for_start(client, name))
         if interactive:
             from hivemind.cli.exec_terminal import run
 
@@ -79,7 +79,7 @@ def _heed_signals() -> None:
             signal.signal(each, lambda *_: signal.raise_signal(signal.SIGINT))
 
 
-async def _started(client: Client, name: str) -> str:
+async def _wait_for_start(client: Client, name: str) -> str:
     """The id of the app's container, once it runs or has ended. Prints what it waits for."""
     from hivemind.cli.waiting import look_on_events
 

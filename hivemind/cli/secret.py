@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from consensus.model.namespace import NAME_PATTERN
-from hivemind.cli.data_source import DATA_FILE, as_field, read_secret
-from hivemind.cli.keyed_data import create_all, env_variables, keyed_options, keyed_values
-from hivemind.cli.output import as_yaml, show
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.short_forms import pair
+from hivemind.cli.data_source import DATA_FILE, encode_field, read_secret
+from hivemind.cli.keyed_data import add_keyed_options, create_all, read_env_variables, read_keyed_values
+from hivemind.cli.output import format_yaml, show
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.short_forms import parse_pair
 from hivemind.cli.verbs import add_list, add_request, add_versions
 from hivemind.client.address import path_part
 
@@ -54,8 +54,8 @@ add_list(secret, _PATH, "secrets", _COLUMNS, "List the secrets.")
 add_request(secret, "info", "GET", _PATH + "/{name}", "Show a secret and its users, without its value.")
 
 
-def _described(description: str | None, label: Sequence[str], **options: str | None) -> dict[str, Any]:
-    labels = dict(pair("--label", text) for text in label)
+def _make_description(description: str | None, label: Sequence[str], **options: str | None) -> dict[str, Any]:
+    labels = dict(parse_pair("--label", text) for text in label)
     fields = {"description": description, "labels": labels or None, **options}
     return {name: value for name, value in fields.items() if value is not None}
 
@@ -74,8 +74,8 @@ def _described(description: str | None, label: Sequence[str], **options: str | N
 @_description
 @_label
 @_keep_newline
-@keyed_options
-@session_options
+@add_keyed_options
+@pass_session
 def create(
     session: Session,
     name: str,
@@ -91,15 +91,15 @@ def create(
 
     A shell remembers the value of --from-literal, but not that of a file.
     """
-    body = {"name": name, "type": kind or ("registry" if options["host"] else "text"), **_described(**options)}
+    body = {"name": name, "type": kind or ("registry" if options["host"] else "text"), **_make_description(**options)}
     if literals or files or env_files:
         if file is not None:
             raise click.UsageError("expected either FILE or --from-literal, --from-file and --from-env-file")
-        values = keyed_values(literals, files, env_files, read=partial(read_secret, keep_newline=keep_newline))
-        bodies = {key: {**body, **as_field("value", value)} for key, value in values.items()}
+        values = read_keyed_values(literals, files, env_files, read=partial(read_secret, keep_newline=keep_newline))
+        bodies = {key: {**body, **encode_field("value", value)} for key, value in values.items()}
         create_all(session, f"{_PATH}/create", name, bodies)
         return
-    body |= as_field("value", read_secret(file, keep_newline=keep_newline))
+    body |= encode_field("value", read_secret(file, keep_newline=keep_newline))
     show(session.output, session.ask(lambda client: client.post(f"{_PATH}/create", body)))
 
 
@@ -111,15 +111,15 @@ def create(
 @_description
 @_label
 @_keep_newline
-@session_options
+@pass_session
 def update(session: Session, name: str, file: Path | None, keep_newline: bool, **options: Any) -> None:
     """Give a secret the value in FILE (`-`: standard input), or with options and no FILE another description.
 
     Apps and jobs that did not choose a version get the new value.
     """
-    body = _described(**options)
+    body = _make_description(**options)
     if file is not None or not body:
-        body |= as_field("value", read_secret(file, keep_newline=keep_newline))
+        body |= encode_field("value", read_secret(file, keep_newline=keep_newline))
     show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 
@@ -131,23 +131,23 @@ add_request(secret, "rm", "DELETE", _PATH + "/{name}", "Delete a secret that no 
 @click.argument("file", type=DATA_FILE)
 @click.option("--prefix", default="", help="Text before the name of each secret, such as `shop-`.")
 @click.option("--expand/--no-expand", default=None, help="Whether $NAME in a value inserts that variable of the file.")
-@session_options
+@pass_session
 def import_env(session: Session, file: Path, prefix: str, expand: bool | None) -> None:
     """Create or update a secret for each variable of a `.env` file.
 
     The variable DB_PASSWORD becomes the secret `db_password`. Variables without a value are left out.
     """
-    variables = env_variables(file, expand=expand)
+    variables = read_env_variables(file, expand=expand)
     names = _names(variables, prefix)
 
     async def store(client: AsyncRequests) -> list[dict[str, Any]]:
-        return [await _stored(client, name, variable, variables[variable]) for name, variable in names.items()]
+        return [await _store(client, name, variable, variables[variable]) for name, variable in names.items()]
 
     rows = session.ask(store)
     show(session.output, rows, {"SECRET": "name", "VARIABLE": "variable", "VERSION": "version", "RESULT": "result"})
     if session.output == "table" and rows:
         click.echo("To use them as variables, add to the spec of an app or job:\n")
-        click.echo(as_yaml({"secrets": [{"name": row["name"], "env": row["variable"]} for row in rows]}), nl=False)
+        click.echo(format_yaml({"secrets": [{"name": row["name"], "env": row["variable"]} for row in rows]}), nl=False)
 
 
 def _names(variables: dict[str, str], prefix: str) -> dict[str, str]:
@@ -168,7 +168,7 @@ def _names(variables: dict[str, str], prefix: str) -> dict[str, str]:
     return names
 
 
-async def _stored(client: AsyncRequests, name: str, variable: str, value: str) -> dict[str, Any]:
+async def _store(client: AsyncRequests, name: str, variable: str, value: str) -> dict[str, Any]:
     from hivemind.client import ApiError
 
     try:

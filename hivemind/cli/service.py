@@ -10,7 +10,7 @@ import click
 
 from hivemind.cli.output import show
 from hivemind.cli.rows import Row
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.spec_file import BODY_FILE, read_body
 from hivemind.cli.verbs import add_list, add_request
 from hivemind.client.address import path_part
@@ -58,7 +58,7 @@ _OPTIONS = (
 )
 
 
-def _options(command: Callable[..., Any]) -> Callable[..., Any]:
+def _add_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
@@ -69,40 +69,40 @@ def service() -> None:
     """Manage services, which give apps a name and a virtual address."""
 
 
-def _with_endpoint_count(row: Row) -> Row:
+def _add_endpoint_count(row: Row) -> Row:
     return {**row, "endpoint_count": len(row["endpoints"])}
 
 
-add_list(service, "/services", "services", _COLUMNS, "List the services.", row=_with_endpoint_count)
+add_list(service, "/services", "services", _COLUMNS, "List the services.", row=_add_endpoint_count)
 add_request(service, "info", "GET", "/services/{name}", "Show one service and its endpoints.")
 
 
 @service.command()
 @click.argument("name")
-@_options
-@session_options
+@_add_options
+@pass_session
 def create(session: Session, name: str, **options: Any) -> None:
     """Create a service for fixed addresses, or for several apps."""
-    body = {**_body(**options), "name": name}
-    session = session.of_spec(body)
+    body = {**_make_body(**options), "name": name}
+    session = session.narrow_to(body)
     show(session.output, session.ask(lambda client: client.post("/services", body)))
 
 
 @service.command()
 @click.argument("name")
-@_options
-@session_options
+@_add_options
+@pass_session
 def update(session: Session, name: str, **options: Any) -> None:
     """Change the load balancing of a service. Settings that are not given keep their values."""
-    body = _body(**options)
-    session = session.of_spec(body)
+    body = _make_body(**options)
+    session = session.narrow_to(body)
     show(session.output, session.ask(lambda client: client.put(f"/services/{path_part(name)}", body)))
 
 
 add_request(service, "delete", "DELETE", "/services/{name}", "Delete a service that no app uses.")
 
 
-def _body(
+def _make_body(
     file: Path | None,
     strategy: str | None,
     affinity: str | None,
@@ -119,22 +119,22 @@ def _body(
         "session_timeout": affinity_timeout,
         "prefer": prefer,
         "proxy_protocol": proxy_protocol,
-        "weights": dict(map(_weight, weights)) or None,
-        "ports": [_port(text) for text in ports] or None,
-        "endpoints": [_endpoint(text) for text in endpoints] or None,
+        "weights": dict(map(_parse_weight, weights)) or None,
+        "ports": [_parse_port(text) for text in ports] or None,
+        "endpoints": [_parse_endpoint(text) for text in endpoints] or None,
     }
     base = {} if file is None else read_body(file)
     return {**base, **{key: value for key, value in given.items() if value is not None}}
 
 
-def _weight(text: str) -> tuple[str, int]:
+def _parse_weight(text: str) -> tuple[str, int]:
     app, _, weight = text.rpartition("=")
     if not app or not weight.isdecimal():
         raise click.UsageError(f"--weight: expected APP=N, got {text!r}")
     return app, int(weight)
 
 
-def _port(text: str) -> dict[str, Any]:
+def _parse_port(text: str) -> dict[str, Any]:
     numbers, _, protocol = text.partition("/")
     parts = numbers.split(":")
     # The target may be the name of a port.
@@ -145,7 +145,7 @@ def _port(text: str) -> dict[str, Any]:
     return {**port, **({"protocol": protocol} if protocol else {})}
 
 
-def _endpoint(text: str) -> dict[str, Any]:
+def _parse_endpoint(text: str) -> dict[str, Any]:
     address, _, port = text.partition(":")
     if port and not port.isdecimal():
         raise click.UsageError(f"--endpoint: expected ADDRESS[:PORT], got {text!r}")

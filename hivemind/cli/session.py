@@ -15,7 +15,7 @@ from click.core import ParameterSource
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hivemind.cli.contexts import find, load, saved_token
+from hivemind.cli.contexts import find, load, read_saved_token
 from hivemind.cli.link import Link, find_link
 from hivemind.client import Basic, Token
 
@@ -62,7 +62,7 @@ class Session(Struct, frozen=True, dict=True):
         username, password = os.environ.get("HIVEMIND_USERNAME"), os.environ.get("HIVEMIND_PASSWORD")
         if username and password:
             return Basic(username, password)
-        saved = saved_token()
+        saved = read_saved_token()
         return None if saved is None else Token(saved)
 
     @property
@@ -75,14 +75,14 @@ class Session(Struct, frozen=True, dict=True):
         credentials = self.credentials
         return self.given_link or find_link(self.servers, credentials.token if isinstance(credentials, Token) else None)
 
-    def client(self, *, anonymous: bool = False) -> Client:
+    def make_client(self, *, anonymous: bool = False) -> Client:
         # Imported here, like trio below, so that `--help` does not wait for them.
         from hivemind.client import Client
 
         credentials = None if anonymous else self.credentials
         return Client(*self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca)
 
-    def of_spec(self, spec: Mapping[str, Any]) -> Session:
+    def narrow_to(self, spec: Mapping[str, Any]) -> Session:
         """The session for requests about the resource that `spec` describes.
 
         The namespace in `spec` takes precedence over HIVEMIND_NAMESPACE. Raises click.UsageError if it contradicts
@@ -115,13 +115,13 @@ class Session(Struct, frozen=True, dict=True):
         import trio
 
         async def with_client() -> T:
-            async with self.client(anonymous=anonymous) as client:
+            async with self.make_client(anonymous=anonymous) as client:
                 return await work(client)
 
         return trio.run(with_client)
 
 
-def _default_server() -> str:
+def _find_default_server() -> str:
     """That of the last login, or of `context use`."""
     return load().server or DEFAULT_SERVER
 
@@ -159,11 +159,11 @@ class Outputs(click.Choice[str]):
         value = value.removeprefix("=")  # as in `-o=json`
         if (match := _GO_TEMPLATE.fullmatch(value)) is not None:
             # Imported here, because the engine takes long.
-            from hivemind.cli.go_template import parsed, read
+            from hivemind.cli.go_template import parse_template, read
 
             template = read(Path(match["value"])) if match["file"] else match["value"]
             try:
-                parsed(template)
+                parse_template(template)
             except ValueError as error:
                 self.fail(f"{match['kind']}: {error}", param, ctx)
             return f"go-template={template}"
@@ -185,15 +185,15 @@ def _names_of_contexts(context: click.Context, parameter: click.Parameter, incom
 
 def _names_of_namespaces(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
     # Imported here, because only completion needs it.
-    from hivemind.cli.completed_names import names_of
+    from hivemind.cli.completed_names import make_completer
 
-    return names_of("namespace")(context, parameter, incomplete)
+    return make_completer("namespace")(context, parameter, incomplete)
 
 
 _context_option = click.option("--context", help=_CONTEXT_HELP, shell_complete=_names_of_contexts)
 
 
-def outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
+def add_outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the shared options to the root command, for use before a command: ``hivemind --server … status``."""
 
     @click.option("--server", callback=_check_server, help=_SERVER_HELP)
@@ -210,7 +210,7 @@ def outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
     return with_outer
 
 
-def session_options(
+def pass_session(
     command: Callable[..., Any], *, outputs: click.Choice[str] = OUTPUTS, with_context: bool = True
 ) -> Callable[..., Any]:
     """Adds the options of a Session, such as ``--server``, and passes one as the first argument.
@@ -221,7 +221,7 @@ def session_options(
     @click.option(
         "--server",
         envvar="HIVEMIND_SERVER",
-        default=_default_server,
+        default=_find_default_server,
         show_default=f"that of the last login, else {DEFAULT_SERVER}",
         callback=_check_server,
         help=_SERVER_HELP,
@@ -240,11 +240,14 @@ def session_options(
         by_flag |= outer.keys()
         cluster = rest.pop("context", None) if with_context else None
         if cluster := cluster or outer.get("context"):
-            chosen = {**chosen, **{name: value for name, value in _of_context(cluster).items() if name not in by_flag}}
+            chosen = {
+                **chosen,
+                **{name: value for name, value in _read_context(cluster).items() if name not in by_flag},
+            }
         if "." in (chosen["namespace"] or ""):
-            from hivemind.cli.compose_files import stack_of
+            from hivemind.cli.compose_files import resolve_stack
 
-            chosen["namespace"] = stack_of(str(chosen["namespace"]))
+            chosen["namespace"] = resolve_stack(str(chosen["namespace"]))
         given = "server" in by_flag or context.get_parameter_source("server") is ParameterSource.ENVIRONMENT
         session = Session(**chosen, namespace_by_flag="namespace" in by_flag, server_is_given=given)  # type: ignore[arg-type]
         return command(session, **rest)
@@ -252,11 +255,11 @@ def session_options(
     return _context_option(with_session) if with_context else with_session
 
 
-details_options = functools.partial(session_options, outputs=Outputs([*OUTPUTS.choices, "name"]))
-"""As `session_options`, for commands that show single resources."""
+details_options = functools.partial(pass_session, outputs=Outputs([*OUTPUTS.choices, "name"]))
+"""As `pass_session`, for commands that show single resources."""
 
 
-def _of_context(name: str) -> dict[str, str]:
+def _read_context(name: str) -> dict[str, str]:
     """Raises click.UsageError."""
     saved = find(load(), name)
     if saved.token is None:

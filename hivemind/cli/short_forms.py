@@ -20,7 +20,7 @@ _RANGES = re.compile(
 )
 
 
-def expanded(body: dict[str, Any]) -> dict[str, Any]:
+def expand_short_forms(body: dict[str, Any]) -> dict[str, Any]:
     """The spec `body` with its short forms written out: ``ports: ["8080:80"]``, ``volumes: ["data:/data"]``,
     ``env: ["A=1"]``, ``routes: [shop.example.com]``, ``restart: on-failure:3``. Raises click.UsageError, which names
     the malformed field."""
@@ -28,38 +28,38 @@ def expanded(body: dict[str, Any]) -> dict[str, Any]:
         body["ports"] = [
             each
             for i, item in enumerate(ports)
-            for each in (ports_of(f"ports[{i}]", str(item)) if isinstance(item, str | int) else [item])
+            for each in (parse_ports(f"ports[{i}]", str(item)) if isinstance(item, str | int) else [item])
         ]
     expand_routes(body)
     expand_mounts(body)
     expand_settings(body)
     for field in ("env", "labels"):
         if isinstance(items := body.get(field), list):
-            body[field] = dict(_assigned(field, items))
+            body[field] = dict(_parse_assignments(field, items))
     policy = body.get("restart")
     if isinstance(policy, str) or policy is False:
         body["restart"] = restart("restart", policy or "no")  # YAML reads `no` as false.
     return body
 
 
-def _assigned(field: str, items: Iterable[Any]) -> Iterable[tuple[str, str]]:
+def _parse_assignments(field: str, items: Iterable[Any]) -> Iterable[tuple[str, str]]:
     """As with ``docker run -e NAME``, a variable without a value is copied from this process if it is set here."""
     for i, item in enumerate(items):
         if field == "env" and isinstance(item, str) and item and "=" not in item:
             if item in os.environ:
                 yield item, os.environ[item]
         else:
-            yield pair(f"{field}[{i}]", str(item))
+            yield parse_pair(f"{field}[{i}]", str(item))
 
 
-def pair(where: str, text: str) -> tuple[str, str]:
+def parse_pair(where: str, text: str) -> tuple[str, str]:
     key, equals, value = text.partition("=")
     if not key or not equals:
         raise click.UsageError(f"{where}: expected KEY=VALUE, got {text!r}")
     return key, value
 
 
-def ports_of(where: str, text: str) -> list[dict[str, Any]]:
+def parse_ports(where: str, text: str) -> list[dict[str, Any]]:
     """The ports of a short form, also of a range (``8000-8002:80-82``), or of ``published=8080,target=80``."""
     if (ranges := _RANGES.fullmatch(text)) is not None:
         first, last = int(ranges["first"]), int(ranges["last"])
@@ -70,16 +70,17 @@ def ports_of(where: str, text: str) -> list[dict[str, Any]]:
             raise click.UsageError(f"{where}: expected ports up to {_HIGHEST_PORT}, got {text!r}")
         before, after = ranges["before"] or "", ranges["after"] or ""
         return [
-            _port(where, f"{before}{f'{host + i}:' if host else ''}{first + i}{after}") for i in range(last - first + 1)
+            _parse_port(where, f"{before}{f'{host + i}:' if host else ''}{first + i}{after}")
+            for i in range(last - first + 1)
         ]
     fields = dict(part.partition("=")[::2] for part in text.split(",")) if "target=" in text else {}
     if fields.keys() <= {"published", "target", "protocol", "mode"} and fields.get("mode", "ingress") == "ingress":
         published = f"{fields['published']}:" if "published" in fields else ""
         text = f"{published}{fields['target']}/{fields.get('protocol', 'tcp')}" if fields else text
-    return [_port(where, text)]
+    return [_parse_port(where, text)]
 
 
-def _port(where: str, text: str) -> dict[str, Any]:
+def _parse_port(where: str, text: str) -> dict[str, Any]:
     """``[[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]``, with brackets around an IPv6 address."""
     numbers, _, protocol = text.partition("/")
     published, colon, container = numbers.rpartition(":")
@@ -89,7 +90,7 @@ def _port(where: str, text: str) -> dict[str, Any]:
         if colon:
             spec["host_port"] = int(host)
         if at_address:
-            spec["host_address"] = str(_address(address))
+            spec["host_address"] = str(_parse_address(address))
     except ValueError as error:
         raise click.UsageError(f"{where}: expected [[ADDRESS:]HOST:]CONTAINER[/tcp|/udp], got {text!r}") from error
     if protocol:
@@ -97,7 +98,7 @@ def _port(where: str, text: str) -> dict[str, Any]:
     return spec
 
 
-def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+def _parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
     """Raises ValueError."""
     if text.startswith("[") and text.endswith("]"):
         return ipaddress.IPv6Address(text[1:-1])

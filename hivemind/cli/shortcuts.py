@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.listing import labelled_apps
+from hivemind.cli.listing import fetch_labelled_apps
 from hivemind.cli.logs import LogSource, log_options, print_all_logs
-from hivemind.cli.readable import size
+from hivemind.cli.readable import format_size
 from hivemind.cli.rows import Row, View, list_options
 from hivemind.cli.session import Session, details_options
-from hivemind.cli.verbs import SEVERAL, for_each
+from hivemind.cli.verbs import SEVERAL, run_for_each
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -63,18 +63,20 @@ def logs(session: Session, name: Sequence[str], selector: str | None, all_contai
     """
 
     if selector is not None:
-        name = [*name, *labelled_apps(session, selector)]
+        name = [*name, *fetch_labelled_apps(session, selector)]
     if not name:
         raise click.UsageError("Missing argument 'NAME...'.")
 
     async def found(client: AsyncRequests) -> list[LogSource]:
-        sources = [await _log_of(client, each, previous=options["previous"]) for each in dict.fromkeys(name)]
-        return sources if not all_containers else [each for one in sources for each in await _with_sides(client, one)]
+        sources = [await _find_log(client, each, previous=options["previous"]) for each in dict.fromkeys(name)]
+        return (
+            sources if not all_containers else [each for one in sources for each in await _add_side_logs(client, one)]
+        )
 
     print_all_logs(session, session.ask(found), **options)
 
 
-async def _log_of(client: AsyncRequests, name: str, *, previous: bool) -> LogSource:
+async def _find_log(client: AsyncRequests, name: str, *, previous: bool) -> LogSource:
     from hivemind.client import ApiError
 
     try:
@@ -86,13 +88,13 @@ async def _log_of(client: AsyncRequests, name: str, *, previous: bool) -> LogSou
             raise
         kind = "container" if is_id else "app"
     if kind == "job":
-        from hivemind.cli.job import newest_run
+        from hivemind.cli.job import get_newest_run
 
-        return LogSource(("jobs", name, "runs", newest_run(found)))
+        return LogSource(("jobs", name, "runs", get_newest_run(found)))
     return LogSource((f"{kind}s", name), name if kind == "container" else "")
 
 
-async def _with_sides(client: AsyncRequests, source: LogSource) -> list[LogSource]:
+async def _add_side_logs(client: AsyncRequests, source: LogSource) -> list[LogSource]:
     """The log, and those of the init containers and sidecars beside it."""
     kind, name = source.owner[:2]
     if kind == "jobs":
@@ -121,13 +123,13 @@ def inspect(session: Session, name: Sequence[str], template: str | None, kind: s
         return (await _find(client, name, (kind,) if kind else tuple(_KINDS)))[1]
 
     if template is None:
-        for_each(session, name, work)
+        run_for_each(session, name, work)
         return
 
     async def all_of(client: AsyncRequests) -> list[Row]:
         return [await work(client, each) for each in name]
 
-    View.of_template(template).print(session.output, session.ask(all_of))
+    View.from_template(template).print(session.output, session.ask(all_of))
 
 
 async def _find(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple[str, Any]:
@@ -148,21 +150,21 @@ async def _find(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple
 
 @click.command(short_help="Show the resource usage of containers.")
 @click.argument("name", nargs=-1)
-@list_options(_USAGE, readable=lambda row: _readable(row))
+@list_options(_USAGE, readable=lambda row: _format_row(row))
 def stats(session: Session, name: Sequence[str]) -> list[Row]:
     """Show the resource usage of containers: of all, or of these apps and containers.
 
     CPU usage is in percent of one core. `hivemind container stats` shows one container in detail.
     """
-    found = session.ask(lambda client: _measured(client, session.namespace))
+    found = session.ask(lambda client: _fetch_metrics(client, session.namespace))
     if any(row["metrics"] is None for row in found):
-        remembered = session.ask(_remembered)
+        remembered = session.ask(_fetch_history)
         found = [{**row, "metrics": row["metrics"] or remembered.get(row["id"])} for row in found]
     rows = [row for row in found if row["metrics"] is not None]
     return [row for row in rows if not name or not _names(row).isdisjoint(name)]
 
 
-async def _measured(client: AsyncRequests, namespace: str | None) -> list[Row]:
+async def _fetch_metrics(client: AsyncRequests, namespace: str | None) -> list[Row]:
     """All containers with their metrics."""
     found: list[Row] = []
     while True:
@@ -174,7 +176,7 @@ async def _measured(client: AsyncRequests, namespace: str | None) -> list[Row]:
             return found
 
 
-async def _remembered(client: AsyncRequests) -> dict[str, dict[str, Any]]:
+async def _fetch_history(client: AsyncRequests) -> dict[str, dict[str, Any]]:
     """The newest metrics in the nodes' history by container, for those that were not measured in time."""
     from hivemind.client import ApiError
 
@@ -204,8 +206,10 @@ def _names(container: dict[str, Any]) -> set[str]:
     return {container["id"], numbered, f"{name}-{slot}", name}
 
 
-def _readable(container: dict[str, Any]) -> dict[str, Any]:
+def _format_row(container: dict[str, Any]) -> dict[str, Any]:
     """The row with units and a short percentage, for tables."""
     metrics = container["metrics"]
-    sizes = {column: None if (value := metrics[field]) is None else size(value) for column, field in _SIZES.items()}
+    sizes = {
+        column: None if (value := metrics[field]) is None else format_size(value) for column, field in _SIZES.items()
+    }
     return {**container, "metrics": {**metrics, "cpu_usage": round(metrics["cpu_usage"], 1)}, **sizes}

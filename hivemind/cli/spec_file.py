@@ -29,7 +29,7 @@ def read(file: Path) -> bytes:
     return sys.stdin.buffer.read() if str(file) == "-" else file.read_bytes()
 
 
-def downloaded(url: str, option: str) -> bytes:
+def download(url: str, option: str) -> bytes:
     """The content at the `url` that `option` names. Raises click.UsageError."""
     import httpx2
 
@@ -47,41 +47,43 @@ def read_body(file: Path) -> dict[str, Any]:
         data = read(file)
     except OSError as error:
         raise click.UsageError(f"{file}: {error.strerror}") from error
-    text = decoded(data, file, fault="is neither YAML nor JSON")
-    content = _json(text, file) if text.lstrip().startswith("{") else _yaml(text, file)
+    text = decode_text(data, file, fault="is neither YAML nor JSON")
+    content = _parse_json(text, file) if text.lstrip().startswith("{") else _parse_yaml(text, file)
     if not isinstance(content, dict):
         raise click.UsageError(f"{file}: expected a mapping, the body of the request")
     return content
 
 
-def decoded(data: bytes, file: Path, *, fault: str) -> str:
+def decode_text(data: bytes, file: Path, *, fault: str) -> str:
     """The text in `data`, without a byte-order mark. Raises click.UsageError, which says `fault` of the file."""
     try:
-        return text_files.decoded(data)
+        return text_files.decode_file(data)
     except ValueError as error:
         raise click.UsageError(f"{file} {fault}: {error}") from None
 
 
-def _json(text: str, file: Path) -> Any:
+def _parse_json(text: str, file: Path) -> Any:
     """Reads JSON, or else YAML that starts with ``{``. YAML alone would refuse the tabs and surrogate pairs of JSON."""
     try:
-        return _typed(json.loads(text, object_pairs_hook=_object, parse_float=Decimal), as_text=False)
+        return _convert_scalars(json.loads(text, object_pairs_hook=_make_object, parse_float=Decimal), as_text=False)
     except RecursionError:
         raise click.UsageError(f"{file}: nested too deeply") from None
     except json.JSONDecodeError as error:
         try:
-            return _yaml(text, file)
+            return _parse_yaml(text, file)
         except click.UsageError:
             raise click.UsageError(f"{file} is neither YAML nor JSON: {error}") from error
 
 
-def _typed(value: Any, *, as_text: bool) -> Any:
+def _convert_scalars(value: Any, *, as_text: bool) -> Any:
     """`value` with floats for decimals. In `_TEXT_FIELDS`, all scalars become text, and numbers keep their spelling."""
     match value:
         case dict():
-            return {name: _typed(item, as_text=as_text or name in _TEXT_FIELDS) for name, item in value.items()}
+            return {
+                name: _convert_scalars(item, as_text=as_text or name in _TEXT_FIELDS) for name, item in value.items()
+            }
         case list():
-            return [_typed(item, as_text=as_text and not isinstance(item, dict)) for item in value]
+            return [_convert_scalars(item, as_text=as_text and not isinstance(item, dict)) for item in value]
         case bool() | None if as_text:
             return "" if value is None else json.dumps(value)
         case int() | Decimal() if as_text:
@@ -91,7 +93,7 @@ def _typed(value: Any, *, as_text: bool) -> Any:
     return value
 
 
-def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _make_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     mapping = dict(pairs)
     if len(mapping) < len(pairs):
         names = [name for name, _ in pairs]
@@ -99,7 +101,7 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return mapping
 
 
-def _yaml(text: str, file: Path) -> Any:
+def _parse_yaml(text: str, file: Path) -> Any:
     import yaml
 
     from consensus import bounded_yaml
@@ -110,14 +112,14 @@ def _yaml(text: str, file: Path) -> Any:
             document = loader.get_single_node()
             if document is None:
                 return None
-            return loader.construct_document(_checked(document, file, as_text=False, seen=set()))
+            return loader.construct_document(_check_node(document, file, as_text=False, seen=set()))
     except TooLarge as error:
         raise click.UsageError(f"{file}: {error}") from None
     except yaml.YAMLError as error:
         raise click.UsageError(f"{file} is neither YAML nor JSON: {error}") from error
 
 
-def _checked(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int, bool]]) -> yaml.Node:
+def _check_node(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int, bool]]) -> yaml.Node:
     """`node` with the scalars in `_TEXT_FIELDS`, and all times, as text. Raises click.UsageError for duplicate keys."""
     import yaml
 
@@ -133,7 +135,7 @@ def _checked(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int,
     if isinstance(node, yaml.SequenceNode):
         # Items of `ports` may be mappings, whose numbers stay numbers.
         node.value = [
-            _checked(item, file, as_text=as_text and isinstance(item, yaml.ScalarNode), seen=seen)
+            _check_node(item, file, as_text=as_text and isinstance(item, yaml.ScalarNode), seen=seen)
             for item in node.value
         ]
     elif isinstance(node, yaml.MappingNode):
@@ -146,5 +148,5 @@ def _checked(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int,
             if key.tag != "tag:yaml.org,2002:merge":
                 key.tag = "tag:yaml.org,2002:str"  # `on` would be a boolean.
             is_text = name in _TEXT_FIELDS or (name in _WORD_FIELDS and value.value in ("off", "no"))
-            node.value[number] = key, _checked(value, file, as_text=as_text or is_text, seen=seen)
+            node.value[number] = key, _check_node(value, file, as_text=as_text or is_text, seen=seen)
     return node

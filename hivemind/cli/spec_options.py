@@ -110,7 +110,7 @@ _OPTIONS = (
 )
 
 
-def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def add_spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the flags. `app_spec.deploy_body` turns them into a request body."""
     for option in reversed(_OPTIONS):
         command = option(command)

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.compose_files import default_files, stack_of
-from hivemind.cli.listing import all_rows
+from hivemind.cli.compose_files import find_default_files, resolve_stack
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.logs import LogSource, log_options, print_all_logs, print_logs
 from hivemind.cli.output import show, warn
 from hivemind.cli.seconds import Seconds
-from hivemind.cli.session import Session, details_options, session_options
+from hivemind.cli.session import Session, details_options, pass_session
 from hivemind.cli.spec_file import read
 from hivemind.cli.stack_run import run
-from hivemind.cli.verbs import add_list, for_each
+from hivemind.cli.verbs import add_list, run_for_each
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -65,14 +65,14 @@ _OPTIONS = (
 )
 
 
-def _project_options(command: Any) -> Any:
+def _add_project_options(command: Any) -> Any:
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
 @stack.command()
-@_project_options
+@_add_project_options
 @click.option("--prune/--no-prune", default=True, show_default=True, help="Delete services that left the files.")
 @click.option(
     "--build/--no-build",
@@ -88,7 +88,7 @@ def _project_options(command: Any) -> Any:
 # The cluster has the logins for all nodes.
 @click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False)
 @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for each service.")
-@session_options
+@pass_session
 def deploy(
     session: Session,
     name: str | None,
@@ -106,21 +106,21 @@ def deploy(
 ) -> None:
     """Deploy a compose project, or update it. NAME is by default that of the project."""
     from hivemind.cli import stack_services
-    from hivemind.cli.stack_builds import build_all, builds_of, outdated, with_images
+    from hivemind.cli.stack_builds import add_images, build_all, find_outdated, list_builds
 
-    project, source = _project(name, files, profiles, env_files)
-    project = stack_services.scaled(project, scale)
+    project, source = _read_project(name, files, profiles, env_files)
+    project = stack_services.scale_services(project, scale)
     if only:
-        project, prune = stack_services.only(project, only, with_needed=not no_deps), False
+        project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
     own = replace(session, namespace=project.name)
-    if build is not False and (builds := builds_of(project)):
-        pending = list(outdated(own, builds, again=bool(build)))
+    if build is not False and (builds := list_builds(project)):
+        pending = list(find_outdated(own, builds, again=bool(build)))
         if pending:
             # First see whether the stack can be deployed.
-            _put(session, with_images(project, pending), prune=prune, dry_run=True, quiet=True)
+            _put(session, add_images(project, pending), prune=prune, dry_run=True, quiet=True)
             build_all(own, pending)
-    project = with_images(project)
-    copied = _with_folders(own, project, prune=prune) if project.folders else frozenset()
+    project = add_images(project)
+    copied = _create_folder_volumes(own, project, prune=prune) if project.folders else frozenset()
     answer = _put(session, project, prune=prune, source=source)
     for change in answer["objects"]:
         if change["kind"] == "volume" and change["name"] in copied:
@@ -133,7 +133,7 @@ def deploy(
     if not detach:
         for change in answer["objects"]:
             wait_for(own, change, timeout)
-    show(session.output, answer if session.output != "table" else changed(answer), CHANGES)
+    show(session.output, answer if session.output != "table" else format_changes(answer), CHANGES)
 
 
 stack.add_command(run)
@@ -145,11 +145,11 @@ async def _restart(client: AsyncRequests, names: Sequence[str]) -> None:
 
 
 @stack.command()
-@_project_options
+@_add_project_options
 @click.option("--services", is_flag=True, help="Print only the names of the services.")
 @click.option("--images", is_flag=True, help="Print only the images.")
 @click.option("--quiet", "-q", is_flag=True, help="Print nothing: only check the files.")
-@session_options
+@pass_session
 def config(
     session: Session,
     name: str | None,
@@ -161,7 +161,7 @@ def config(
     quiet: bool,
 ) -> None:
     """Print the project as a deploy reads it: with variables, overrides and defaults filled in."""
-    document = _project(name, files, profiles, env_files)[0].document
+    document = _read_project(name, files, profiles, env_files)[0].document
     if services or images:
         found = document["services"]
         for text in found if services else [each["image"] for each in found.values() if each.get("image")]:
@@ -171,10 +171,10 @@ def config(
 
 
 @stack.command()
-@_project_options
+@_add_project_options
 @click.option("--prune/--no-prune", default=True, help="As for deploy.")
 @click.option("--build/--no-build", "build", default=None, help="As for deploy.")
-@session_options
+@pass_session
 def diff(
     session: Session,
     name: str | None,
@@ -185,13 +185,13 @@ def diff(
     build: bool | None,
 ) -> None:
     """Show what a deploy would change."""
-    from hivemind.cli.stack_builds import builds_of, outdated, with_images
+    from hivemind.cli.stack_builds import add_images, find_outdated, list_builds
 
-    project, _ = _project(name, files, profiles, env_files)
-    builds = [] if build is False else builds_of(project)
-    pending = list(outdated(replace(session, namespace=project.name), builds, again=bool(build)))
-    answer = _put(session, with_images(project, pending), prune=prune, dry_run=True)
-    show(session.output, answer if session.output != "table" else changed(answer), CHANGES)
+    project, _ = _read_project(name, files, profiles, env_files)
+    builds = [] if build is False else list_builds(project)
+    pending = list(find_outdated(replace(session, namespace=project.name), builds, again=bool(build)))
+    answer = _put(session, add_images(project, pending), prune=prune, dry_run=True)
+    show(session.output, answer if session.output != "table" else format_changes(answer), CHANGES)
 
 
 add_list(stack, "/stacks", "stacks", _COLUMNS, "List the stacks.")
@@ -202,7 +202,7 @@ add_list(stack, "/stacks", "stacks", _COLUMNS, "List the stacks.")
 @details_options
 def info(session: Session, name: str | None) -> None:
     """Show the services of a stack, by default that of the compose file here."""
-    name = stack_of(name or ".")
+    name = resolve_stack(name or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
 
@@ -210,7 +210,7 @@ def info(session: Session, name: str | None) -> None:
 @stack.command()
 @click.argument("name")
 @click.option("--directory", "-d", type=_FILE, help="Write all files here: also .env and those that the file names.")
-@session_options
+@pass_session
 def export(session: Session, name: str, directory: Path | None) -> None:
     """Show the compose file of a stack's last deploy."""
     import msgspec
@@ -233,7 +233,7 @@ def export(session: Session, name: str, directory: Path | None) -> None:
 @stack.command()
 @click.argument("name", nargs=-1)
 @click.option("--volumes", "-v", is_flag=True, help="Delete the volumes of the stack, too, with their data.")
-@session_options
+@pass_session
 def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
     """Delete stacks, by default that of the compose file here.
 
@@ -244,7 +244,7 @@ def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
         params = {"volumes": volumes or None}
         return (await client.request("DELETE", f"/stacks/{path_part(name)}", params=params)).data
 
-    for_each(session, [stack_of(each) for each in name or ["."]], work)
+    run_for_each(session, [resolve_stack(each) for each in name or ["."]], work)
 
 
 @stack.command()
@@ -256,7 +256,7 @@ def logs(session: Session, name: str, service: Sequence[str], **options: Any) ->
 
     The NAME . is the stack of the compose file here.
     """
-    name = stack_of(name)
+    name = resolve_stack(name)
     own = replace(session, namespace=name)
     if options["container"] is not None and not service:
         raise click.UsageError("--container needs SERVICE")
@@ -266,14 +266,14 @@ def logs(session: Session, name: str, service: Sequence[str], **options: Any) ->
         print_logs(session, "stacks", name, **options)
 
 
-def _project(
+def _read_project(
     name: str | None, files: Sequence[Path], profiles: Sequence[str], env_files: Sequence[Path]
 ) -> tuple[Project, dict[str, Any]]:
     """The project with the contents of its local files, and its files as they are written. Raises click.UsageError."""
     from hivemind.compose.errors import ComposeError
     from hivemind.compose.loading import load
-    from hivemind.compose.local_files import with_local_files
-    from hivemind.compose.sources import sources
+    from hivemind.compose.local_files import embed_local_files
+    from hivemind.compose.sources import collect_sources
 
     contents: dict[Path, bytes] = {}
 
@@ -282,7 +282,7 @@ def _project(
         return contents[path]
 
     try:
-        chosen = list(files) or default_files(os.environ)
+        chosen = list(files) or find_default_files(os.environ)
         project = load(
             chosen,
             read=remembered,
@@ -291,8 +291,10 @@ def _project(
             name=name,
             profiles=profiles,
         )
-        project = with_local_files(project, chosen[0].absolute().parent)
-        source = sources(project, chosen, contents, environment=os.environ, env_files=env_files, profiles=profiles)
+        project = embed_local_files(project, chosen[0].absolute().parent)
+        source = collect_sources(
+            project, chosen, contents, environment=os.environ, env_files=env_files, profiles=profiles
+        )
     except ComposeError as error:
         raise click.UsageError(str(error)) from None
     for warning in project.warnings:
@@ -300,13 +302,13 @@ def _project(
     return project, source
 
 
-def _with_folders(session: Session, project: Project, *, prune: bool) -> Collection[str]:
+def _create_folder_volumes(session: Session, project: Project, *, prune: bool) -> Collection[str]:
     """Creates the missing volumes that begin with files of the project. Returns their names."""
     from hivemind.cli.stack_folders import fill_volumes
 
     # First see whether the stack can be deployed.
     _put(session, project, prune=prune, dry_run=True, quiet=True)
-    present = {volume["name"]: volume["node_id"] for volume in all_rows(session, "/volumes", "volumes")}
+    present = {volume["name"]: volume["node_id"] for volume in fetch_all_rows(session, "/volumes", "volumes")}
     return session.run(lambda client: fill_volumes(client, project, present))
 
 
@@ -326,7 +328,7 @@ def _put(
     return dict(answer)
 
 
-def changed(answer: dict[str, Any]) -> list[dict[str, Any]]:
+def format_changes(answer: dict[str, Any]) -> list[dict[str, Any]]:
     words = {"none": "unchanged"}
     return [{**item, "change": words.get(item["change"], item["change"])} for item in answer["objects"]]
 

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from consensus.model.quantity import memory_bytes
-from hivemind.cli.build_context import Context, context_of
-from hivemind.cli.image_build import built
-from hivemind.cli.listing import all_rows
+from hivemind.cli.build_context import Context, read_context
+from hivemind.cli.image_build import run_build
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.session import Session
-from hivemind.compose.built_images import image_of
+from hivemind.compose.built_images import name_image
 
 if TYPE_CHECKING:
     from hivemind.compose.loading import Project
@@ -62,14 +62,14 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
         return hashlib.sha256(f"{self.context.fingerprint()} {text}".encode()).hexdigest()
 
 
-def builds_of(project: Project) -> list[ServiceBuild]:
+def list_builds(project: Project) -> list[ServiceBuild]:
     """The images to build, each once. Raises click.UsageError for what cannot be honoured."""
     builds: dict[str, ServiceBuild] = {}
     for name, service in project.document["services"].items():
         given = service.get("build")
         if not given:
             continue
-        place, image = f"services.{name}.build", image_of(project.name, name, service)
+        place, image = f"services.{name}.build", name_image(project.name, name, service)
         context = str(given.get("context", "."))
         if context.startswith(_REMOTE) or context.endswith(".git"):
             raise click.UsageError(f"{place}.context: expected a directory, got {context}: clone it first")
@@ -89,15 +89,15 @@ def builds_of(project: Project) -> list[ServiceBuild]:
                 service=name,
                 image=image,
                 tags=given.get("tags") or [],
-                context=context_of(Path(context), given.get("dockerfile"), inline=given.get("dockerfile_inline")),
-                options=_options(place, given),
+                context=read_context(Path(context), given.get("dockerfile"), inline=given.get("dockerfile_inline")),
+                options=_parse_options(place, given),
                 always=service.get("pull_policy") == "build",
             ),
         )
     return list(builds.values())
 
 
-def _options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
+def _parse_options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of `consensus.model.image_build.BuildOptions`. Raises click.UsageError."""
     platforms = given.get("platforms") or []
     if len(platforms) > 1:
@@ -121,9 +121,9 @@ def _options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in options.items() if value}
 
 
-def outdated(session: Session, builds: Collection[ServiceBuild], *, again: bool = False) -> Iterator[ServiceBuild]:
+def find_outdated(session: Session, builds: Collection[ServiceBuild], *, again: bool = False) -> Iterator[ServiceBuild]:
     """The images that no reachable node has, or whose files or options changed; with `again`, all of them."""
-    rows = all_rows(session, "/images/held", "images") if builds else []
+    rows = fetch_all_rows(session, "/images/held", "images") if builds else []
     # Older daemons answer no status.
     held = {row["name"]: row for row in rows if row.get("status", "available") == "available"}
     for build in builds:
@@ -138,10 +138,10 @@ def build_all(session: Session, builds: Collection[ServiceBuild]) -> None:
     """Raises click.ClickException if a build fails."""
     for build in builds:
         click.echo(f"building {build.image} for {build.service}", err=True)
-        session.run(partial(built, build.context, [build.image, *build.tags], build.options))
+        session.run(partial(run_build, build.context, [build.image, *build.tags], build.options))
 
 
-def with_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Project:
+def add_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Project:
     """`project` with the images of its builds. Those that are `pending` have a digest that no image has.
 
     So the cluster can check the project before they are built.
@@ -150,7 +150,7 @@ def with_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Pro
     services = {}
     for name, service in project.document["services"].items():
         if service.get("build"):
-            image = image_of(project.name, name, service)
+            image = name_image(project.name, name, service)
             service = {key: value for key, value in service.items() if key != "build"}
             service["image"] = f"{image}@{_NOT_BUILT}" if tagged(image) in not_built else image
             if service.get("pull_policy") == "build":

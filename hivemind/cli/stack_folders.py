@@ -38,7 +38,7 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
         body = {"name": name, "namespace": project.name, "labels": {LABEL: project.name}}
         await client.post("/volumes/create", body)
         try:
-            answer = await _upload(client, name, folder, node=_node_beside(project, name, homes))
+            answer = await _upload(client, name, folder, node=_find_sibling_node(project, name, homes))
         except BaseException as error:
             with trio.move_on_after(_CLEANUP_S, shield=True):
                 await client.post("/volumes/delete", {"name": name, "force": True})
@@ -51,7 +51,7 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
     return created
 
 
-def _node_beside(project: Project, name: str, homes: Mapping[str, str | None]) -> str | None:
+def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | None]) -> str | None:
     """The node of another volume of a service that mounts the volume `name`: a container needs all on one node."""
     for service in project.document["services"].values():
         mounted = [mount.get("source") for mount in service.get("volumes", ()) if mount["type"] == "volume"]

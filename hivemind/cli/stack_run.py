@@ -9,9 +9,9 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.compose_files import stack_of
-from hivemind.cli.env_options import with_env
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.compose_files import resolve_stack
+from hivemind.cli.env_options import apply_env_flags
+from hivemind.cli.session import Session, pass_session
 
 _LEFT_OUT = {"init_containers", "labels", "name", "sidecars"}
 
@@ -24,7 +24,7 @@ _LEFT_OUT = {"init_containers", "labels", "name", "sidecars"}
 @click.option("--workdir", "-w", metavar="PATH", help="Working directory of the command.")
 @click.option("--no-tty", "--no-TTY", "-T", is_flag=True, help="Use no terminal (default: if there is one).")
 @click.option("--rm", "--no-deps", "--interactive", "-i", is_flag=True, hidden=True, expose_value=False)
-@session_options
+@pass_session
 def run(
     session: Session,
     service: str,
@@ -39,13 +39,13 @@ def run(
     The container has the image, variables, volumes and networks of the service, but no ports. --namespace names the
     stack (default: that of the compose file here).
     """
-    from hivemind.cli.run_once import new_name, run_once
+    from hivemind.cli.run_once import make_name, run_once
 
-    own = replace(session, namespace=session.namespace or stack_of("."))
+    own = replace(session, namespace=session.namespace or resolve_stack("."))
     spec: dict[str, Any] = own.run(lambda client: client.app_spec(service))
-    body = {name: value for name, value in spec.items() if name in _of_container() - _LEFT_OUT}
-    body |= {"name": new_name(service), "namespace": own.namespace, "replicas": 1}
-    body["env"] = with_env(spec.get("env") or {}, env, (), ())
+    body = {name: value for name, value in spec.items() if name in _list_container_fields() - _LEFT_OUT}
+    body |= {"name": make_name(service), "namespace": own.namespace, "replicas": 1}
+    body["env"] = apply_env_flags(spec.get("env") or {}, env, (), ())
     body |= {name: value for name, value in (("user", user), ("working_dir", workdir)) if value is not None}
     if command:
         body.pop("command", None)
@@ -54,7 +54,7 @@ def run(
     sys.exit(run_once(own, body, interactive=terminal, terminal=terminal))
 
 
-def _of_container() -> set[str]:
+def _list_container_fields() -> set[str]:
     """The fields of a spec that are about its containers: those that apps and jobs share."""
     from consensus.model.app_spec import AppSpec
     from consensus.model.job import JobSpec

@@ -12,15 +12,15 @@ if TYPE_CHECKING:
     from hivemind.compose.loading import Project
 
 
-def only(project: Project, names: Sequence[str], *, with_needed: bool) -> Project:
+def select_services(project: Project, names: Sequence[str], *, with_needed: bool) -> Project:
     """The project with only the services `names`, and `with_needed` those that they need. Raises click.UsageError."""
     services = project.document["services"]
     _require(services, names)
-    kept = set(_needed(services, names)) if with_needed else set(names)
-    return _with(project, {name: service for name, service in services.items() if name in kept})
+    kept = set(_list_needed(services, names)) if with_needed else set(names)
+    return _replace_services(project, {name: service for name, service in services.items() if name in kept})
 
 
-def scaled(project: Project, numbers: Sequence[str]) -> Project:
+def scale_services(project: Project, numbers: Sequence[str]) -> Project:
     """The project with the replicas in `numbers`, each as ``web=3``. Raises click.UsageError."""
     services = dict(project.document["services"])
     for text in numbers:
@@ -30,10 +30,10 @@ def scaled(project: Project, numbers: Sequence[str]) -> Project:
         _require(services, [name])
         deploy = {**(services[name].get("deploy") or {}), "replicas": int(number)}
         services[name] = {**services[name], "deploy": deploy}
-    return _with(project, services)
+    return _replace_services(project, services)
 
 
-def _needed(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[str]:
+def _list_needed(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[str]:
     """`names`, and all that these services depend on."""
     left, seen = list(names), set[str]()
     while left:
@@ -51,5 +51,5 @@ def _require(services: Collection[str], names: Sequence[str]) -> None:
             raise click.UsageError(f"the files have no service {name!r}; there are: {', '.join(services)}")
 
 
-def _with(project: Project, services: Mapping[str, Any]) -> Project:
+def _replace_services(project: Project, services: Mapping[str, Any]) -> Project:
     return replace(project, document={**project.document, "services": services})

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 import click
 
 from hivemind.cli.exits import Exit
-from hivemind.cli.installed_version import installed_version
+from hivemind.cli.installed_version import read_installed_version
 from hivemind.cli.link import are_local
-from hivemind.cli.listing import labelled_apps
+from hivemind.cli.listing import fetch_labelled_apps
 from hivemind.cli.output import show
 from hivemind.cli.seconds import Seconds
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.client import ApiError, ClientError, UntrustedServer
 from hivemind.client.address import path_part
 
@@ -28,7 +28,7 @@ _CONTAINER = re.compile(r".+[.-]\d+(\.[0-9a-f]{10})?")
 
 
 @click.command()
-@session_options
+@pass_session
 def status(session: Session) -> None:
     """Show the health of the cluster."""
     health = session.ask(lambda client: client.get("/health"))
@@ -47,7 +47,7 @@ def status(session: Session) -> None:
         show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
 
 
-def _condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
+def _parse_condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
     """kubectl's condition."""
     condition = (value or "ready").lower().removeprefix("condition=").removesuffix("=true")
     if condition not in ("ready", "available", "complete"):
@@ -59,9 +59,9 @@ def _condition(context: click.Context, parameter: click.Parameter, value: str | 
 @click.argument("app", nargs=-1)
 @click.option("--nodes", default=1, show_default=True, help="Number of nodes that must be ready.")
 @click.option("--timeout", type=Seconds(), help="Seconds to wait (default: 30, for apps 300).")
-@click.option("--for", "condition", hidden=True, callback=_condition)
+@click.option("--for", "condition", hidden=True, callback=_parse_condition)
 @click.option("--selector", "-l", metavar="KEY=VALUE", help="Wait for the apps with this label.")
-@session_options
+@pass_session
 def wait(
     session: Session, app: Sequence[str], nodes: int, timeout: float | None, condition: str, selector: str | None
 ) -> None:
@@ -70,7 +70,7 @@ def wait(
     Exits 1 after --timeout.
     """
     if selector is not None:
-        app = labelled_apps(session, selector)
+        app = fetch_labelled_apps(session, selector)
     if condition == "complete" and app:
         from hivemind.cli.job import wait_for_newest
 
@@ -79,14 +79,14 @@ def wait(
     elif app:
         from hivemind.cli.app_progress import wait_for_replicas
 
-        for name in [_app_of(session, each) for each in app]:
+        for name in [_resolve_app(session, each) for each in app]:
             wait_for_replicas(session, name, 300.0 if timeout is None else timeout)
             click.echo(f"{name} is ready")
     else:
         _wait_for_nodes(session, nodes, 30.0 if timeout is None else timeout)
 
 
-def _app_of(session: Session, name: str) -> str:
+def _resolve_app(session: Session, name: str) -> str:
     """The app of a container such as ``web-1``; other names are returned as they are."""
     if _CONTAINER.fullmatch(name) is None:
         return name
@@ -146,4 +146,4 @@ def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
 @click.option("--client", "--short", is_flag=True, hidden=True, expose_value=False)
 def version() -> None:
     """Print the version."""
-    click.echo(installed_version())
+    click.echo(read_installed_version())

@@ -68,14 +68,14 @@ _OPTIONS = (
 )
 
 
-def strategy_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the flags. `strategy_body` removes them from the command's options again."""
+def add_strategy_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the flags. `make_strategy_body` removes them from the command's options again."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
-def strategy_body(options: dict[str, Any], base: Mapping[str, Any] | None = None) -> dict[str, Any] | None:
+def make_strategy_body(options: dict[str, Any], base: Mapping[str, Any] | None = None) -> dict[str, Any] | None:
     """The API's `strategy`: `base` overlaid by the flags, which are removed from `options`.
 
     If the flags name another type than that of `base`, `base` is ignored. Returns None if nothing is set.
@@ -95,13 +95,13 @@ def strategy_body(options: dict[str, Any], base: Mapping[str, Any] | None = None
         if name in fields and fields[name].isdecimal():
             fields[name] = int(fields[name])
     if "steps" in fields:
-        fields["steps"] = _steps(fields["steps"])
+        fields["steps"] = _parse_steps(fields["steps"])
     if variants:
-        fields["variants"] = [_variant(text) for text in variants]
+        fields["variants"] = [_parse_variant(text) for text in variants]
     return {"type": kind or "rolling-update", **base, **fields}
 
 
-def _steps(text: str) -> int | list[int]:
+def _parse_steps(text: str) -> int | list[int]:
     try:
         numbers = [int(part) for part in text.split(",")]
     except ValueError as error:
@@ -109,7 +109,7 @@ def _steps(text: str) -> int | list[int]:
     return numbers[0] if len(numbers) == 1 else numbers
 
 
-def _variant(text: str) -> dict[str, Any]:
+def _parse_variant(text: str) -> dict[str, Any]:
     rest, at, percent = text.rpartition("@")
     if not at or not percent.removesuffix("%").isdecimal():
         raise click.UsageError(f"--variant: expected [NAME=]IMAGE@PERCENT, got {text!r}")

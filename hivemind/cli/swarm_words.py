@@ -43,7 +43,7 @@ _SHARED = {"-n", "--namespace"}
 _OWN = {*_RENAMED, *_CONSTRAINTS, "--args", "--force", "--label-rm", "--mode", "--with-registry-auth"}
 
 
-def swarm(words: Sequence[str]) -> Meaning | None:
+def translate_swarm(words: Sequence[str]) -> Meaning | None:
     """What ``service create`` and ``service update`` mean here, if they have flags that only Swarm has; else None."""
     if tuple(words[:2]) not in (("service", "create"), ("service", "update")):
         return None
@@ -63,7 +63,7 @@ def swarm(words: Sequence[str]) -> Meaning | None:
                 return None
             value = left.pop(0)
         if flag in _CONSTRAINTS:
-            affinity += _affinity(value)
+            affinity += _translate_affinity(value)
         elif flag == "--mode":
             flags += ["--global"] if value == "global" else []
         elif flag == "--args":
@@ -86,7 +86,7 @@ def swarm(words: Sequence[str]) -> Meaning | None:
     )
 
 
-def _affinity(constraint: str) -> list[str]:
+def _translate_affinity(constraint: str) -> list[str]:
     """``node.labels.disk==ssd`` → ``disk=ssd``. All nodes have the same role."""
     match = _CONSTRAINT.fullmatch(constraint.strip())
     if match is None:

@@ -18,17 +18,17 @@ _MOST_LINES = 4
 _WORDS = re.compile(r"\S+\s*|\s+")
 
 
-def widths_of(rows: Sequence[Sequence[str]], room: int | None) -> list[int]:
+def compute_widths(rows: Sequence[Sequence[str]], room: int | None) -> list[int]:
     """The widths of the columns. They fit their widest cells, unless the columns must shrink to fit into `room`.
 
     Columns become narrower than their longest words only where these do not fit.
     """
-    widths = [max(map(_widest_line, column)) for column in zip(*rows, strict=True)]
+    widths = [max(map(_measure_widest_line, column)) for column in zip(*rows, strict=True)]
     if room is None or sum(widths) <= room:
         return widths
-    words = _word_widths(rows)
+    words = _measure_word_widths(rows)
     if sum(words) > room:
-        return _narrowed(widths, room)
+        return _narrow(widths, room)
     return next(
         shrunk
         for most in range(room, -1, -1)
@@ -36,7 +36,7 @@ def widths_of(rows: Sequence[Sequence[str]], room: int | None) -> list[int]:
     )
 
 
-def fitting(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[int]:
+def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[int]:
     """The places of the columns that fit into `width`, with `gap` between them: without breaking words or headers, and
     without folding a cell into many lines.
 
@@ -44,8 +44,8 @@ def fitting(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[int]:
     headers.
     """
     least = [
-        max(word, cell_width(column[0]), min(_LONGEST_WORD, max(map(_widest_line, column)) // _MOST_LINES))
-        for word, column in zip(_word_widths(rows), zip(*rows, strict=True), strict=True)
+        max(word, measure_width(column[0]), min(_LONGEST_WORD, max(map(_measure_widest_line, column)) // _MOST_LINES))
+        for word, column in zip(_measure_word_widths(rows), zip(*rows, strict=True), strict=True)
     ]
     empty = {place for place, column in enumerate(zip(*rows[1:], strict=True)) if set(column) == {"-"}}
     kept = list(range(len(least)))
@@ -54,36 +54,36 @@ def fitting(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[int]:
     return kept
 
 
-def _word_widths(rows: Sequence[Sequence[str]]) -> list[int]:
+def _measure_word_widths(rows: Sequence[Sequence[str]]) -> list[int]:
     """The width of the longest word of each column. Words of more than `_LONGEST_WORD` may be broken."""
     return [
-        min(_LONGEST_WORD, max(max(map(cell_width, cell.split()), default=0) for cell in column))
+        min(_LONGEST_WORD, max(max(map(measure_width, cell.split()), default=0) for cell in column))
         for column in zip(*rows, strict=True)
     ]
 
 
-def lines_of(row: Sequence[str], widths: Sequence[int]) -> list[list[str]]:
+def lay_out_row(row: Sequence[str], widths: Sequence[int]) -> list[list[str]]:
     """The cells of each printed line of a row, padded to `widths`. A folded cell makes several lines."""
     if all(cell.isascii() and len(cell) <= width and "\n" not in cell for cell, width in zip(row, widths, strict=True)):
         return [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)]]
     columns = [
-        [part for line in cell.split("\n") for part in _folded(line, width)]
+        [part for line in cell.split("\n") for part in _fold(line, width)]
         for cell, width in zip(row, widths, strict=True)
     ]
     return [
-        [part + " " * (width - cell_width(part)) for part, width in zip(parts, widths, strict=True)]
+        [part + " " * (width - measure_width(part)) for part, width in zip(parts, widths, strict=True)]
         for parts in zip_longest(*columns, fillvalue="")
     ]
 
 
-def visible(text: str) -> str:
+def escape_controls(text: str) -> str:
     """Escapes control characters, which could move the cursor or change colours. Tabs become spaces."""
     if text.isprintable():
         return text
     return _CONTROL.sub(lambda match: " " if match[0] == "\t" else ascii(match[0])[1:-1], text)
 
 
-def cell_width(text: str) -> int:
+def measure_width(text: str) -> int:
     """The width of `text` in a terminal: two columns for most East Asian characters, none for combining accents."""
     if text.isascii() or _NARROW.fullmatch(text):
         return len(text)
@@ -92,11 +92,11 @@ def cell_width(text: str) -> int:
     return cell_len(text)
 
 
-def _widest_line(cell: str) -> int:
-    return max(map(cell_width, cell.split("\n"))) if "\n" in cell else cell_width(cell)
+def _measure_widest_line(cell: str) -> int:
+    return max(map(measure_width, cell.split("\n"))) if "\n" in cell else measure_width(cell)
 
 
-def _narrowed(widths: list[int], room: int) -> list[int]:
+def _narrow(widths: list[int], room: int) -> list[int]:
     """Shrinks the widest columns until all fit into `room`. Each keeps a width of at least 1."""
     if sum(widths) <= room:
         return widths
@@ -109,27 +109,27 @@ def _narrowed(widths: list[int], room: int) -> list[int]:
     return widths
 
 
-def _folded(line: str, width: int) -> Iterator[str]:
+def _fold(line: str, width: int) -> Iterator[str]:
     """Breaks `line` between words, and within words that are too long."""
-    if cell_width(line) <= width:
+    if measure_width(line) <= width:
         yield line
         return
     kept = ""
     for word in _WORDS.findall(line):
-        if kept and cell_width(kept + word.rstrip()) > width:
+        if kept and measure_width(kept + word.rstrip()) > width:
             yield kept.rstrip()
             kept = ""
-        while cell_width(word.rstrip()) > width:
-            head = _head(word, width)
+        while measure_width(word.rstrip()) > width:
+            head = _cut_prefix(word, width)
             yield head
             word = word[len(head) :]
         kept += word
     yield kept.rstrip()
 
 
-def _head(word: str, width: int) -> str:
+def _cut_prefix(word: str, width: int) -> str:
     """The longest prefix of `word` that fits into `width`, but at least one character."""
     end = 1
-    while end < len(word) and cell_width(word[: end + 1]) <= width:
+    while end < len(word) and measure_width(word[: end + 1]) <= width:
         end += 1
     return word[:end]

@@ -19,7 +19,7 @@ class Unsafe(Exception):
     """The archive has a member that would be written outside of the target."""
 
 
-def packed(source: Path, name: str, *, follow: bool = False, owners: bool = False) -> Iterator[bytes]:
+def pack(source: Path, name: str, *, follow: bool = False, owners: bool = False) -> Iterator[bytes]:
     """The archive of a file or directory, which is called `name` there; "." for the contents of a directory.
 
     Args:
@@ -38,20 +38,20 @@ def _pack(maker: tarfile.TarFile, path: Path, name: str, owners: bool) -> Iterat
     if path.is_file() and not path.is_symlink():
         with path.open("rb") as file:
             member = maker.gettarinfo(arcname=name, fileobj=file)
-            yield _header(_owned(member, owners))
+            yield _encode_header(_set_owner(member, owners))
             if member.isreg():
-                yield from _body(file, member.size, str(path))
+                yield from _read_body(file, member.size, str(path))
         return
     found: tarfile.TarInfo | None = maker.gettarinfo(path, name)
     if found is None:
         return  # a socket, which is of no use without its process
-    yield _header(_owned(found, owners))
+    yield _encode_header(_set_owner(found, owners))
     if found.isdir():
         for inner in sorted(path.iterdir()):
             yield from _pack(maker, inner, posixpath.join(name, inner.name), owners)
 
 
-def _owned(member: tarfile.TarInfo, owners: bool) -> tarfile.TarInfo:
+def _set_owner(member: tarfile.TarInfo, owners: bool) -> tarfile.TarInfo:
     """Names of users may mean others in the container, so they are left out."""
     member.uname = member.gname = ""
     if not owners:
@@ -59,11 +59,11 @@ def _owned(member: tarfile.TarInfo, owners: bool) -> tarfile.TarInfo:
     return member
 
 
-def _header(member: tarfile.TarInfo) -> bytes:
+def _encode_header(member: tarfile.TarInfo) -> bytes:
     return member.tobuf(tarfile.PAX_FORMAT)
 
 
-def _body(file: IO[bytes], size: int, name: str) -> Iterator[bytes]:
+def _read_body(file: IO[bytes], size: int, name: str) -> Iterator[bytes]:
     left = size
     while left:
         if not (data := file.read(min(PIECE_BYTES, left))):
@@ -73,7 +73,7 @@ def _body(file: IO[bytes], size: int, name: str) -> Iterator[bytes]:
     yield b"\0" * (-size % tarfile.BLOCKSIZE)
 
 
-def renamed(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[tarfile.TarInfo]:
+def rename_root(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[tarfile.TarInfo]:
     """The members, with `name` in the place of that of `root`, which has been read."""
     old = root.name.rstrip("/")
 
@@ -84,19 +84,19 @@ def renamed(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Itera
     member: tarfile.TarInfo | None = root
     while member is not None:
         linkname = new(member.linkname) if member.islnk() else member.linkname
-        changed = _changed(member, name=new(member.name), linkname=linkname)
+        changed = _replace_fields(member, name=new(member.name), linkname=linkname)
         # These headers would take precedence over the new name. Those that are left are extended attributes.
         changed.pax_headers = {key: value for key, value in member.pax_headers.items() if key.startswith("SCHILY.")}
         yield changed
         member = archive.next()
 
 
-def repacked(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[bytes]:
+def repack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[bytes]:
     """The archive with another name for its root."""
-    for member in renamed(archive, root, name):
-        yield _header(member)
+    for member in rename_root(archive, root, name):
+        yield _encode_header(member)
         if member.isreg() and (file := archive.extractfile(member)) is not None:
-            yield from _body(file, member.size, member.name)
+            yield from _read_body(file, member.size, member.name)
     yield _END
 
 
@@ -109,16 +109,16 @@ def unpack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str, target: P
     # As the filter "fully_trusted", which Debian 12's Python does not have.
     archive.extraction_filter = lambda member, _: member
     directories = []
-    for member in renamed(archive, root, name):
+    for member in rename_root(archive, root, name):
         if member.name == ".":
             continue
         _check(member, top)
         if not owners:
-            member = _changed(member, uid=os.getuid(), gid=os.getgid(), uname="", gname="")
+            member = _replace_fields(member, uid=os.getuid(), gid=os.getgid(), uname="", gname="")
         if member.isdir():
             # A directory without write permission would refuse its files.
             directories.append(member)
-            member = _changed(member, mode=0o700)
+            member = _replace_fields(member, mode=0o700)
         place = os.path.join(top, member.name)
         if not member.isdir() and (os.path.islink(place) or os.path.isfile(place)):
             _replace(archive, member, top)
@@ -135,13 +135,13 @@ def _replace(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str) -> Non
     """Replace an existing file only when all of `member` has arrived."""
     beside = posixpath.join(posixpath.dirname(member.name), f".hivemind-cp-{os.urandom(4).hex()}")
     try:
-        archive.extract(_changed(member, name=beside), top, numeric_owner=True)
+        archive.extract(_replace_fields(member, name=beside), top, numeric_owner=True)
         os.replace(os.path.join(top, beside), os.path.join(top, member.name))
     finally:
         Path(top, beside).unlink(missing_ok=True)
 
 
-def _changed(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
+def _replace_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
     """As `TarInfo.replace`, which Debian 12's Python does not have."""
     changed = copy.copy(member)
     for name, value in fields.items():

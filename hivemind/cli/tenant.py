@@ -7,9 +7,9 @@ from typing import Any
 import click
 
 from hivemind.cli.output import show
-from hivemind.cli.readable import with_unit
+from hivemind.cli.readable import format_with_unit
 from hivemind.cli.rows import Row
-from hivemind.cli.session import Session, session_options
+from hivemind.cli.session import Session, pass_session
 from hivemind.cli.verbs import add_list, add_request
 from hivemind.client.address import path_part
 
@@ -37,22 +37,22 @@ def tenant() -> None:
     """Manage tenants: teams with namespaces, members and quotas of their own."""
 
 
-def _quota_options(command: Any) -> Any:
+def _add_quota_options(command: Any) -> Any:
     for name, (_, text) in reversed(_QUOTAS.items()):
         command = click.option(f"--{name}", help=f"{text} `none` lifts the quota.")(command)
     return command
 
 
-def _quotas(options: dict[str, str | None]) -> dict[str, Any]:
+def _make_quotas(options: dict[str, str | None]) -> dict[str, Any]:
     """The body of the given quotas."""
     return {
-        field: None if options[name] == "none" else _number(options[name])
+        field: None if options[name] == "none" else _parse_number(options[name])
         for name, (field, _) in _QUOTAS.items()
         if options[name] is not None
     }
 
 
-def _number(text: str | None) -> Any:
+def _parse_number(text: str | None) -> Any:
     """A number where the text is one, because the API expects numbers for all quotas but sizes."""
     try:
         return float(text or "") if "." in (text or "") else int(text or "")
@@ -60,7 +60,7 @@ def _number(text: str | None) -> Any:
         return text
 
 
-def _labels(pairs: tuple[str, ...]) -> dict[str, str]:
+def _parse_labels(pairs: tuple[str, ...]) -> dict[str, str]:
     if any("=" not in pair for pair in pairs):
         raise click.UsageError("--label: expected KEY=VALUE")
     return {key: value for key, _, value in (pair.partition("=") for pair in pairs)}
@@ -70,11 +70,11 @@ _ISOLATION = click.Choice(["soft", "network_only", "hard"])
 add_list(tenant, "/tenants", "tenants", _COLUMNS, "List the tenants that you may see.")
 
 
-def _readable(answer: Row) -> Row:
+def _format_row(answer: Row) -> Row:
     """The tenant with its use beside its quotas."""
     usage, quotas = answer["usage"], answer["resource_quotas"]
     rows = [
-        {"resource": name, "used": with_unit(field, usage[field]), "quota": quotas.get(quota)}
+        {"resource": name, "used": format_with_unit(field, usage[field]), "quota": quotas.get(quota)}
         for (name, (quota, _)), field in zip(_QUOTAS.items(), _USED, strict=True)
     ]
     return {**{name: value for name, value in answer.items() if name not in ("usage", "resource_quotas")}, "use": rows}
@@ -86,7 +86,7 @@ add_request(
     "GET",
     "/tenants/{tenant}",
     "Show a tenant with its quotas, use and members.",
-    readable=_readable,
+    readable=_format_row,
 )
 
 
@@ -97,8 +97,8 @@ add_request(
 @click.option("--owner", help="User ID of the owner (default: you).")
 @click.option("--description", default="", help="Text for people.")
 @click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="Label (repeatable).")
-@_quota_options
-@session_options
+@_add_quota_options
+@pass_session
 def create(
     session: Session,
     name: str,
@@ -116,8 +116,8 @@ def create(
         "isolation_level": isolation,
         "owner_id": owner,
         "description": description,
-        "labels": _labels(labels),
-        "resource_quotas": _quotas(quotas),
+        "labels": _parse_labels(labels),
+        "resource_quotas": _make_quotas(quotas),
     }
     show(session.output, session.ask(lambda client: client.post("/tenants", body)))
 
@@ -128,8 +128,8 @@ def create(
 @click.option("--isolation", type=_ISOLATION, help="Isolation from others.")
 @click.option("--owner", help="User ID of the new owner.")
 @click.option("--description", help="Text for people.")
-@_quota_options
-@session_options
+@_add_quota_options
+@pass_session
 def update(
     session: Session,
     tenant_id: str,
@@ -142,7 +142,7 @@ def update(
     """Change a tenant. What is not given stays."""
     given = {"name": name, "isolation_level": isolation, "owner_id": owner, "description": description}
     body: dict[str, Any] = {field: value for field, value in given.items() if value is not None}
-    if changed := _quotas(quotas):
+    if changed := _make_quotas(quotas):
         body["resource_quotas"] = changed
     show(session.output, session.ask(lambda client: client.put(f"/tenants/{tenant_id}", body)))
 
@@ -151,7 +151,7 @@ def update(
 @click.argument("tenant_id", metavar="TENANT")
 @click.option("--cascade", is_flag=True, help="Delete everything in its namespaces, too, except volumes.")
 @click.option("--volumes", is_flag=True, help="With --cascade: delete the volumes with their data, too.")
-@session_options
+@pass_session
 def delete(session: Session, tenant_id: str, cascade: bool, volumes: bool) -> None:
     """Delete a tenant."""
     query = {"cascade": cascade or None, "volumes": volumes or None}
@@ -168,7 +168,7 @@ add_request(tenant, "remove-member", "DELETE", "/tenants/{tenant}/members/{user}
 @click.argument("tenant_id", metavar="TENANT")
 @click.argument("name", metavar="NAMESPACE")
 @click.option("--move", is_flag=True, help="Take the namespace from the tenant that has it.")
-@session_options
+@pass_session
 def add_namespace(session: Session, tenant_id: str, name: str, move: bool) -> None:
     """Add a namespace to a tenant."""
     body = {"namespace": name, "move": move}
@@ -178,7 +178,7 @@ def add_namespace(session: Session, tenant_id: str, name: str, move: bool) -> No
 @tenant.command("remove-namespace")
 @click.argument("tenant_id", metavar="TENANT")
 @click.argument("name", metavar="NAMESPACE")
-@session_options
+@pass_session
 def remove_namespace(session: Session, tenant_id: str, name: str) -> None:
     """Remove a namespace from a tenant. What is in it stays."""
     path = f"/tenants/{path_part(tenant_id)}/namespaces/{path_part(name)}"
@@ -190,7 +190,7 @@ def remove_namespace(session: Session, tenant_id: str, name: str) -> None:
 @click.argument("username")
 @click.option("--role", type=click.Choice(["viewer", "operator"]), default="viewer", show_default=True)
 @click.option("--new", is_flag=True, help="Create the user. The command asks for the password.")
-@session_options
+@pass_session
 def add_member(session: Session, tenant_id: str, username: str, role: str, new: bool) -> None:
     """Give a user a role in the namespaces of a tenant."""
     body: dict[str, Any] = {"username": username, "role": role}

@@ -28,10 +28,10 @@ class _Terminal(io.TextIOWrapper):
 
 def protect_terminal() -> None:
     """Filter all text that is printed to a terminal. `sys.__stdout__` and `sys.__stderr__` stay unfiltered."""
-    sys.stdout, sys.stderr = _filtered(sys.stdout), _filtered(sys.stderr)
+    sys.stdout, sys.stderr = _filter_stream(sys.stdout), _filter_stream(sys.stderr)
 
 
-def _filtered(stream: TextIO) -> TextIO:
+def _filter_stream(stream: TextIO) -> TextIO:
     if not isinstance(stream, io.TextIOWrapper) or not stream.isatty():
         return stream
     # With a descriptor of its own that stays open, so that the end of this wrapper does not close `stream`.
@@ -39,7 +39,7 @@ def _filtered(stream: TextIO) -> TextIO:
     return _Terminal(buffer, stream.encoding, stream.errors, line_buffering=True, write_through=True)
 
 
-def unfiltered(stream: TextIO) -> TextIO:
+def get_unfiltered(stream: TextIO) -> TextIO:
     """The standard stream behind `stream`, for Hivemind's own drawing."""
     if not isinstance(stream, _Terminal):
         return stream

@@ -10,7 +10,7 @@ import click
 from msgspec import Struct
 from msgspec.structs import fields
 
-from hivemind.cli.app_spec import mapping
+from hivemind.cli.app_spec import get_mapping
 
 unset_option = click.option(
     "--unset",
@@ -34,7 +34,7 @@ def clear(body: dict[str, Any], names: Sequence[str], kind: type[Struct], *, fil
             raise click.UsageError(f"--unset: expected a field of the spec ({', '.join(sorted(known))}), got {name!r}")
         if not dot:
             body.pop(field, None)
-        elif remaining := {other: value for other, value in mapping(body, field).items() if other != key}:
+        elif remaining := {other: value for other, value in get_mapping(body, field).items() if other != key}:
             body[field] = remaining
         else:
             body.pop(field, None)

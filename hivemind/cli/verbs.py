@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.exits import report
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
 from hivemind.cli.rows import Row, list_options
-from hivemind.cli.session import Session, details_options, session_options
+from hivemind.cli.session import Session, details_options, pass_session
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def add_list(
     @group.command("ls", help=text)
     @list_options(columns, readable=row, qualified=qualified)
     def ls(session: Session) -> Sequence[Row]:
-        return all_rows(session, path, key)
+        return fetch_all_rows(session, path, key)
 
 
 def add_request(
@@ -97,11 +97,11 @@ def add_request(
             return shown(answer.data)
 
         if several:
-            for_each(session, arguments[variables[0]], one)
+            run_for_each(session, arguments[variables[0]], one)
         else:
             show(session.output, shown(session.ask(lambda client: request(client, arguments)).data))
 
-    command = (details_options if name == "info" else session_options)(send)
+    command = (details_options if name == "info" else pass_session)(send)
     for argument in reversed(variables):
         command = click.argument(argument, **SEVERAL if several else {})(command)
     group.command(name, help=text)(command)
@@ -112,13 +112,13 @@ def add_versions(group: click.Group, path: str, text: str) -> None:
 
     @group.command(help=text)
     @click.argument("name")
-    @session_options
+    @pass_session
     def versions(session: Session, name: str) -> None:
         rows = session.ask(lambda client: client.get(f"{path}/{path_part(name)}/versions"))["versions"]
         show(session.output, rows, _VERSIONS)
 
 
-def for_each(
+def run_for_each(
     session: Session,
     names: Sequence[str],
     work: Callable[[AsyncRequests, str], Coroutine[Any, Any, Any]],

@@ -11,13 +11,13 @@ import click
 
 from hivemind.cli.backup_schedule import backup_schedule
 from hivemind.cli.kept_copies import kept
-from hivemind.cli.listing import all_rows
+from hivemind.cli.listing import fetch_all_rows
 from hivemind.cli.output import show
 from hivemind.cli.own_namespace import change_own
-from hivemind.cli.session import Session, session_options
-from hivemind.cli.short_forms import pair
-from hivemind.cli.verbs import SEVERAL, add_list, add_request, for_each
-from hivemind.cli.volume_requests import announce_restore, backup_options, copy_data
+from hivemind.cli.session import Session, pass_session
+from hivemind.cli.short_forms import parse_pair
+from hivemind.cli.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.cli.volume_requests import add_backup_options, announce_restore, copy_data
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 
@@ -74,21 +74,21 @@ add_request(volume, "info", "GET", "/volumes/{name}", "Show one volume.")
     type=click.Choice(["warn", "refuse"]),
     help="Action if no quota can enforce the size (default: warn).",
 )
-@session_options
+@pass_session
 def create(session: Session, name: str, kind: str, labels: Sequence[str], **options: str | None) -> None:
     """Create a volume."""
     options["server"] = options.pop("from_server")
     given = {key: value for key, value in options.items() if value is not None}
     body: dict[str, Any] = {"name": name, "type": kind, **given}
     if labels:
-        body["labels"] = dict(pair("--label", text) for text in labels)
+        body["labels"] = dict(parse_pair("--label", text) for text in labels)
     show(session.output, session.ask(lambda client: client.post("/volumes/create", body)))
 
 
 @volume.command()
 @click.argument("name", **SEVERAL)
 @click.option("--force", "-f", is_flag=True, help="Delete the volumes even if containers use them.")
-@session_options
+@pass_session
 def delete(session: Session, name: Sequence[str], force: bool) -> None:
     """Delete volumes and their contents."""
 
@@ -103,7 +103,7 @@ def delete(session: Session, name: Sequence[str], force: bool) -> None:
                     raise
             await client._pause(_PAUSE_S)
 
-    for_each(session, name, work)
+    run_for_each(session, name, work)
 
 
 async def _is_released(client: AsyncRequests, path: str) -> bool:
@@ -127,8 +127,8 @@ add_request(volume, "usage", "GET", "/volumes/{name}/usage", "Show the disk usag
 @volume.command()
 @click.argument("name")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@backup_options
-@session_options
+@add_backup_options
+@pass_session
 def backup(session: Session, name: str, file: Path, compression: str, passphrase_file: Path | None) -> None:
     """Back up a volume to FILE, a compressed tar archive."""
     from hivemind.cli.volume_files import write_backup
@@ -146,7 +146,7 @@ def backup(session: Session, name: str, file: Path, compression: str, passphrase
 @click.option(
     "--passphrase-file", type=click.Path(exists=True, path_type=Path), help="File with the passphrase of the backup."
 )
-@session_options
+@pass_session
 def restore(session: Session, name: str, file: Path, node: str | None, passphrase_file: Path | None) -> None:
     """Replace the contents of a volume with the backup FILE.
 
@@ -167,7 +167,7 @@ def restore(session: Session, name: str, file: Path, node: str | None, passphras
 
 @volume.command()
 @click.argument("name")
-@session_options
+@pass_session
 def reset(session: Session, name: str) -> None:
     """Go on with an empty volume, if its data is missing.
 
@@ -180,7 +180,7 @@ def reset(session: Session, name: str) -> None:
 @volume.command()
 @click.argument("name")
 @click.argument("new_name")
-@session_options
+@pass_session
 def clone(session: Session, name: str, new_name: str) -> None:
     """Copy a volume to the new volume NEW_NAME on the same node."""
     body = {"name": new_name}
@@ -190,7 +190,7 @@ def clone(session: Session, name: str, new_name: str) -> None:
 @volume.command()
 @click.argument("name")
 @click.argument("snapshot_name")
-@session_options
+@pass_session
 def snapshot(session: Session, name: str, snapshot_name: str) -> None:
     """Create SNAPSHOT_NAME, a read-only snapshot of a volume."""
     body = {"name": snapshot_name}
@@ -199,16 +199,16 @@ def snapshot(session: Session, name: str, snapshot_name: str) -> None:
 
 @volume.command()
 @click.argument("name")
-@session_options
+@pass_session
 def snapshots(session: Session, name: str) -> None:
     """List the snapshots of a volume, oldest first."""
-    show(session.output, all_rows(session, f"/volumes/{path_part(name)}/snapshots", "snapshots"), _COLUMNS)
+    show(session.output, fetch_all_rows(session, f"/volumes/{path_part(name)}/snapshots", "snapshots"), _COLUMNS)
 
 
 @volume.command()
 @click.argument("name")
 @click.argument("snapshot_name")
-@session_options
+@pass_session
 def rollback(session: Session, name: str, snapshot_name: str) -> None:
     """Restore a volume to the snapshot SNAPSHOT_NAME."""
     path, body = f"/volumes/{path_part(name)}", {"snapshot": snapshot_name}
@@ -222,7 +222,7 @@ def rollback(session: Session, name: str, snapshot_name: str) -> None:
 @volume.command()
 @click.argument("name")
 @click.argument("node")
-@session_options
+@pass_session
 def move(session: Session, name: str, node: str) -> None:
     """Move a volume to NODE. No container may mount it."""
     show(

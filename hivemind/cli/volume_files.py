@@ -10,7 +10,7 @@ from typing import IO, Any, BinaryIO, cast
 import click
 import trio
 
-from consensus.durable import private_file
+from consensus.durable import open_private_file
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from runtime.volumes.archive import ArchiveError, check_archive
@@ -25,8 +25,8 @@ async def write_backup(
 
     Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
     """
-    sealer = None if passphrase_file is None else Sealer(_passphrase(passphrase_file))
-    with private_file(file) as out:
+    sealer = None if passphrase_file is None else Sealer(_get_passphrase(passphrase_file))
+    with open_private_file(file) as out:
 
         def write(piece: bytes) -> None:
             out.write(piece if sealer is None else sealer.seal(piece))
@@ -60,21 +60,21 @@ async def restore_from(client: Client, name: str, file: Path, node: str | None, 
             raise click.ClickException(f"{file} is encrypted; --passphrase-file is required")
         else:
             # Check the whole file first: a damaged one must not replace any data.
-            for _ in _opened(source, passphrase_file, file):
+            for _ in _unseal(source, passphrase_file, file):
                 pass
             source.seek(len(MAGIC))
-            pieces = _opened(source, passphrase_file, file)
+            pieces = _unseal(source, passphrase_file, file)
         params = {} if node is None else {"node": node}
         answer = await client.upload(f"/volumes/{path_part(name)}/restore", in_turn(pieces), **params)
         return answer.data
 
 
-def _passphrase(file: Path) -> bytes:
+def _get_passphrase(file: Path) -> bytes:
     return file.read_bytes().strip()
 
 
-def _opened(source: BinaryIO, passphrase_file: Path, file: Path) -> Iterator[bytes]:
+def _unseal(source: BinaryIO, passphrase_file: Path, file: Path) -> Iterator[bytes]:
     try:
-        yield from opened(source, _passphrase(passphrase_file))
+        yield from opened(source, _get_passphrase(passphrase_file))
     except SealBroken as error:
         raise click.ClickException(f"{file}: {error}") from error

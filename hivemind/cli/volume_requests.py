@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.exits import remark
+from hivemind.cli.exits import print_remark
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ _TIMEOUT_S = 7 * 86400.0
 """In place of the client's 30 s, in which few volumes are copied. If the server fails, the connection breaks."""
 
 
-def backup_options(command: Any) -> Any:
+def add_backup_options(command: Any) -> Any:
     """Adds the options of a backup to a file."""
     compression = click.option(
         "--compression",
@@ -45,7 +45,7 @@ async def announce_restore(client: AsyncRequests, name: str) -> None:
             raise
         return  # A user may have the permission to restore, and not to read. The answer has the note, too.
     if volume.get("status") == "unreachable":
-        remark(volume["message"])
+        print_remark(volume["message"])
 
 
 async def copy_data(client: AsyncRequests, path: str, body: Any) -> Any:

@@ -11,9 +11,9 @@ from typing import Any
 import click
 
 from hivemind.cli.command_table import EVERYDAY, FILES, SUMMARIES, CommandTable
-from hivemind.cli.compose_words import compose
+from hivemind.cli.compose_words import translate_compose
 from hivemind.cli.exits import Exit, ExitCodes, report
-from hivemind.cli.habits import Meaning, meaning
+from hivemind.cli.habits import Meaning, translate_habit
 from hivemind.cli.session import TYPED
 
 _VERBS = (("ls", "list"), ("info", "inspect", "show", "describe"), ("delete", "rm", "remove"), ("create", "add"))
@@ -68,28 +68,28 @@ class Words(ExitCodes):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        args = _without_tool(args)
+        args = _drop_tool(args)
         if ctx.resilient_parsing:
-            from hivemind.cli.completed_words import after
+            from hivemind.cli.completed_words import find_continuations
 
-            if (group := after(args)) is not None:
+            if (group := find_continuations(args)) is not None:
                 return args[0], group, []
         ctx.meta[TYPED] = tuple(args)
         if args[0] in _KUBECTL and not ctx.resilient_parsing:
             # Imported here, as below, because all commands import this module.
-            from hivemind.cli.kubectl_words import by_kind
+            from hivemind.cli.kubectl_words import split_by_kind
 
-            commands = by_kind(args, lambda kind: _kubectl_noun(self, kind) is not None)
+            commands = split_by_kind(args, lambda kind: _find_kubectl_noun(self, kind) is not None)
             if len(commands) > 1:
                 return args[0], _Several(commands), []
             (args,) = commands
-        args = self._meant(ctx, args)
+        args = self._translate(ctx, args)
         named = len(args) > 1 and not args[1].startswith("-") and "-f" not in args
         if args[0] in _KUBECTL and (named or args[0] not in self.commands) and not ctx.resilient_parsing:
-            raise click.UsageError(self._no_kind(args), ctx)
+            raise click.UsageError(self._explain_missing_kind(args), ctx)
         return super().resolve_command(ctx, args)
 
-    def _meant(self, ctx: click.Context, args: list[str]) -> list[str]:
+    def _translate(self, ctx: click.Context, args: list[str]) -> list[str]:
         """The words of the command here. Raises click.UsageError with the answer for those that have none."""
         if args[0] in _WITH_SWITCHES:
             args = [_ON.sub(r"\1", word) for word in args if not _OFF.fullmatch(word)]
@@ -98,7 +98,7 @@ class Words(ExitCodes):
                 ctx.meta[_MAY_LACK] = True
             args = [word for word in args if not _OF_DELETE.fullmatch(word)]
         on_terminal = sys.stdin.isatty() and sys.stdout.isatty()
-        known = compose(args, on_terminal=on_terminal) or _known(args)
+        known = translate_compose(args, on_terminal=on_terminal) or _translate_known(args)
         if known is not None and known.answer and not ctx.resilient_parsing:
             raise click.UsageError(known.answer, ctx)
         if known is not None and known.words:
@@ -107,9 +107,9 @@ class Words(ExitCodes):
                 ctx.meta[_MAY_LACK] = True
         if ctx.resilient_parsing and args[0] == "get" and len(args) > 1:
             args = ["describe", *args[1:]]  # whose names can be completed
-        return canonical(self, args)
+        return canonicalise(self, args)
 
-    def _no_kind(self, args: Sequence[str]) -> str:
+    def _explain_missing_kind(self, args: Sequence[str]) -> str:
         """For a command of kubectl without a kind that exists here."""
         kinds = "`hivemind --help` lists the kinds of resources"
         if len(args) < 2 or args[1].startswith("-"):
@@ -119,7 +119,7 @@ class Words(ExitCodes):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Without a command, prints the help as `--help` does, so that it can be piped into a pager."""
         # The flags after `kubectl` are those of this command.
-        return super().parse_args(ctx, _without_tool(args) if args or ctx.resilient_parsing else ["--help"])
+        return super().parse_args(ctx, _drop_tool(args) if args or ctx.resilient_parsing else ["--help"])
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -143,7 +143,7 @@ class Words(ExitCodes):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """The commands by topic. Those of the first topics have a line each, the others are only named."""
         assert isinstance(self.commands, CommandTable)
-        for heading, names in self.commands.sections():
+        for heading, names in self.commands.list_sections():
             with formatter.section(heading):
                 if heading in (EVERYDAY, FILES):
                     width = formatter.width - 6 - max(map(len, names))
@@ -160,7 +160,7 @@ class Words(ExitCodes):
         )
 
 
-def _without_tool(words: list[str]) -> list[str]:
+def _drop_tool(words: list[str]) -> list[str]:
     while len(words) > 1 and words[0] in _TOOLS:
         words = [*_TOOLS[words[0]], *words[1:]]
     return words
@@ -201,9 +201,9 @@ class _Several(click.Command):
         report(errors)
 
 
-def _known(words: Sequence[str]) -> Meaning | None:
+def _translate_known(words: Sequence[str]) -> Meaning | None:
     """The meaning of words of other tools, which may have flags of all commands, such as ``-n shop``, at any place."""
-    known = _with_flags(words) or meaning(words)
+    known = _translate_flags(words) or translate_habit(words)
     if known is not None and known.words:
         return known
     left, shared = list[str](), list[str]()
@@ -212,51 +212,51 @@ def _known(words: Sequence[str]) -> Meaning | None:
         (shared if is_value or word.partition("=")[0] in _SHARED else left).append(word)
     if not shared or "--" in words or not left:
         return known
-    found = _with_flags(left) or meaning(left)
+    found = _translate_flags(left) or translate_habit(left)
     return known if found is None or not found.words else found._replace(words=[*found.words, *shared])
 
 
-def _with_flags(words: Sequence[str]) -> Meaning | None:
+def _translate_flags(words: Sequence[str]) -> Meaning | None:
     """The meaning of commands whose flags have another form here."""
     if words[0] == "service":
-        from hivemind.cli.swarm_words import swarm
+        from hivemind.cli.swarm_words import translate_swarm
 
-        return swarm(words)
+        return translate_swarm(words)
     if words[0] in ("autoscale", "expose", "label", "scale", "set"):
-        from hivemind.cli.kubectl_words import kubectl
+        from hivemind.cli.kubectl_words import translate_kubectl
 
-        return kubectl(words)
+        return translate_kubectl(words)
     return None
 
 
-def canonical(root: click.Group, words: Sequence[str]) -> list[str]:
+def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
     """`words`, the arguments of the command `root`, with its own names for nouns and verbs.
 
     ``nodes`` and ``get nodes`` become ``node ls``, and ``app rm web`` becomes ``app delete web``.
     """
     words = list(words)
-    if words[0] in _KUBECTL and len(words) > 1 and (noun := _kubectl_noun(root, words[1])) is not None:
+    if words[0] in _KUBECTL and len(words) > 1 and (noun := _find_kubectl_noun(root, words[1])) is not None:
         named = len(words) > 2 and not words[2].startswith("-")
         verb = "info" if named or words[0] == "describe" else "ls"
         words[:2] = [noun, "delete" if words[0] == "delete" else verb]
-    elif words[0] not in root.commands and (noun := _noun(root, words[0])) is not None:
+    elif words[0] not in root.commands and (noun := _find_noun(root, words[0])) is not None:
         plural = words[0].endswith("s") and (len(words) == 1 or words[1] not in ("-h", "--help"))
         words[:1] = [noun, "ls"] if plural and (len(words) == 1 or words[1].startswith("-")) else [noun]
     group: click.Command | None = root
     for place, word in enumerate(words):
         if not isinstance(group, click.Group):
             break
-        words[place] = word if word in group.commands else _verb(group, word)
+        words[place] = word if word in group.commands else _find_verb(group, word)
         group = group.commands.get(words[place])
     return words
 
 
-def _kubectl_noun(root: click.Group, word: str) -> str | None:
-    """As `_noun`, but a deployment of kubectl is an app."""
-    return "app" if word.removesuffix("s") == "deployment" else _noun(root, word)
+def _find_kubectl_noun(root: click.Group, word: str) -> str | None:
+    """As `_find_noun`, but a deployment of kubectl is an app."""
+    return "app" if word.removesuffix("s") == "deployment" else _find_noun(root, word)
 
 
-def _noun(root: click.Group, word: str) -> str | None:
+def _find_noun(root: click.Group, word: str) -> str | None:
     """The command group that `word`, perhaps in the plural, means."""
     singular = word.removesuffix("s")
     for name in (word, singular, _NOUNS.get(word), _NOUNS.get(singular)):
@@ -265,7 +265,7 @@ def _noun(root: click.Group, word: str) -> str | None:
     return None
 
 
-def _verb(group: click.Group, word: str) -> str:
+def _find_verb(group: click.Group, word: str) -> str:
     for verbs in _VERBS:
         if word in verbs:
             return next((verb for verb in verbs if verb in group.commands), word)

@@ -15,7 +15,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.cloud_instance import CloudAway, CloudRefusal
-from consensus.timestamp import end_of
+from consensus.timestamp import parse_deadline
 from hivemind.cloud.aws import AwsKey
 from hivemind.cloud.requests import Authorise, json_of
 from runtime.request_errors import REQUEST_ERRORS
@@ -129,7 +129,7 @@ class MachineRole:
         path = "/latest/meta-data/iam/security-credentials/"
         role = (await self._ask("GET", path, headers)).text.strip().partition("\n")[0]
         found = self._json(await self._ask("GET", path + role, headers))
-        lifetime_s = end_of(found["Expiration"]) - time.time()
+        lifetime_s = parse_deadline(found["Expiration"]) - time.time()
         return AwsKey(found["AccessKeyId"], found["SecretAccessKey"], found["Token"]), lifetime_s
 
     async def google_token(self) -> tuple[str, float]:

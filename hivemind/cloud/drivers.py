@@ -52,7 +52,8 @@ async def _fetch_prices(fetch: Callable[[], Awaitable[None]]) -> None:
 
 
 class Drivers:
-    """
+    """Makes and keeps the driver of each cloud provider.
+
     Args:
         urls: decides which addresses endpoints may have.
         secret: returns the content of the secret of a name. Raises LookupError.

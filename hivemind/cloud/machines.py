@@ -26,7 +26,7 @@ from consensus.commands import (
     ReportCloudMachine,
     SetMaintenance,
 )
-from consensus.drain import drain_progress
+from consensus.drain import measure_drain_progress
 from consensus.errors import ConsensusError
 from consensus.machine import Machine
 from consensus.model.cloud_instance import CloudAway, CloudMissing, CloudRefusal, Instance
@@ -49,7 +49,8 @@ log = structlog.get_logger()
 
 
 class Pace(Struct, frozen=True, kw_only=True):
-    """
+    """The intervals at which cloud machines are checked.
+
     Attributes:
         settle_s: until providers list a machine whose creation was not answered, and until they know a new id.
         look_s: how often the provider is asked about a machine that is being deleted.
@@ -75,7 +76,8 @@ class _Retry(Exception):
 
 
 class CloudMachines:
-    """
+    """Creates and deletes machines at their providers, while this node leads.
+
     Args:
         driver: returns the Driver of a provider.
         token: returns the join token of an operation.
@@ -129,7 +131,7 @@ class CloudMachines:
                 unsure = False
                 # Only this task looks at each log entry; it wakes the others.
                 while self._machine.state.cloud_machines is machines:
-                    await self._machine.watch.changed(self._machine.watch.index)
+                    await self._machine.watch.wait_past(self._machine.watch.index)
                 self._changed.set()
                 self._changed = trio.Event()
 
@@ -276,7 +278,7 @@ class CloudMachines:
             _refuse_loss(data_on(state, row.node_id))
             # The others must not need its vote any more.
             return row.node_id in self._raft.voters
-        progress = drain_progress(state, node)
+        progress = measure_drain_progress(state, node)
         if progress is None and node.holds_tasks:
             await self._propose(SetMaintenance(node_id=node.id, enable=True, drain=True))
             return True

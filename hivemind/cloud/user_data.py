@@ -38,7 +38,8 @@ exit 1
 
 
 def join_script(*, token: str, servers: tuple[str, ...], members: tuple[str, ...], within_s: float) -> str:
-    """
+    """Return the script by which a new cloud machine installs Hivemind and joins.
+
     Args:
         servers: the URLs of nodes that give the program.
         members: HOST:PORT of the nodes that admit the machine.

@@ -63,7 +63,7 @@ class PeerKeeper:
                 if peers and peers != written:
                     await self._write(peers)
                     written = peers
-            await self._machine.watch.changed(index)
+            await self._machine.watch.wait_past(index)
 
     async def _write(self, peers: list[KnownPeer]) -> None:
         if not peers:

@@ -71,7 +71,8 @@ def differing(fingerprints: Mapping[str, bytes], voters: Sequence[str], leader_i
 
 
 class StateCheck:
-    """
+    """Compares this node's state with the other nodes' states, and replaces it if it differs.
+
     Args:
         members: the ids of the live nodes.
         folder: for files of states that are being sent.
@@ -165,7 +166,7 @@ class StateCheck:
         if not isinstance(body, int):
             raise PeerRefusal("invalid", "expected an index")
         with trio.move_on_after(_ANSWER_TIMEOUT_S):
-            await self._machine.watch.reached(body)
+            await self._machine.watch.wait_for(body)
         # A state that is about to be replaced must not have a vote.
         return None if self._wrong is not None else self._machine.checkpoints.get(body)
 

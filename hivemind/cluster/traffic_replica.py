@@ -32,9 +32,9 @@ def with_observations(state: State, node_id: str, reports: Mapping[str, TaskRepo
         task = state.tasks.get(task_id)
         if task is not None and task.node_id == node_id and report.status.follows(task.status):
             draft.put_task(replace(task, status=report.status, containers=report.containers))
-    near = (task for node in heard for task in draft.state.tasks_on_node(node))
+    near = (task for node in heard for task in draft.state.list_node_tasks(node))
     for app in {task.app for task in near if draft.state.takes_traffic(task)}:
-        for task in draft.state.tasks_of_app(app):
+        for task in draft.state.list_app_tasks(app):
             if task.node_id not in heard and task.status.ip_address is not None:
                 draft.put_task(replace(task, status=replace(task.status, health=Health.UNREADY)))
     return draft.state
@@ -90,7 +90,7 @@ class TrafficReplica(Machine):
     def _follow_rows(self, rows: Written | None) -> None:
         if not self._is_observing:
             self._mirror()
-            self._tell_written(rows)
+            self._notify_written(rows)
 
     async def run(self) -> None:
         """Add this node's observations from `alone_after_s` on, until a leader has accepted its reports."""
@@ -129,5 +129,5 @@ class TrafficReplica(Machine):
         self.state, self.index = state, self._replica.index
         self._corrections += 1
         self._touch(apps)
-        self._tell_written(None)
+        self._notify_written(None)
         self.watch.advance(self.index + self._corrections)

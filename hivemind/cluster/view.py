@@ -157,7 +157,7 @@ class ClusterView:
         """Wait until this replica has applied `index`, which a calling node has, but at most `CALLER_TIMEOUT_S`."""
         if self._machine.index < index and self._raft.leader_id is not None:
             with trio.move_on_after(CALLER_TIMEOUT_S):
-                await self._machine.watch.reached(index)
+                await self._machine.watch.wait_for(index)
 
     def why_removed(self, node_id: str) -> str | None:
         """Why the peer channel must refuse a node that has a certificate of this cluster.

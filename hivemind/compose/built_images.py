@@ -6,6 +6,6 @@ from collections.abc import Mapping
 from typing import Any
 
 
-def image_of(project: str, name: str, service: Mapping[str, Any]) -> str:
+def name_image(project: str, name: str, service: Mapping[str, Any]) -> str:
     """The image of the service `name`. Without `image`, it is called as docker compose calls it."""
     return str(service.get("image") or f"{project}-{name}".lower())

@@ -14,46 +14,46 @@ from typing import Any
 
 from hivemind.compose.documents import Override, Reset
 from hivemind.compose.errors import ComposeError
-from hivemind.compose.ports import long_ports
+from hivemind.compose.ports import expand_ports
 from hivemind.compose.scalars import (
-    command,
-    flag,
-    integer,
-    items,
-    labels,
-    mapping,
-    number,
-    one_or_more,
-    optional_text,
-    pairs,
-    size,
-    text,
-    texts,
+    parse_command,
+    parse_flag,
+    parse_integer,
+    parse_items,
+    parse_labels,
+    parse_mapping,
+    parse_number,
+    parse_one_or_more,
+    parse_optional_text,
+    parse_pairs,
+    parse_size,
+    parse_text,
+    parse_texts,
 )
-from hivemind.compose.volumes import long_volume, resolved
+from hivemind.compose.volumes import expand_volume, resolve_path
 
 Convert = Callable[[Any, str, Path], Any]
 """Takes a value, its place for messages, and the folder of its file."""
 
 
-def canonical(document: Mapping[str, Any], folder: Path) -> dict[str, Any]:
+def canonicalise(document: Mapping[str, Any], folder: Path) -> dict[str, Any]:
     """`document` with long forms only. Relative paths in it are below `folder`. Raises ComposeError."""
-    return _fields(document, "", folder, _PROJECT)
+    return _convert_fields(document, "", folder, _PROJECT)
 
 
-def _plain(convert: Callable[[Any, str], Any]) -> Convert:
+def _make_scalar_converter(convert: Callable[[Any, str], Any]) -> Convert:
     return lambda value, place, folder: convert(value, place)
 
 
-def _fields(value: Any, place: str, folder: Path, known: Mapping[str, Convert]) -> dict[str, Any]:
-    given = mapping(value, place or "the file")
+def _convert_fields(value: Any, place: str, folder: Path, known: Mapping[str, Convert]) -> dict[str, Any]:
+    given = parse_mapping(value, place or "the file")
     result: dict[str, Any] = {}
     for name, item in given.items():
         where = f"{place}.{name}" if place else name
         if name.startswith("x-") and name not in known:
             continue
         if name not in known:
-            raise ComposeError(f"{where}: unknown key{_suggestion(name, known)}")
+            raise ComposeError(f"{where}: unknown key{_suggest(name, known)}")
         if isinstance(item, Reset):
             result[name] = item
         elif isinstance(item, Override):
@@ -63,21 +63,21 @@ def _fields(value: Any, place: str, folder: Path, known: Mapping[str, Convert]) 
     return result
 
 
-def _suggestion(name: str, known: Iterable[str]) -> str:
+def _suggest(name: str, known: Iterable[str]) -> str:
     close = difflib.get_close_matches(name, known, n=1)
     return f"; did you mean {close[0]!r}?" if close else ""
 
 
-def _object(**known: Convert) -> Convert:
-    return lambda value, place, folder: _fields(value, place, folder, known)
+def _make_object_converter(**known: Convert) -> Convert:
+    return lambda value, place, folder: _convert_fields(value, place, folder, known)
 
 
-def _each(convert: Convert) -> Convert:
+def _make_map_converter(convert: Convert) -> Convert:
     """A mapping from names to values of one kind. A name may have no value."""
 
     def converted(value: Any, place: str, folder: Path) -> dict[str, Any]:
         result = {}
-        for name, item in mapping(value, place).items():
+        for name, item in parse_mapping(value, place).items():
             if not name.startswith("x-"):
                 result[name] = item if isinstance(item, Reset) else convert(item, f"{place}.{name}", folder)
         return result
@@ -87,61 +87,61 @@ def _each(convert: Convert) -> Convert:
 
 def _list(convert: Convert) -> Convert:
     return lambda value, place, folder: [
-        convert(item, f"{place}[{i}]", folder) for i, item in enumerate(items(value, place))
+        convert(item, f"{place}[{i}]", folder) for i, item in enumerate(parse_items(value, place))
     ]
 
 
-def _or_text(field: str, long: Convert) -> Convert:
+def _allow_text(field: str, long: Convert) -> Convert:
     """An object that may also be written as the text of one of its fields."""
     return lambda value, place, folder: long({field: value} if isinstance(value, str) else value, place, folder)
 
 
-def _label_files(value: Any, place: str, folder: Path) -> list[str]:
-    return [resolved(path, folder) for path in one_or_more(value, place)]
+def _convert_label_files(value: Any, place: str, folder: Path) -> list[str]:
+    return [resolve_path(path, folder) for path in parse_one_or_more(value, place)]
 
 
-def _path(value: Any, place: str, folder: Path) -> str:
-    return resolved(text(value, place), folder)
+def _convert_path(value: Any, place: str, folder: Path) -> str:
+    return resolve_path(parse_text(value, place), folder)
 
 
-def _context(value: Any, place: str, folder: Path) -> str:
+def _convert_context(value: Any, place: str, folder: Path) -> str:
     """A directory, or the address of a repository."""
-    context = text(value, place)
-    return context if "://" in context or context.startswith("git@") else resolved(context, folder)
+    context = parse_text(value, place)
+    return context if "://" in context or context.startswith("git@") else resolve_path(context, folder)
 
 
-def _anything(value: Any, place: str, folder: Path) -> Any:
+def _accept_anything(value: Any, place: str, folder: Path) -> Any:
     """A value that is not honoured, but may be given."""
     return value
 
 
-def _ports(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
+def _convert_ports(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
     ports: list[dict[str, Any]] = []
-    for i, item in enumerate(items(value, place)):
+    for i, item in enumerate(parse_items(value, place)):
         where = f"{place}[{i}]"
         if isinstance(item, str):
-            ports += long_ports(item, where)
+            ports += expand_ports(item, where)
         else:
             ports.append({"mode": "ingress", "protocol": "tcp", **_PORT(item, where, folder)})
     return ports
 
 
-def _mounts(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
+def _convert_mounts(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
     mounts = []
-    for i, item in enumerate(items(value, place)):
+    for i, item in enumerate(parse_items(value, place)):
         where = f"{place}[{i}]"
-        mount = long_volume(item, where, folder) if isinstance(item, str) else _VOLUME(item, where, folder)
+        mount = expand_volume(item, where, folder) if isinstance(item, str) else _VOLUME(item, where, folder)
         if mount.get("type") == "bind" and not isinstance(item, str):
-            mount["source"] = resolved(text(mount.get("source"), f"{where}.source"), folder)
+            mount["source"] = resolve_path(parse_text(mount.get("source"), f"{where}.source"), folder)
         if "target" not in mount:
             raise ComposeError(f"{where}.target: required, but missing")
         mounts.append(mount)
     return mounts
 
 
-def _devices(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
+def _convert_devices(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
     devices = []
-    for i, item in enumerate(items(value, place)):
+    for i, item in enumerate(parse_items(value, place)):
         if isinstance(item, str):
             source, _, rest = item.partition(":")
             target, _, permissions = rest.partition(":")
@@ -153,57 +153,57 @@ def _devices(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
 
 def _depends_on(value: Any, place: str, folder: Path) -> dict[str, Any]:
     if isinstance(value, list):
-        value = dict.fromkeys(texts(value, place))
+        value = dict.fromkeys(parse_texts(value, place))
     started = {"condition": "service_started", "required": True}
-    return {name: {**started, **item} for name, item in _each(_DEPENDENCY)(value, place, folder).items()}
+    return {name: {**started, **item} for name, item in _make_map_converter(_DEPENDENCY)(value, place, folder).items()}
 
 
-def _extra_hosts(value: Any, place: str, folder: Path) -> list[str]:
+def _convert_extra_hosts(value: Any, place: str, folder: Path) -> list[str]:
     """As ``name=address``. IPv6 addresses have colons, so only the first one separates."""
     if isinstance(value, list):
-        hosts = [item if "=" in item else item.replace(":", "=", 1) for item in texts(value, place)]
+        hosts = [item if "=" in item else item.replace(":", "=", 1) for item in parse_texts(value, place)]
     else:
         hosts = [
             f"{name}={address}"
-            for name, addresses in mapping(value, place).items()
-            for address in one_or_more(addresses, f"{place}.{name}")
+            for name, addresses in parse_mapping(value, place).items()
+            for address in parse_one_or_more(addresses, f"{place}.{name}")
         ]
     return [re.sub(r"=\[(.*)\]$", r"=\1", host) for host in hosts]
 
 
 def _check_test(value: Any, place: str, folder: Path) -> list[str]:
-    return ["CMD-SHELL", value] if isinstance(value, str) else texts(value, place)
+    return ["CMD-SHELL", value] if isinstance(value, str) else parse_texts(value, place)
 
 
-def _ulimit(value: Any, place: str, folder: Path) -> Any:
-    return integer(value, place) if isinstance(value, str) else _LIMITS(value, place, folder)
+def _convert_ulimit(value: Any, place: str, folder: Path) -> Any:
+    return parse_integer(value, place) if isinstance(value, str) else _LIMITS(value, place, folder)
 
 
-def _env_files(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
-    files = _list(_or_text("path", _ENV_FILE))(
-        one_or_more(value, place) if isinstance(value, str) else value, place, folder
+def _convert_env_files(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
+    files = _list(_allow_text("path", _ENV_FILE))(
+        parse_one_or_more(value, place) if isinstance(value, str) else value, place, folder
     )
     return [{"required": True, **file} for file in files]
 
 
-def _service_networks(value: Any, place: str, folder: Path) -> dict[str, Any]:
+def _convert_service_networks(value: Any, place: str, folder: Path) -> dict[str, Any]:
     if isinstance(value, list):
-        return dict.fromkeys(texts(value, place))
+        return dict.fromkeys(parse_texts(value, place))
     return {
         name: None if item is None else _SERVICE_NETWORK(item, f"{place}.{name}", folder)
-        for name, item in mapping(value, place).items()
+        for name, item in parse_mapping(value, place).items()
     }
 
 
-def _stored(**known: Convert) -> Convert:
+def _make_external_converter(**known: Convert) -> Convert:
     """An object that exists outside of the project if it is `external`, where old files have its name."""
-    convert = _object(name=_TEXT, external=_FLAG, labels=_LABELS, **known)
+    convert = _make_object_converter(name=_TEXT, external=_FLAG, labels=_LABELS, **known)
 
     def converted(value: Any, place: str, folder: Path) -> Any:
         if isinstance(value, dict) and isinstance(value.get("external"), dict):
             value = {
                 **value,
-                **_fields(value["external"], f"{place}.external", folder, {"name": _TEXT}),
+                **_convert_fields(value["external"], f"{place}.external", folder, {"name": _TEXT}),
                 "external": "true",
             }
         return convert(value, place, folder)
@@ -211,27 +211,31 @@ def _stored(**known: Convert) -> Convert:
     return converted
 
 
-_TEXT, _OPTIONAL, _FLAG, _INTEGER, _NUMBER, _SIZE = map(_plain, (text, optional_text, flag, integer, number, size))
-_TEXTS, _ONE_OR_MORE, _PAIRS, _LABELS, _COMMAND = map(_plain, (texts, one_or_more, pairs, labels, command))
-_PORT = _object(
+_TEXT, _OPTIONAL, _FLAG, _INTEGER, _NUMBER, _SIZE = map(
+    _make_scalar_converter, (parse_text, parse_optional_text, parse_flag, parse_integer, parse_number, parse_size)
+)
+_TEXTS, _ONE_OR_MORE, _PAIRS, _LABELS, _COMMAND = map(
+    _make_scalar_converter, (parse_texts, parse_one_or_more, parse_pairs, parse_labels, parse_command)
+)
+_PORT = _make_object_converter(
     name=_TEXT, mode=_TEXT, host_ip=_TEXT, target=_INTEGER, published=_TEXT, protocol=_TEXT, app_protocol=_TEXT
 )
-_VOLUME = _object(
+_VOLUME = _make_object_converter(
     type=_TEXT,
     source=_TEXT,
     target=_TEXT,
     read_only=_FLAG,
     consistency=_TEXT,
-    bind=_object(propagation=_TEXT, create_host_path=_FLAG, selinux=_TEXT, recursive=_TEXT),
-    volume=_object(nocopy=_FLAG, subpath=_TEXT, labels=_LABELS),
-    tmpfs=_object(size=_SIZE, mode=_INTEGER),
-    image=_object(subpath=_TEXT),
+    bind=_make_object_converter(propagation=_TEXT, create_host_path=_FLAG, selinux=_TEXT, recursive=_TEXT),
+    volume=_make_object_converter(nocopy=_FLAG, subpath=_TEXT, labels=_LABELS),
+    tmpfs=_make_object_converter(size=_SIZE, mode=_INTEGER),
+    image=_make_object_converter(subpath=_TEXT),
 )
-_DEVICE = _object(source=_TEXT, target=_TEXT, permissions=_TEXT)
-_DEPENDENCY = _object(condition=_TEXT, restart=_FLAG, required=_FLAG)
-_LIMITS = _object(soft=_INTEGER, hard=_INTEGER)
-_ENV_FILE = _object(path=_path, required=_FLAG, format=_TEXT)
-_SERVICE_NETWORK = _object(
+_DEVICE = _make_object_converter(source=_TEXT, target=_TEXT, permissions=_TEXT)
+_DEPENDENCY = _make_object_converter(condition=_TEXT, restart=_FLAG, required=_FLAG)
+_LIMITS = _make_object_converter(soft=_INTEGER, hard=_INTEGER)
+_ENV_FILE = _make_object_converter(path=_convert_path, required=_FLAG, format=_TEXT)
+_SERVICE_NETWORK = _make_object_converter(
     aliases=_TEXTS,
     interface_name=_TEXT,
     ipv4_address=_TEXT,
@@ -242,8 +246,8 @@ _SERVICE_NETWORK = _object(
     priority=_INTEGER,
     gw_priority=_INTEGER,
 )
-_FILE = _object(source=_TEXT, target=_TEXT, uid=_TEXT, gid=_TEXT, mode=_TEXT)
-_HEALTHCHECK = _object(
+_FILE = _make_object_converter(source=_TEXT, target=_TEXT, uid=_TEXT, gid=_TEXT, mode=_TEXT)
+_HEALTHCHECK = _make_object_converter(
     test=_check_test,
     interval=_TEXT,
     timeout=_TEXT,
@@ -252,24 +256,28 @@ _HEALTHCHECK = _object(
     retries=_INTEGER,
     disable=_FLAG,
 )
-_HOOK = _object(command=_COMMAND, user=_TEXT, privileged=_FLAG, working_dir=_TEXT, environment=_PAIRS)
-_RESOURCES = _object(cpus=_NUMBER, memory=_SIZE, pids=_INTEGER, devices=_anything, generic_resources=_anything)
-_UPDATE = _object(
+_HOOK = _make_object_converter(command=_COMMAND, user=_TEXT, privileged=_FLAG, working_dir=_TEXT, environment=_PAIRS)
+_RESOURCES = _make_object_converter(
+    cpus=_NUMBER, memory=_SIZE, pids=_INTEGER, devices=_accept_anything, generic_resources=_accept_anything
+)
+_UPDATE = _make_object_converter(
     parallelism=_INTEGER, delay=_TEXT, failure_action=_TEXT, monitor=_TEXT, max_failure_ratio=_NUMBER, order=_TEXT
 )
-_DEPLOY = _object(
+_DEPLOY = _make_object_converter(
     mode=_TEXT,
     replicas=_INTEGER,
     labels=_LABELS,
     endpoint_mode=_TEXT,
-    resources=_object(limits=_RESOURCES, reservations=_RESOURCES),
-    restart_policy=_object(condition=_TEXT, delay=_TEXT, max_attempts=_INTEGER, window=_TEXT),
+    resources=_make_object_converter(limits=_RESOURCES, reservations=_RESOURCES),
+    restart_policy=_make_object_converter(condition=_TEXT, delay=_TEXT, max_attempts=_INTEGER, window=_TEXT),
     update_config=_UPDATE,
     rollback_config=_UPDATE,
-    placement=_object(constraints=_TEXTS, preferences=_list(_object(spread=_TEXT)), max_replicas_per_node=_INTEGER),
+    placement=_make_object_converter(
+        constraints=_TEXTS, preferences=_list(_make_object_converter(spread=_TEXT)), max_replicas_per_node=_INTEGER
+    ),
 )
-_BUILD = _object(
-    context=_context,
+_BUILD = _make_object_converter(
+    context=_convert_context,
     dockerfile=_TEXT,
     dockerfile_inline=_TEXT,
     args=_PAIRS,
@@ -284,27 +292,27 @@ _BUILD = _object(
     privileged=_FLAG,
     shm_size=_SIZE,
     tags=_TEXTS,
-    extra_hosts=_extra_hosts,
+    extra_hosts=_convert_extra_hosts,
     additional_contexts=_PAIRS,
     isolation=_TEXT,
     entitlements=_TEXTS,
-    secrets=_anything,
-    ssh=_anything,
-    ulimits=_anything,
-    provenance=_anything,
-    sbom=_anything,
+    secrets=_accept_anything,
+    ssh=_accept_anything,
+    ulimits=_accept_anything,
+    provenance=_accept_anything,
+    sbom=_accept_anything,
 )
-_SERVICE = _object(
+_SERVICE = _make_object_converter(
     annotations=_LABELS,
     attach=_FLAG,
-    build=_or_text("context", _BUILD),
-    blkio_config=_anything,
+    build=_allow_text("context", _BUILD),
+    blkio_config=_accept_anything,
     cap_add=_TEXTS,
     cap_drop=_TEXTS,
     cgroup=_TEXT,
     cgroup_parent=_TEXT,
     command=_COMMAND,
-    configs=_list(_or_text("source", _FILE)),
+    configs=_list(_allow_text("source", _FILE)),
     container_name=_TEXT,
     cpu_count=_INTEGER,
     cpu_percent=_NUMBER,
@@ -315,24 +323,24 @@ _SERVICE = _object(
     cpu_shares=_INTEGER,
     cpus=_NUMBER,
     cpuset=_TEXT,
-    credential_spec=_anything,
+    credential_spec=_accept_anything,
     depends_on=_depends_on,
     deploy=_DEPLOY,
-    develop=_anything,
+    develop=_accept_anything,
     device_cgroup_rules=_TEXTS,
-    devices=_devices,
+    devices=_convert_devices,
     dns=_ONE_OR_MORE,
     dns_opt=_TEXTS,
     dns_search=_ONE_OR_MORE,
     domainname=_TEXT,
     entrypoint=_COMMAND,
-    env_file=_env_files,
+    env_file=_convert_env_files,
     environment=_PAIRS,
     expose=_TEXTS,
-    extends=_or_text("service", _object(service=_TEXT, file=_TEXT)),
+    extends=_allow_text("service", _make_object_converter(service=_TEXT, file=_TEXT)),
     external_links=_TEXTS,
-    extra_hosts=_extra_hosts,
-    gpus=_anything,
+    extra_hosts=_convert_extra_hosts,
+    gpus=_accept_anything,
     group_add=_TEXTS,
     healthcheck=_HEALTHCHECK,
     hostname=_TEXT,
@@ -340,75 +348,77 @@ _SERVICE = _object(
     init=_FLAG,
     ipc=_TEXT,
     isolation=_TEXT,
-    label_file=_label_files,
+    label_file=_convert_label_files,
     labels=_LABELS,
     links=_TEXTS,
-    logging=_object(driver=_TEXT, options=_PAIRS),
+    logging=_make_object_converter(driver=_TEXT, options=_PAIRS),
     mac_address=_TEXT,
     mem_limit=_SIZE,
     mem_reservation=_SIZE,
     mem_swappiness=_INTEGER,
     memswap_limit=_SIZE,
-    models=_anything,
+    models=_accept_anything,
     network_mode=_TEXT,
-    networks=_service_networks,
+    networks=_convert_service_networks,
     oom_kill_disable=_FLAG,
     oom_score_adj=_INTEGER,
     pid=_TEXT,
     pids_limit=_INTEGER,
     platform=_TEXT,
-    ports=_ports,
+    ports=_convert_ports,
     post_start=_list(_HOOK),
     pre_stop=_list(_HOOK),
     privileged=_FLAG,
     profiles=_TEXTS,
-    provider=_anything,
+    provider=_accept_anything,
     pull_policy=_TEXT,
     pull_refresh_after=_TEXT,
     read_only=_FLAG,
     restart=_TEXT,
     runtime=_TEXT,
     scale=_INTEGER,
-    secrets=_list(_or_text("source", _FILE)),
+    secrets=_list(_allow_text("source", _FILE)),
     security_opt=_TEXTS,
     shm_size=_SIZE,
     stdin_open=_FLAG,
     stop_grace_period=_TEXT,
     stop_signal=_TEXT,
-    storage_opt=_anything,
+    storage_opt=_accept_anything,
     sysctls=_PAIRS,
     tmpfs=_ONE_OR_MORE,
     tty=_FLAG,
-    ulimits=_each(_ulimit),
+    ulimits=_make_map_converter(_convert_ulimit),
     use_api_socket=_FLAG,
     user=_TEXT,
     userns_mode=_TEXT,
     uts=_TEXT,
-    volumes=_mounts,
+    volumes=_convert_mounts,
     volumes_from=_TEXTS,
     working_dir=_TEXT,
-    **{"x-hivemind": _anything},
+    **{"x-hivemind": _accept_anything},
 )
-_CONTENT = {"file": _path, "environment": _TEXT, "content": _TEXT, "template_driver": _TEXT}
+_CONTENT = {"file": _convert_path, "environment": _TEXT, "content": _TEXT, "template_driver": _TEXT}
 _NULLABLE = frozenset({"command", "entrypoint"})
 _PROJECT: Mapping[str, Convert] = {
     "name": _TEXT,
     "version": _TEXT,
-    "include": _list(_or_text("path", _object(path=_ONE_OR_MORE, project_directory=_TEXT, env_file=_ONE_OR_MORE))),
-    "services": _each(_SERVICE),
-    "networks": _each(
-        _stored(
+    "include": _list(
+        _allow_text("path", _make_object_converter(path=_ONE_OR_MORE, project_directory=_TEXT, env_file=_ONE_OR_MORE))
+    ),
+    "services": _make_map_converter(_SERVICE),
+    "networks": _make_map_converter(
+        _make_external_converter(
             driver=_TEXT,
             driver_opts=_LABELS,
             attachable=_FLAG,
             enable_ipv4=_FLAG,
             enable_ipv6=_FLAG,
             internal=_FLAG,
-            ipam=_anything,
+            ipam=_accept_anything,
         )
     ),
-    "volumes": _each(_stored(driver=_TEXT, driver_opts=_LABELS)),
-    "secrets": _each(_stored(**_CONTENT, driver=_TEXT, driver_opts=_LABELS)),
-    "configs": _each(_stored(**_CONTENT)),
-    "models": _anything,
+    "volumes": _make_map_converter(_make_external_converter(driver=_TEXT, driver_opts=_LABELS)),
+    "secrets": _make_map_converter(_make_external_converter(**_CONTENT, driver=_TEXT, driver_opts=_LABELS)),
+    "configs": _make_map_converter(_make_external_converter(**_CONTENT)),
+    "models": _accept_anything,
 }

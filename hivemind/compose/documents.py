@@ -14,7 +14,7 @@ import yaml
 from consensus import bounded_yaml
 from consensus.model.expansion import Allowance, TooLarge
 from hivemind.compose.errors import ComposeError
-from hivemind.text_files import decoded
+from hivemind.text_files import decode_file
 
 _NULL = "tag:yaml.org,2002:null"
 
@@ -30,16 +30,16 @@ class Override:
         self.value = value
 
 
-def parsed(data: bytes, allowance: Allowance | None = None) -> list[dict[str, Any]]:
+def parse_documents(data: bytes, allowance: Allowance | None = None) -> list[dict[str, Any]]:
     """The documents in `data`: mappings of text to mappings, lists, texts and None. Raises ComposeError."""
     text = ""
     try:
-        text = decoded(data)
+        text = decode_file(data)
         nodes = list(bounded_yaml.compose_all(text, allowance or Allowance()))
     except TooLarge as error:
         raise ComposeError(str(error)) from None
     except yaml.MarkedYAMLError as error:
-        raise ComposeError(_syntax_error(text, error)) from None
+        raise ComposeError(_describe_syntax_error(text, error)) from None
     except (yaml.YAMLError, ValueError) as error:
         raise ComposeError(f"neither YAML nor JSON: {error}") from None
     builder = _Builder()
@@ -50,7 +50,7 @@ def parsed(data: bytes, allowance: Allowance | None = None) -> list[dict[str, An
     return documents
 
 
-def _syntax_error(text: str, error: yaml.MarkedYAMLError) -> str:
+def _describe_syntax_error(text: str, error: yaml.MarkedYAMLError) -> str:
     """The error with its line, and with characters there that look like spaces."""
     mark = error.problem_mark or error.context_mark
     if mark is None:
@@ -69,30 +69,30 @@ class _Builder:
         if node.tag == "!reset":
             return Reset()
         if node.tag == "!override":
-            return Override(self._plain(node))
-        return self._plain(node)
+            return Override(self._build_plain(node))
+        return self._build_plain(node)
 
-    def _plain(self, node: yaml.Node) -> Any:
+    def _build_plain(self, node: yaml.Node) -> Any:
         if isinstance(node, yaml.MappingNode):
-            return self._mapping(node)
+            return self._build_mapping(node)
         if isinstance(node, yaml.SequenceNode):
             return [self.value(item) for item in node.value]
         return None if node.tag == _NULL else node.value
 
-    def _mapping(self, node: yaml.MappingNode) -> dict[str, Any]:
+    def _build_mapping(self, node: yaml.MappingNode) -> dict[str, Any]:
         own: dict[str, Any] = {}
         others: list[dict[str, Any]] = []
         for key, value in node.value:
             name = str(key.value)
             if key.tag == "tag:yaml.org,2002:merge":
-                others += self._merged(value)
+                others += self._list_merged(value)
             elif name in own:
                 raise ComposeError(f"line {key.start_mark.line + 1}: duplicate key {name!r}")
             else:
                 own[name] = self.value(value)
         return {name: value for mapping in (*reversed(others), own) for name, value in mapping.items()}
 
-    def _merged(self, node: yaml.Node) -> Iterator[dict[str, Any]]:
+    def _list_merged(self, node: yaml.Node) -> Iterator[dict[str, Any]]:
         """The mappings that `<<` adds; earlier ones win."""
         for item in node.value if isinstance(node, yaml.SequenceNode) else [node]:
             value = self.value(item)

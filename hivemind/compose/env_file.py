@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from consensus.model.expansion import Allowance, TooLarge
 from hivemind.compose.errors import ComposeError, MalformedVariable
-from hivemind.compose.interpolation import interpolated
+from hivemind.compose.interpolation import interpolate
 
 _NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[A-Za-z_][A-Za-z0-9_.-]*)[^\S\n]*(?P<sign>[=:]|(?=#|\n|$))")
 _QUOTED = {
@@ -48,7 +48,7 @@ class _Assignment(Struct, frozen=True):
     quote: str = ""
 
 
-def env_variables(
+def parse_env_variables(
     text: str, variables: Mapping[str, str] = {}, *, raw: bool = False, allowance: Allowance | None = None
 ) -> dict[str, str]:
     """The variables in `text`, in order. Values may use `variables`, which take precedence, and earlier ones.
@@ -58,7 +58,7 @@ def env_variables(
     """
     found: dict[str, str] = {}
     known, allowance = ChainMap(cast("dict[str, str]", variables), found), allowance or Allowance("variables")
-    for one in _assignments(text, raw=raw):
+    for one in _split_assignments(text, raw=raw):
         if one.text is None:
             if one.name in variables:
                 found[one.name] = variables[one.name]
@@ -71,7 +71,7 @@ def env_variables(
             if one.quote:
                 value = _ESCAPE.sub(lambda match: {**_ESCAPES, "$": "$$"}.get(match[1], match[0]), value)
             try:
-                found[one.name] = interpolated(value, known, allowance=allowance)
+                found[one.name] = interpolate(value, known, allowance=allowance)
             except MalformedVariable:
                 expected = "expected ${NAME} or ${NAME:-default}, and $$ for a dollar sign"
                 raise ComposeError(f"line {one.line}: {one.name}: {expected}") from None
@@ -80,7 +80,7 @@ def env_variables(
     return found
 
 
-def imported_variables(text: str, *, expand: bool | None = None) -> dict[str, str]:
+def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[str, str]:
     """The variables in `text`, each of which needs a value; the last of several with one name counts.
 
     `expand` says whether ``$NAME`` in a value means an earlier variable of the file, as in Docker Compose, or is text,
@@ -88,20 +88,20 @@ def imported_variables(text: str, *, expand: bool | None = None) -> dict[str, st
     """
     variables: dict[str, str] = {}
     allowance = Allowance("variables")
-    for one in _assignments(text):
+    for one in _split_assignments(text):
         if one.text is None:
-            raise _no_assignment(one.line)
+            raise _make_syntax_error(one.line)
         if one.text[:1] and one.text[0] in _CURLY and not one.quote:
             mark = one.text[0]
             raise ComposeError(f"line {one.line}: {one.name} begins with the quotation mark {mark}: use \" or '")
         if one.quote == "'":
             variables[one.name] = one.text.replace("\\'", "'")
         else:
-            variables[one.name] = _plain(one, one.text, variables, expand, allowance)
+            variables[one.name] = _expand_value(one, one.text, variables, expand, allowance)
     return variables
 
 
-def _assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]:
+def _split_assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]:
     text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
     at, counted, line = 0, 0, 1
     while at < len(text):
@@ -111,7 +111,7 @@ def _assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]:
             continue
         found = _NAME.match(text, at)
         if found is None:
-            raise _no_assignment(line)
+            raise _make_syntax_error(line)
         name, at = found["name"], found.end()
         end = text.find("\n", at)
         end = len(text) if end < 0 else end
@@ -123,14 +123,14 @@ def _assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]:
             at += len(text[at:end]) - len(text[at:end].lstrip())
             quote = text[at : at + 1]
             if quote in _QUOTED:
-                value, at = _quoted(text, at, line, name)
+                value, at = _read_quoted(text, at, line, name)
                 yield _Assignment(line, name, value, quote)
                 continue
             yield _Assignment(line, name, _COMMENT.sub("", text[at:end]).strip())
         at = end + 1
 
 
-def _quoted(text: str, at: int, line: int, name: str) -> tuple[str, int]:
+def _read_quoted(text: str, at: int, line: int, name: str) -> tuple[str, int]:
     """What is between the quotes at `at`, and where the next line begins."""
     found = _QUOTED[text[at]].match(text, at)
     if found is None:
@@ -141,11 +141,13 @@ def _quoted(text: str, at: int, line: int, name: str) -> tuple[str, int]:
     return found["text"], rest.end()
 
 
-def _no_assignment(line: int) -> ComposeError:
+def _make_syntax_error(line: int) -> ComposeError:
     return ComposeError(f"line {line}: expected NAME=VALUE")
 
 
-def _plain(one: _Assignment, text: str, variables: Mapping[str, str], expand: bool | None, allowance: Allowance) -> str:
+def _expand_value(
+    one: _Assignment, text: str, variables: Mapping[str, str], expand: bool | None, allowance: Allowance
+) -> str:
     """`text` with its escapes and references replaced."""
 
     def replaced(match: re.Match[str]) -> str:

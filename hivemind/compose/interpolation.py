@@ -24,7 +24,7 @@ class _Variables(Struct, frozen=True):
         return self.allowance.spend_text(self.values.get(name, ""))
 
 
-def interpolated(
+def interpolate(
     text: str, variables: Mapping[str, str], *, unset: set[str] | None = None, allowance: Allowance | None = None
 ) -> str:
     """`text` with the values of its variables. ``$$`` is a dollar sign, and so is ``$`` before anything else.
@@ -64,10 +64,10 @@ def _read(text: str, at: int, variables: _Variables, unset: set[str], *, depth: 
             parts.append("$")
             at += 2
         elif text.startswith("${", at):
-            value, at = _braced(text, at, variables, unset, depth)
+            value, at = _expand_braced(text, at, variables, unset, depth)
             parts.append(value)
         elif name := _NAME.match(text, at + 1):
-            parts.append(_value(name[0], variables, unset))
+            parts.append(_look_up(name[0], variables, unset))
             at = name.end()
         else:
             parts.append("$")
@@ -75,23 +75,23 @@ def _read(text: str, at: int, variables: _Variables, unset: set[str], *, depth: 
     return "".join(parts), at
 
 
-def _braced(text: str, at: int, variables: _Variables, unset: set[str], depth: int) -> tuple[str, int]:
+def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], depth: int) -> tuple[str, int]:
     """The value of the form ``${…}`` at `at`, and where it ends."""
     name = _NAME.match(text, at + 2)
     if name is None:
-        raise _malformed(text)
+        raise _make_syntax_error(text)
     if text.startswith("}", name.end()):
-        return _value(name[0], variables, unset), name.end() + 1
+        return _look_up(name[0], variables, unset), name.end() + 1
     operator = _OPERATOR.match(text, name.end())
     if operator is None:
-        raise _malformed(text)
+        raise _make_syntax_error(text)
     given = variables.values.get(name[0])
     has_value = bool(given) if operator[0].startswith(":") else given is not None
     uses_word = has_value is (operator[0][-1] == "+")
     # A word that is not used must not report its own variables.
     word, end = _read(text, operator.end(), variables, unset if uses_word else set(), depth=depth + 1)
     if not text.startswith("}", end):
-        raise _malformed(text)
+        raise _make_syntax_error(text)
     if operator[0][-1] == "?" and not has_value:
         raise ComposeError(f"the variable {name[0]} is required{f': {word}' if word else ''}")
     if operator[0][-1] == "+":
@@ -99,11 +99,11 @@ def _braced(text: str, at: int, variables: _Variables, unset: set[str], depth: i
     return (variables.use(name[0]) if has_value else word), end + 1
 
 
-def _value(name: str, variables: _Variables, unset: set[str]) -> str:
+def _look_up(name: str, variables: _Variables, unset: set[str]) -> str:
     if name not in variables.values:
         unset.add(name)
     return variables.use(name)
 
 
-def _malformed(text: str) -> MalformedVariable:
+def _make_syntax_error(text: str) -> MalformedVariable:
     return MalformedVariable(f"expected ${{NAME}} or ${{NAME:-default}}, and $$ for a dollar sign, got {text!r}")

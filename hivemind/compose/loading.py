@@ -10,15 +10,15 @@ from typing import Any
 from msgspec import Struct
 
 from consensus.model.expansion import Allowance, TooLarge
-from hivemind.compose.canonical import canonical
-from hivemind.compose.documents import Override, parsed
-from hivemind.compose.env_file import env_variables
+from hivemind.compose.canonical import canonicalise
+from hivemind.compose.documents import Override, parse_documents
+from hivemind.compose.env_file import parse_env_variables
 from hivemind.compose.errors import ComposeError
-from hivemind.compose.interpolation import interpolated
-from hivemind.compose.merging import finished, merged
+from hivemind.compose.interpolation import interpolate
+from hivemind.compose.merging import drop_marks, merge
 from hivemind.compose.ports import count_ports
-from hivemind.compose.volumes import resolved
-from hivemind.text_files import decoded
+from hivemind.compose.volumes import resolve_path
+from hivemind.text_files import decode_file
 
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _DEEPEST = 50
@@ -97,19 +97,19 @@ def _load(
     profiles: Collection[str],
 ) -> Project:
     folder = files[0].absolute().parent
-    variables = {**project_variables(folder, env_files, loader.read, environment, loader.allowance), **environment}
+    variables = {**read_project_variables(folder, env_files, loader.read, environment, loader.allowance), **environment}
     document = loader.files(files, _Scope(folder=folder, variables=variables))
-    project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or _name_of(folder)
+    project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or _derive_name(folder)
     if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", project_name):
         raise ComposeError(
             f"name: expected lowercase letters, digits, dashes and underscores, beginning with a letter or a digit, "
             f"got {project_name!r}"
         )
     chosen = set(profiles) or set(filter(None, variables.get("COMPOSE_PROFILES", "").split(",")))
-    services = _active(document.get("services", {}), chosen)
+    services = _select_active(document.get("services", {}), chosen)
     for service_name, service in services.items():
-        service = loader.with_environment(service, f"services.{service_name}", variables)
-        services[service_name] = loader.with_labels(service, f"services.{service_name}.label_file")
+        service = loader.apply_env_files(service, f"services.{service_name}", variables)
+        services[service_name] = loader.apply_label_files(service, f"services.{service_name}.label_file")
     unset = [f"the variable {each} is not set: it is empty" for each in sorted(loader.unset)]
     return Project(
         name=project_name,
@@ -120,7 +120,7 @@ def _load(
     )
 
 
-def project_variables(
+def read_project_variables(
     folder: Path,
     env_files: Sequence[Path] | None = None,
     read: Read = Path.read_bytes,
@@ -138,33 +138,33 @@ def project_variables(
             raise ComposeError(f"{file}: no such file") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
-        variables |= _variables_in(data, file, {**variables, **environment}, allowance or Allowance(GROWTH))
+        variables |= _parse_variables(data, file, {**variables, **environment}, allowance or Allowance(GROWTH))
     return variables
 
 
-def _variables_in(
+def _parse_variables(
     data: bytes, file: Path, variables: Mapping[str, str], allowance: Allowance, *, raw: bool = False
 ) -> dict[str, str]:
     try:
         allowance.spend(size=len(data), values=data.count(b"\n"))
-        return env_variables(decoded(data), variables, raw=raw, allowance=allowance)
+        return parse_env_variables(decode_file(data), variables, raw=raw, allowance=allowance)
     except (ComposeError, ValueError) as error:
         raise ComposeError(f"{file}: {error}") from None
 
 
-def _name_of(folder: Path) -> str:
+def _derive_name(folder: Path) -> str:
     """The name of the folder with the characters that a project's name may have."""
     return re.sub(r"[^a-z0-9_-]", "", folder.name.lower()).lstrip("_-")
 
 
-def _active(services: Mapping[str, Any], profiles: Collection[str]) -> dict[str, Any]:
+def _select_active(services: Mapping[str, Any], profiles: Collection[str]) -> dict[str, Any]:
     """The services that run. A service without profiles always does."""
 
     def runs(service: Mapping[str, Any]) -> bool:
         own = service.get("profiles", ())
         return not own or "*" in profiles or not profiles.isdisjoint(own)  # type: ignore[attr-defined]
 
-    active = {name: _with_dependencies(service) for name, service in services.items() if runs(service)}
+    active = {name: _add_dependencies(service) for name, service in services.items() if runs(service)}
     for name, service in active.items():
         needed = service.get("depends_on", {})
         for other, dependency in needed.items():
@@ -179,7 +179,7 @@ def _active(services: Mapping[str, Any], profiles: Collection[str]) -> dict[str,
     return active
 
 
-def _with_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
+def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
     """`service` with a dependency on each service that it uses by another key."""
     shared = [service.get(key, "") for key in ("network_mode", "ipc", "pid")]
     used = [
@@ -197,7 +197,7 @@ def _with_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
     return {**service, "depends_on": needed} if needed else dict(service)
 
 
-def _sources(document: Mapping[str, Any]) -> Iterator[str]:
+def _list_sources(document: Mapping[str, Any]) -> Iterator[str]:
     """The sources of all mounts as they are written, in a valid document."""
     for service in (document.get("services") or {}).values():
         mounts = service.get("volumes") if isinstance(service, dict) else None
@@ -240,67 +240,71 @@ class _Loader:
             raise ComposeError(f"{files[0]}: includes itself")
         result: dict[str, Any] = {}
         for file in files:
-            for document in self._documents(file, scope):
+            for document in self._load_documents(file, scope):
                 for included in document.pop("include", []):
-                    result = merged(result, self._included(included, scope, depth))
+                    result = merge(result, self._load_included(included, scope, depth))
                 services = document.get("services", {})
-                extended = {name: self._extended(name, services, file, scope, ()) for name in services}
+                extended = {name: self._extend(name, services, file, scope, ()) for name in services}
                 if extended:
                     document["services"] = extended
-                result = merged(result, document)
+                result = merge(result, document)
         return result
 
-    def _documents(self, file: Path, scope: _Scope) -> Iterator[dict[str, Any]]:
+    def _load_documents(self, file: Path, scope: _Scope) -> Iterator[dict[str, Any]]:
         try:
             data = self.read(file)
             # Comments make no values, but must be parsed each time that the file is included.
             self.allowance.spend(values=len(data) // 100)
-            for document in parsed(data, self.allowance):
+            for document in parse_documents(data, self.allowance):
                 if "version" in document:
                     del document["version"]  # obsolete, and without effect for years
-                given = self._with_variables(document, "", scope.variables)
+                given = self._interpolate_values(document, "", scope.variables)
                 self.allowance.spend(values=_VALUES_PER_FILE + _VALUES_PER_PORT * _count_ports(given))
-                yield canonical(given, scope.folder)
-                self.beside |= {Path(resolved(path, scope.folder)) for path in _sources(given) if path.startswith("..")}
+                yield canonicalise(given, scope.folder)
+                self.beside |= {
+                    Path(resolve_path(path, scope.folder)) for path in _list_sources(given) if path.startswith("..")
+                }
         except (ComposeError, TooLarge) as error:
             raise ComposeError(f"{file}: {error}") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
 
-    def _with_variables(self, value: Any, place: str, variables: Mapping[str, str]) -> Any:
+    def _interpolate_values(self, value: Any, place: str, variables: Mapping[str, str]) -> Any:
         """`value` with its variables replaced, except in keys."""
         match value:
             case str():
                 try:
-                    return interpolated(value, variables, unset=self.unset, allowance=self.allowance)
+                    return interpolate(value, variables, unset=self.unset, allowance=self.allowance)
                 except ComposeError as error:
                     raise ComposeError(f"{place}: {error}") from None
             case dict():
                 return {
-                    key: self._with_variables(item, f"{place}.{key}".lstrip("."), variables)
+                    key: self._interpolate_values(item, f"{place}.{key}".lstrip("."), variables)
                     for key, item in value.items()
                 }
             case list():
-                return [self._with_variables(item, f"{place}[{i}]", variables) for i, item in enumerate(value)]
+                return [self._interpolate_values(item, f"{place}[{i}]", variables) for i, item in enumerate(value)]
             case Override():
-                return Override(self._with_variables(value.value, place, variables))
+                return Override(self._interpolate_values(value.value, place, variables))
         return value
 
-    def _included(self, included: Mapping[str, Any], scope: _Scope, depth: int) -> dict[str, Any]:
-        files = [Path(resolved(path, scope.folder)) for path in included["path"]]
+    def _load_included(self, included: Mapping[str, Any], scope: _Scope, depth: int) -> dict[str, Any]:
+        files = [Path(resolve_path(path, scope.folder)) for path in included["path"]]
         own = included.get("project_directory")
-        folder = files[0].parent if own is None else Path(resolved(own, scope.folder))
+        folder = files[0].parent if own is None else Path(resolve_path(own, scope.folder))
         env_files = (
-            [Path(resolved(path, scope.folder)) for path in included["env_file"]] if "env_file" in included else None
+            [Path(resolve_path(path, scope.folder)) for path in included["env_file"]]
+            if "env_file" in included
+            else None
         )
         self.allowance.spend(values=len(scope.variables) * (1 + len(env_files or ())) // 10)
         variables = {
-            **project_variables(folder, env_files, self.read, scope.variables, self.allowance),
+            **read_project_variables(folder, env_files, self.read, scope.variables, self.allowance),
             **scope.variables,
         }
         return self.files(files, _Scope(folder=folder, variables=variables), depth=depth + 1)
 
-    def _extended(
+    def _extend(
         self, name: str, services: Mapping[str, Any], file: Path, scope: _Scope, chain: tuple[tuple[Path, str], ...]
     ) -> Any:
         """The service `name` of `file` with the settings of the service that it extends."""
@@ -315,28 +319,28 @@ class _Loader:
         chain = (*chain, (file, name))
         base_name = extends.get("service", name)
         if "file" in extends:
-            other = Path(resolved(extends["file"], scope.folder))
+            other = Path(resolve_path(extends["file"], scope.folder))
             inner = _Scope(folder=other.parent, variables=scope.variables)
-            others = self._services_to_extend(other, inner)
+            others = self._load_services_to_extend(other, inner)
         else:
             other, inner, others = file, scope, services
         if base_name not in others:
             raise ComposeError(f"{file}: services.{name}.extends: {other} has no service {base_name!r}")
-        base = finished(self._extended(base_name, others, other, inner, chain))
+        base = drop_marks(self._extend(base_name, others, other, inner, chain))
         self.allowance.spend_tree(base)
-        return merged(base, {key: value for key, value in service.items() if key != "extends"})
+        return merge(base, {key: value for key, value in service.items() if key != "extends"})
 
-    def _services_to_extend(self, file: Path, scope: _Scope) -> Mapping[str, Any]:
+    def _load_services_to_extend(self, file: Path, scope: _Scope) -> Mapping[str, Any]:
         """The services of `file`, which is read once for all services that extend one of them."""
         variables, services = self._extended_files.get(file, (None, {}))
         if variables is not scope.variables:
             services = {}
-            for document in self._documents(file, scope):
-                services = merged(services, document.get("services", {}))
+            for document in self._load_documents(file, scope):
+                services = merge(services, document.get("services", {}))
             self._extended_files[file] = scope.variables, services
         return services
 
-    def with_environment(self, service: dict[str, Any], place: str, variables: Mapping[str, str]) -> dict[str, Any]:
+    def apply_env_files(self, service: dict[str, Any], place: str, variables: Mapping[str, str]) -> dict[str, Any]:
         """`service` with the variables of its `env_file`, and without those that have no value.
 
         Arguments of the build without a value get it from `variables`, too.
@@ -352,7 +356,7 @@ class _Loader:
                 continue
             except OSError as error:
                 raise ComposeError(f"{place}.env_file: {path}: {error.strerror}") from None
-            environment |= _variables_in(data, path, variables, self.allowance, raw=file.get("format") == "raw")
+            environment |= _parse_variables(data, path, variables, self.allowance, raw=file.get("format") == "raw")
         for name, value in service.get("environment", {}).items():
             environment[name] = variables.get(name) if value is None else value
         result = {key: value for key, value in service.items() if key not in ("env_file", "environment", "profiles")}
@@ -362,7 +366,7 @@ class _Loader:
             result["build"] = {**result["build"], "args": known}
         return {**result, "environment": given} if given else result
 
-    def with_labels(self, service: dict[str, Any], place: str) -> dict[str, Any]:
+    def apply_label_files(self, service: dict[str, Any], place: str) -> dict[str, Any]:
         """`service` with the labels of its `label_file`, unless it sets them itself."""
         files = service.get("label_file")
         if not files:
@@ -370,7 +374,7 @@ class _Loader:
         labels: dict[str, str] = {}
         for path in map(Path, files):
             try:
-                labels |= _variables_in(self.read(path), path, labels, self.allowance)
+                labels |= _parse_variables(self.read(path), path, labels, self.allowance)
             except OSError as error:
                 raise ComposeError(f"{place}: {path}: {error.strerror}") from None
         result = {key: value for key, value in service.items() if key != "label_file"}

@@ -26,7 +26,7 @@ _VALUES_PER_FILE = 20
 """What it costs to look at a file."""
 
 
-def with_local_files(project: Project, folder: Path) -> Project:
+def embed_local_files(project: Project, folder: Path) -> Project:
     """`project` without references to files below `folder`, or to those that it names relative to it.
 
     Raises:
@@ -59,9 +59,11 @@ class _Embedding:
     def project(self) -> Project:
         document = self._project.document
         for kind in ("secrets", "configs"):
-            contents = {name: self._content(f"{kind}.{name}", item) for name, item in document.get(kind, {}).items()}
+            contents = {
+                name: self._embed_content(f"{kind}.{name}", item) for name, item in document.get(kind, {}).items()
+            }
             document = {**document, kind: contents}
-        services = {name: self._service(name, service) for name, service in document["services"].items()}
+        services = {name: self._embed_service(name, service) for name, service in document["services"].items()}
         return Project(
             name=self._project.name,
             document={
@@ -75,7 +77,7 @@ class _Embedding:
             embedded=frozenset(self._embedded),
         )
 
-    def _content(self, place: str, item: Mapping[str, Any]) -> dict[str, Any]:
+    def _embed_content(self, place: str, item: Mapping[str, Any]) -> dict[str, Any]:
         rest = {key: value for key, value in item.items() if key not in ("file", "environment")}
         if "file" in item:
             if place.startswith("configs."):
@@ -88,7 +90,7 @@ class _Embedding:
             return {**rest, "content": value}
         return rest
 
-    def _service(self, name: str, service: Mapping[str, Any]) -> dict[str, Any]:
+    def _embed_service(self, name: str, service: Mapping[str, Any]) -> dict[str, Any]:
         mounts, configs = [], list(service.get("configs", ()))
         for i, mount in enumerate(service.get("volumes", ())):
             source = Path(mount.get("source") or "/")
@@ -98,17 +100,17 @@ class _Embedding:
                 continue
             place = f"services.{name}.volumes[{i}]"
             if source.is_file():
-                configs.append(self._config(place, source, mount["target"]))
-            elif (files := self._files(source)) is not None:
+                configs.append(self._add_config(place, source, mount["target"]))
+            elif (files := self._list_files(source)) is not None:
                 configs += [
-                    self._config(place, file, f"{mount['target']}/{file.relative_to(source)}") for file in files
+                    self._add_config(place, file, f"{mount['target']}/{file.relative_to(source)}") for file in files
                 ]
             else:
-                mounts.append(self._volume(source, mount))
+                mounts.append(self._add_volume(source, mount))
         changed = {"volumes": mounts, "configs": configs}
         return {**service, **{key: value for key, value in changed.items() if value or key in service}}
 
-    def _files(self, folder: Path) -> list[Path] | None:
+    def _list_files(self, folder: Path) -> list[Path] | None:
         """The files of a folder that can be configs; None if it must be a volume."""
         if folder in self._written or not folder.is_dir():
             return None
@@ -120,8 +122,8 @@ class _Embedding:
             self._warnings.append(f"{folder} is large: it is copied to a volume once, and later changes are not")
         return None
 
-    def _config(self, place: str, file: Path, target: str) -> dict[str, Any]:
-        name = self._name("configs", file)
+    def _add_config(self, place: str, file: Path, target: str) -> dict[str, Any]:
+        name = self._make_name("configs", file)
         self._embedded.add(file)
         self._allowance.spend(size=len(target), values=_VALUES_PER_FILE)
         if name not in self._configs:
@@ -131,10 +133,10 @@ class _Embedding:
     def _embed(self, place: str, file: Path) -> dict[str, str]:
         data = _read(place, file)
         self._allowance.spend(size=len(data), values=_VALUES_PER_FILE)
-        return _text(data)
+        return _encode_text(data)
 
-    def _volume(self, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
-        name = self._name("volumes", source)
+    def _add_volume(self, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
+        name = self._make_name("volumes", source)
         self._volumes[name] = {}
         if source.is_dir() and any(source.iterdir()):
             self._folders[name] = source
@@ -145,7 +147,7 @@ class _Embedding:
             "volume": {},
         }
 
-    def _name(self, kind: str, path: Path) -> str:
+    def _make_name(self, kind: str, path: Path) -> str:
         """``./proxy/nginx.conf`` → ``proxy.nginx.conf``, or with a hash if the file declares something of that name"""
         parts = Path(os.path.relpath(path, self._folder)).parts
         text = ".".join(part for part in parts if part != "..") or "folder"
@@ -169,6 +171,6 @@ def _read(place: str, file: Path) -> bytes:
     return data
 
 
-def _text(data: bytes) -> dict[str, str]:
+def _encode_text(data: bytes) -> dict[str, str]:
     text, encoding = written(data)
     return {"content": text} if encoding == "text" else {"content": text, "encoding": encoding}

@@ -24,7 +24,7 @@ _IDENTITY: Mapping[str, Callable[[Any], object]] = {
 }
 
 
-def merged(below: Any, above: Any, name: str = "") -> Any:
+def merge(below: Any, above: Any, name: str = "") -> Any:
     """`below` with the values of `above`. `name` is the key of both."""
     if isinstance(above, Override):
         return above.value
@@ -36,20 +36,20 @@ def merged(below: Any, above: Any, name: str = "") -> Any:
             if isinstance(value, Reset):
                 result.pop(key, None)
             elif key in result and result[key] is not None and value is not None:
-                result[key] = merged(result[key], value, key)
+                result[key] = merge(result[key], value, key)
             elif value is not None or key not in result:
-                result[key] = finished(value)
+                result[key] = drop_marks(value)
         return result
     if isinstance(below, list) and isinstance(above, list) and name not in _REPLACED:
         identity = _IDENTITY.get(name, repr)
         return list({identity(item): item for item in (*below, *above)}.values())
-    return finished(above)
+    return drop_marks(above)
 
 
-def finished(value: Any) -> Any:
+def drop_marks(value: Any) -> Any:
     """`value` without the marks of `!reset` and `!override`."""
     if isinstance(value, Override):
-        return finished(value.value)
+        return drop_marks(value.value)
     if isinstance(value, dict):
-        return {key: finished(item) for key, item in value.items() if not isinstance(item, Reset)}
+        return {key: drop_marks(item) for key, item in value.items() if not isinstance(item, Reset)}
     return value

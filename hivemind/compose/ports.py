@@ -13,13 +13,13 @@ _FORM = re.compile(
 )
 
 
-def long_ports(short: str, place: str) -> list[dict[str, Any]]:
+def expand_ports(short: str, place: str) -> list[dict[str, Any]]:
     """The long form of each port, without `published` where the engine chooses it. Raises ComposeError."""
     match = _FORM.fullmatch(short.strip())
     if match is None:
         raise ComposeError(f"{place}: expected [[IP:]PUBLISHED:]TARGET[/PROTOCOL], got {short!r}")
-    targets = _range(match["target"], place)
-    published = _range(match["published"], place) if match["published"] else range(0)
+    targets = _parse_range(match["target"], place)
+    published = _parse_range(match["published"], place) if match["published"] else range(0)
     common: dict[str, Any] = {"mode": "ingress", "protocol": (match["protocol"] or "tcp").lower()}
     if match["ip"]:
         common["host_ip"] = match["ip"].strip("[]")
@@ -35,15 +35,15 @@ def long_ports(short: str, place: str) -> list[dict[str, Any]]:
 
 
 def count_ports(short: str) -> int:
-    """How many ports `long_ports` makes at most; 0 if it refuses the form."""
+    """How many ports `expand_ports` makes at most; 0 if it refuses the form."""
     match = _FORM.fullmatch(short.strip())
     try:
-        return 0 if match is None else len(_range(match["target"], ""))
+        return 0 if match is None else len(_parse_range(match["target"], ""))
     except ComposeError:
         return 0
 
 
-def _range(text: str, place: str) -> range:
+def _parse_range(text: str, place: str) -> range:
     first, _, last = text.partition("-")
     low, high = int(first), int(last or first)
     if not 0 <= low <= high <= 65535:

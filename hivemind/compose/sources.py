@@ -10,8 +10,8 @@ from typing import Any
 
 from api.stacks.files import ComposeFiles
 from consensus.model.versions import written
-from hivemind.compose.loading import Project, project_variables
-from hivemind.text_files import decoded
+from hivemind.compose.loading import Project, read_project_variables
+from hivemind.text_files import decode_file
 
 _NAMES = re.compile(
     r"\$\{?([A-Za-z_]\w*)|(?:^|[\[{,])\s*(?:-\s+)?[\"']?([A-Za-z_]\w*)[\"']?\s*:?\s*(?=$|[\]},])", re.MULTILINE
@@ -19,7 +19,7 @@ _NAMES = re.compile(
 """Variables in a compose file: ``${NAME}``, and items such as ``- NAME`` that pass one on."""
 
 
-def sources(
+def collect_sources(
     project: Project,
     files: Sequence[Path],
     read: Mapping[Path, bytes],
@@ -36,27 +36,27 @@ def sources(
         read: the contents of all files that were read to load the project.
         environment, env_files, profiles: as for `load`. Of `environment`, only the variables that the files name count.
     """
-    first, *others = map(_absolute, files)
+    first, *others = map(_make_absolute, files)
     folder = first.parent
-    contents = {_absolute(path): data for path, data in read.items()}
+    contents = {_make_absolute(path): data for path, data in read.items()}
     texts = {
-        path: decoded(data) for path, data in contents.items() if path.suffix in (".yaml", ".yml") or path == first
+        path: decode_file(data) for path, data in contents.items() if path.suffix in (".yaml", ".yml") or path == first
     }
-    named = {name for text in texts.values() for name in _named(text)} | {"COMPOSE_PROFILES"}
+    named = {name for text in texts.values() for name in _find_names(text)} | {"COMPOSE_PROFILES"}
     variables = {
-        **(project_variables(folder, env_files, lambda path: contents[_absolute(path)]) if env_files else {}),
+        **(read_project_variables(folder, env_files, lambda path: contents[_make_absolute(path)]) if env_files else {}),
         **{name: environment[name] for name in sorted(named & set(environment))},
         **({"COMPOSE_PROFILES": ",".join(profiles)} if profiles else {}),
     }
-    contents |= {_absolute(path): path.read_bytes() for path in project.embedded}
+    contents |= {_make_absolute(path): path.read_bytes() for path in project.embedded}
     beside = {
-        str(path.relative_to(folder)): _file(path, data)
+        str(path.relative_to(folder)): _describe_file(path, data)
         for path, data in sorted(contents.items())
         if path.is_relative_to(folder) and path not in (first, folder / ".env")
     }
     return {
         "file": texts[first],
-        "variables": decoded(contents.get(folder / ".env", b"")),
+        "variables": decode_file(contents.get(folder / ".env", b"")),
         "environment": variables,
         "overrides": [str(path.relative_to(folder)) for path in others if path.is_relative_to(folder)],
         "files": beside,
@@ -77,16 +77,16 @@ def write(files: ComposeFiles, folder: Path) -> list[Path]:
     return written_to
 
 
-def _absolute(path: Path) -> Path:
+def _make_absolute(path: Path) -> Path:
     """Also without ``..``."""
     return Path(os.path.abspath(path))
 
 
-def _named(text: str) -> Iterator[str]:
+def _find_names(text: str) -> Iterator[str]:
     return (found[1] or found[2] for found in _NAMES.finditer(text))
 
 
-def _file(path: Path, data: bytes) -> dict[str, Any]:
+def _describe_file(path: Path, data: bytes) -> dict[str, Any]:
     content, encoding = written(data)
     file: dict[str, Any] = {"content": content}
     if encoding != "text":

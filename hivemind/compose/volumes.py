@@ -13,17 +13,17 @@ _DRIVE = re.compile(r"[A-Za-z]:[\\/]")
 _PROPAGATION = ("rprivate", "private", "rshared", "shared", "rslave", "slave")
 
 
-def long_volume(short: str, place: str, folder: Path) -> dict[str, Any]:
+def expand_volume(short: str, place: str, folder: Path) -> dict[str, Any]:
     """The long form. Relative sources are below `folder`. Raises ComposeError."""
-    parts = _parts(short)
+    parts = _split_parts(short)
     if not 1 <= len(parts) <= 3 or not all(parts):
         raise ComposeError(f"{place}: expected [SOURCE:]TARGET[:MODE], got {short!r}")
     if len(parts) == 1:
-        return {"type": "volume", "target": _cleaned(parts[0]), "volume": {}}
+        return {"type": "volume", "target": _clean(parts[0]), "volume": {}}
     source, target, *modes = parts
-    mount: dict[str, Any] = {"type": "volume", "source": source, "target": _cleaned(target)}
+    mount: dict[str, Any] = {"type": "volume", "source": source, "target": _clean(target)}
     if is_path(source):
-        mount |= {"type": "bind", "source": resolved(source, folder)}
+        mount |= {"type": "bind", "source": resolve_path(source, folder)}
     options: dict[str, dict[str, Any]] = {mount["type"]: {}}
     for mode in modes[0].split(",") if modes else ():
         if mode in ("ro", "rw"):
@@ -44,7 +44,7 @@ def is_path(source: str) -> bool:
     return source.startswith((".", "/", "~", "\\")) or _DRIVE.match(source) is not None
 
 
-def resolved(path: str, folder: Path) -> str:
+def resolve_path(path: str, folder: Path) -> str:
     """`path` as an absolute path; a relative one is below `folder`."""
     if _DRIVE.match(path) or path.startswith("\\\\"):
         return str(PureWindowsPath(path))
@@ -54,11 +54,11 @@ def resolved(path: str, folder: Path) -> str:
     return os.path.normpath(folder / Path(path).expanduser())
 
 
-def _cleaned(target: str) -> str:
+def _clean(target: str) -> str:
     return os.path.normpath(target)
 
 
-def _parts(short: str) -> list[str]:
+def _split_parts(short: str) -> list[str]:
     """`short` split at its colons, but not after the letter of a Windows drive."""
     if _DRIVE.match(short):
         first, *rest = short[2:].split(":")

@@ -19,7 +19,8 @@ _ID_BYTES = 8
 
 
 class DataKeys:
-    """
+    """Provides the keys that seal the values of secrets.
+
     Args:
         state: returns this node's newest state.
         now_s: Unix time.

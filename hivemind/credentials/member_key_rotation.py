@@ -24,7 +24,7 @@ from consensus.commands import RotateMemberKey
 from consensus.features import COMMANDS_SINCE
 from consensus.machine import Machine, Written
 from consensus.model.node import NodeStatus
-from consensus.outcomes import Refusal, beyond
+from consensus.outcomes import Refusal, refuse_level
 from consensus.proposer import UserProposer
 from hivemind.credentials.data_keys import new_data_key
 from hivemind.credentials.identity_keeper import IdentityKeeper
@@ -79,14 +79,14 @@ class MemberKeyRotation:
         """
         state, needed = self._machine.state, COMMANDS_SINCE[RotateMemberKey]
         if state.feature_level < needed:
-            raise KeyRoundRefused(beyond(state.feature_level, needed).message)
+            raise KeyRoundRefused(refuse_level(state.feature_level, needed).message)
         key = secrets.token_bytes(SecretBox.KEY_SIZE)
         # Each key that is never used would push an older one out, so first see whether all nodes answer.
         await self._ask_all(FETCH_SERVICE, {})
         await self._ask_all(ADD_SERVICE, {"keys": [key]})
         state, old = self._machine.state, self._keeper.identity.member_keys
         successors = {}
-        for value in [value for row in sealed.rows(state) for value in sealed.values(row)]:
+        for value in [value for row in sealed.list_rows(state) for value in sealed.list_values(row)]:
             try:
                 successors[value] = seal(unseal(value, *old), key)
             except CryptoError:

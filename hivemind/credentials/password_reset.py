@@ -64,7 +64,7 @@ class PasswordReset:
             raise PeerRefusal("invalid", str(error)) from error
         with suppress(Unavailable):
             await self._catch_up()
-        user = self._machine.state.user_named(asked.username)
+        user = self._machine.state.find_user(asked.username)
         if user is None:
             users = self._machine.state.users.values()
             admins = ", ".join(sorted(user.username for user in users if user.role == Role.ADMIN))

@@ -24,7 +24,8 @@ CHECK_S = 3600.0
 
 
 class Renewal:
-    """
+    """Renews this node's certificate before it expires.
+
     Args:
         now_s: Unix time.
     """

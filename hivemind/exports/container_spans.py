@@ -38,7 +38,8 @@ class _Container(Struct):
 
 
 class ContainerSpans:
-    """
+    """Makes spans for the starts of this node's containers.
+
     Args:
         enabled: whether there is a target for spans.
         keep: takes finished spans.

@@ -42,7 +42,8 @@ class Refused(Struct, frozen=True):
 
 
 class Delivery:
-    """
+    """The progress of an export to its target.
+
     Attributes:
         sent, dropped: how many items the target has taken, and how many were lost.
         problem: why the last attempt failed; "" if it did not.

@@ -32,5 +32,5 @@ async def _changed(machine: Machine, read: Callable[[], S], settings: S) -> None
     seen = machine.state.settings
     while read() == settings:
         while machine.state.settings is seen:
-            await machine.watch.changed(machine.watch.index)
+            await machine.watch.wait_past(machine.watch.index)
         seen = machine.state.settings

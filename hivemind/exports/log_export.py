@@ -60,7 +60,8 @@ class DaemonLines(Protocol):
 
 
 class LogExport:
-    """
+    """Sends the logs of this node and its containers to the configured target.
+
     Args:
         daemon: the daemon's own log.
         login: returns the content of the secret of a name. Raises LookupError.
@@ -147,7 +148,7 @@ class LogExport:
         while True:
             index, state = self._machine.watch.index, self._machine.state
             present = set()
-            for task in state.tasks_on_node(self._node_id):
+            for task in state.list_node_tasks(self._node_id):
                 if task.status.state < TaskState.STARTING:
                     continue
                 for name in ("", *(name for name in task.containers if name != HOLDER)):
@@ -159,7 +160,7 @@ class LogExport:
                         nursery.start_soon(keep_running, f"container {origin.container}", follow)
             known = present
             self._positions.keep_only(present)
-            await self._machine.watch.changed(index)
+            await self._machine.watch.wait_past(index)
             await trio.sleep(LOOK_S)
 
     def _origin(self, task: Task, name: str) -> LogOrigin:
@@ -167,7 +168,7 @@ class LogExport:
             node=self._node_id,
             container=f"{task.name}/{name}" if name else task.name,
             id=labels.beside(task.id, name) if name else task.id,
-            namespace=self._machine.state.spec_of(task).namespace,
+            namespace=self._machine.state.resolve_spec(task).namespace,
             app=short(task.app),
         )
 
@@ -195,7 +196,7 @@ class LogExport:
                 return None
             if task is not seen:
                 return task
-            await self._machine.watch.changed(index)
+            await self._machine.watch.wait_past(index)
 
 
 def _status(task: Task, name: str) -> TaskStatus:

@@ -25,7 +25,8 @@ _TEXT = "text/plain; charset=utf-8"
 
 
 class MetricsPort:
-    """
+    """Serves this node's metrics on a port of their own.
+
     Args:
         render: returns the metrics of some groups in Prometheus' text format.
         bind: the address to listen on.

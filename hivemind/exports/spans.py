@@ -28,7 +28,8 @@ class SpanId(Struct, frozen=True):
 
 
 class Span(Struct, frozen=True, kw_only=True):
-    """
+    """A timed step of a trace.
+
     Attributes:
         parent: the span's id in the same trace; b"" for the first.
         error: why it failed; "" if it did not.

@@ -29,7 +29,8 @@ GATHER_S = 1.0
 
 
 class TraceExport:
-    """
+    """Sends this node's spans to the configured target.
+
     Args:
         login: returns the content of the secret of a name. Raises LookupError.
         now_s: Unix time.

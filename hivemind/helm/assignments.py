@@ -24,14 +24,14 @@ def assign(values: dict[str, Any], text: str, kind: Kind = "typed", *, read: Rea
     `read` returns the text of a file, for the kind `file`.
     """
     if kind == "json" and text.lstrip().startswith("{"):
-        _merge(values, _object(text))
+        _merge(values, _parse_object(text))
         return
     reader = _Reader(text, kind, read)
     while not reader.at_end:
-        reader.assignment(values)
+        reader.read_assignment(values)
 
 
-def typed(text: str) -> Any:
+def parse_typed(text: str) -> Any:
     """The value that `text` means: true, false, null and whole numbers have their type."""
     if text.lower() in _WORDS:
         return _WORDS[text.lower()]
@@ -50,10 +50,10 @@ class _Reader:
     def at_end(self) -> bool:
         return self._at >= len(self._text)
 
-    def _error(self, expected: str) -> ValueError:
+    def _make_error(self, expected: str) -> ValueError:
         return ValueError(f"expected {expected}, got {self._text!r}")
 
-    def _until(self, stops: str) -> tuple[str, str]:
+    def _read_until(self, stops: str) -> tuple[str, str]:
         """The text before the next of `stops`, and that character; "" at the end. A backslash makes one text."""
         found = ""
         while not self.at_end:
@@ -67,68 +67,68 @@ class _Reader:
             found += character
         return found, ""
 
-    def assignment(self, inside: dict[str, Any]) -> None:
-        key, stop = self._until("=[,.")
+    def read_assignment(self, inside: dict[str, Any]) -> None:
+        key, stop = self._read_until("=[,.")
         if not key:
-            raise self._error("KEY=VALUE")
+            raise self._make_error("KEY=VALUE")
         if stop == "=":
-            inside[key] = self._value()
+            inside[key] = self._read_value()
         elif stop == "[":
-            inside[key] = self._item(inside.get(key))
+            inside[key] = self._read_item(inside.get(key))
         elif stop == ".":
             inner = inside.get(key)
             if inner is not None and not isinstance(inner, dict):
-                raise self._error(f"a mapping at {key}, which is {inner!r}")
+                raise self._make_error(f"a mapping at {key}, which is {inner!r}")
             inner = {} if inner is None else inner
-            self.assignment(inner)
+            self.read_assignment(inner)
             inside[key] = inner
         else:
-            raise self._error("KEY=VALUE")
+            raise self._make_error("KEY=VALUE")
 
-    def _item(self, before: Any) -> list[Any]:
+    def _read_item(self, before: Any) -> list[Any]:
         """The list `before` with the item whose number comes next."""
-        number, stop = self._until("]")
+        number, stop = self._read_until("]")
         if stop != "]" or not number.isdecimal() or int(number) > MOST_ITEMS:
-            raise self._error(f"a number up to {MOST_ITEMS} in brackets")
+            raise self._make_error(f"a number up to {MOST_ITEMS} in brackets")
         items = list(before) if isinstance(before, list) else []
         items += [None] * (int(number) + 1 - len(items))
         sign, self._at = self._text[self._at : self._at + 1], self._at + 1
         present = items[int(number)]
         if sign == "=":
-            items[int(number)] = self._value()
+            items[int(number)] = self._read_value()
         elif sign == "[":
-            items[int(number)] = self._item(present)
+            items[int(number)] = self._read_item(present)
         elif sign == ".":
             inner = present if isinstance(present, dict) else {}
-            self.assignment(inner)
+            self.read_assignment(inner)
             items[int(number)] = inner
         else:
-            raise self._error("= after the brackets")
+            raise self._make_error("= after the brackets")
         return items
 
-    def _value(self) -> Any:
+    def _read_value(self) -> Any:
         if self._kind == "json":
-            return self._json()
+            return self._read_json()
         if self._kind == "literal":
             rest, self._at = self._text[self._at :], len(self._text)
             return rest
         if self._text.startswith("{", self._at):
             return self._list()
-        return self._converted(self._until(",")[0])
+        return self._convert(self._read_until(",")[0])
 
     def _list(self) -> list[Any]:
         self._at += 1
         items: list[Any] = []
         while True:
-            text, stop = self._until(",}")
+            text, stop = self._read_until(",}")
             if not stop:
-                raise self._error("} at the end of the list")
-            items.append(self._converted(text))
+                raise self._make_error("} at the end of the list")
+            items.append(self._convert(text))
             if stop == "}":
                 self._at += self._text.startswith(",", self._at)
                 return items
 
-    def _json(self) -> Any:
+    def _read_json(self) -> Any:
         start = self._at + len(self._text[self._at :]) - len(self._text[self._at :].lstrip())
         if start == len(self._text) or self._text[start] == ",":
             self._at = start + 1
@@ -136,18 +136,18 @@ class _Reader:
         try:
             value, end = json.JSONDecoder().raw_decode(self._text, start)
         except ValueError:
-            raise self._error("JSON after =") from None
+            raise self._make_error("JSON after =") from None
         rest = self._text[end:].lstrip()
         if rest and not rest.startswith(","):
-            raise self._error("a comma after the JSON value")
+            raise self._make_error("a comma after the JSON value")
         self._at = len(self._text) - len(rest) + 1
         return value
 
-    def _converted(self, text: str) -> Any:
-        return typed(text) if self._kind == "typed" else self._read(text) if self._kind == "file" else text
+    def _convert(self, text: str) -> Any:
+        return parse_typed(text) if self._kind == "typed" else self._read(text) if self._kind == "file" else text
 
 
-def _object(text: str) -> dict[str, Any]:
+def _parse_object(text: str) -> dict[str, Any]:
     try:
         found = json.loads(text)
     except ValueError as error:

@@ -59,11 +59,11 @@ class Chart(Struct, frozen=True, kw_only=True):
         """The subcharts that Chart.yaml lists."""
         return self.metadata.get("dependencies") or ()
 
-    def text(self, name: str) -> str:
+    def read_text(self, name: str) -> str:
         """The file `name`; "" if there is none."""
         return self.files.get(name, b"").decode(errors="replace")
 
-    def problems(self) -> Iterator[tuple[str, str]]:
+    def find_problems(self) -> Iterator[tuple[str, str]]:
         """What is wrong with Chart.yaml, as ERROR or WARNING."""
         if self.metadata.get("apiVersion") not in ("v1", "v2"):
             yield "ERROR", "Chart.yaml: apiVersion: expected v1 or v2"
@@ -85,21 +85,21 @@ class _Unpacking:
         self.documents = Allowance("aliases and subcharts")
 
 
-def from_archive(data: bytes) -> Chart:
+def read_archive(data: bytes) -> Chart:
     """The chart in a ``.tgz``. Raises ChartError."""
-    return _from_archive(data, _Unpacking(), 0)
+    return _read_archive(data, _Unpacking(), 0)
 
 
-def _from_archive(data: bytes, limits: _Unpacking, level: int) -> Chart:
-    files = archived_files(data, limits.archives)
+def _read_archive(data: bytes, limits: _Unpacking, level: int) -> Chart:
+    files = extract_files(data, limits.archives)
     roots = {name.partition("/")[0] for name in files}
     if len(roots) != 1:
         raise ChartError("expected a .tgz with one folder, the chart's")
     prefix = f"{roots.pop()}/"
-    return _chart_of({name.removeprefix(prefix): content for name, content in files.items()}, limits, level)
+    return _make_chart({name.removeprefix(prefix): content for name, content in files.items()}, limits, level)
 
 
-def archived_files(data: bytes, allowance: Allowance | None = None) -> dict[str, bytes]:
+def extract_files(data: bytes, allowance: Allowance | None = None) -> dict[str, bytes]:
     """The files of a ``.tgz`` by their paths, which are below its folder. Raises ChartError."""
     files: dict[str, bytes] = {}
     allowance = allowance or _Unpacking().archives
@@ -132,7 +132,7 @@ def _decompress(data: bytes, allowance: Allowance) -> io.BytesIO:
     return plain
 
 
-def parsed(text: str | bytes, name: str, allowance: Allowance | None = None) -> Any:
+def parse_yaml(text: str | bytes, name: str, allowance: Allowance | None = None) -> Any:
     """The YAML document in `text`. Raises ChartError."""
     try:
         return go_yaml.load(text, allowance)
@@ -140,21 +140,21 @@ def parsed(text: str | bytes, name: str, allowance: Allowance | None = None) -> 
         raise ChartError(f"{name}: {error}") from None
 
 
-def chart_of(files: Mapping[str, bytes]) -> Chart:
+def make_chart(files: Mapping[str, bytes]) -> Chart:
     """The chart of `files`, which are by their paths within it. Raises ChartError."""
-    return _chart_of(files, _Unpacking(), 0)
+    return _make_chart(files, _Unpacking(), 0)
 
 
-def _chart_of(files: Mapping[str, bytes], limits: _Unpacking, level: int) -> Chart:
+def _make_chart(files: Mapping[str, bytes], limits: _Unpacking, level: int) -> Chart:
     if level > MAX_SUBCHART_LEVELS:
         raise ChartError(f"subcharts are nested more than the limit of {MAX_SUBCHART_LEVELS} levels deep")
     if "Chart.yaml" not in files:
         raise ChartError("expected a chart with Chart.yaml")
-    metadata = parsed(files["Chart.yaml"], "Chart.yaml", limits.documents)
+    metadata = parse_yaml(files["Chart.yaml"], "Chart.yaml", limits.documents)
     if not isinstance(metadata, dict) or not metadata.get("name"):
         raise ChartError("Chart.yaml: expected a name")
     if "dependencies" not in metadata and "requirements.yaml" in files:  # Charts for Helm 2.
-        listed = parsed(files["requirements.yaml"], "requirements.yaml", limits.documents)
+        listed = parse_yaml(files["requirements.yaml"], "requirements.yaml", limits.documents)
         metadata = {**metadata, **(listed if isinstance(listed, dict) else {})}
     packed: dict[str, dict[str, bytes]] = {}
     subcharts: list[Chart] = []
@@ -167,17 +167,17 @@ def _chart_of(files: Mapping[str, bytes], limits: _Unpacking, level: int) -> Cha
             packed.setdefault(name, {})[inner] = content
         elif first == "charts":
             if rest.endswith(".tgz"):
-                subcharts.append(_from_archive(content, limits, level + 1))
+                subcharts.append(_read_archive(content, limits, level + 1))
         elif first == "templates":
             templates[path] = content.decode(errors="replace")
         else:
             others[path] = content
     subcharts += [
-        _chart_of(inner, limits, level + 1) for name, inner in sorted(packed.items()) if "Chart.yaml" in inner
+        _make_chart(inner, limits, level + 1) for name, inner in sorted(packed.items()) if "Chart.yaml" in inner
     ]
     return Chart(
         metadata=metadata,
-        values=parsed(files.get("values.yaml", b""), "values.yaml", limits.documents) or {},
+        values=parse_yaml(files.get("values.yaml", b""), "values.yaml", limits.documents) or {},
         templates=templates,
         files=others,
         subcharts=tuple(subcharts),

@@ -65,7 +65,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
     request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=ChartRequest)
     try:
-        answer = _Answer(chart=_rendered(request))
+        answer = _Answer(chart=_render_request(request))
         # The daemon has no such limit on its memory.
         Allowance("aliases and templates").spend_tree(answer)
     except TooLarge as error:
@@ -75,12 +75,12 @@ def main() -> None:
     sys.stdout.buffer.write(msgspec.msgpack.encode(answer))
 
 
-def _rendered(request: ChartRequest) -> RenderedChart:
-    from hivemind.helm.chart import from_archive
-    from hivemind.helm.lookup import lookup_in
+def _render_request(request: ChartRequest) -> RenderedChart:
+    from hivemind.helm.chart import read_archive
+    from hivemind.helm.lookup import make_lookup
     from hivemind.helm.rendering import Release, render
 
-    chart = from_archive(request.archive)
+    chart = read_archive(request.archive)
     release = Release(
         name=request.name,
         namespace=request.namespace,
@@ -88,7 +88,7 @@ def _rendered(request: ChartRequest) -> RenderedChart:
         is_upgrade=request.revision > 1,
     )
     rendered = render(
-        chart, request.values, release, lookup=lookup_in(request.known), checks_values=request.checks_values
+        chart, request.values, release, lookup=make_lookup(request.known), checks_values=request.checks_values
     )
     return RenderedChart(
         chart=chart.name,

@@ -15,9 +15,9 @@ from typing import Any
 import trio
 
 from api.helm.charts import ChartError, ChartRepository, RepositoryAt
-from hivemind.helm.chart import MAX_BYTES, Chart, from_archive, parsed
+from hivemind.helm.chart import MAX_BYTES, Chart, parse_yaml, read_archive
 from hivemind.helm.values import fits
-from hivemind.helm.versions import newest
+from hivemind.helm.versions import find_newest
 
 Fetch = Callable[[ChartRepository, str, str], Awaitable[bytes]]
 MAX_FETCHED = 200
@@ -25,24 +25,24 @@ MAX_FETCHED = 200
 
 async def complete(archive: bytes, repository_at: RepositoryAt, fetch: Fetch) -> bytes:
     """See `Charts.complete`."""
-    chart = await trio.to_thread.run_sync(from_archive, archive)
+    chart = await trio.to_thread.run_sync(read_archive, archive)
     fetched: dict[str, bytes] = {}
-    wanted = await trio.to_thread.run_sync(lambda: list(islice(missing(chart), MAX_FETCHED + 1)))
+    wanted = await trio.to_thread.run_sync(lambda: list(islice(list_missing(chart), MAX_FETCHED + 1)))
     if len(wanted) > MAX_FETCHED:
         raise ChartError(f"Chart.yaml: more than the limit of {MAX_FETCHED} dependencies are missing in charts/")
     for dependency in wanted:
-        name, version = dependency["name"], locked(chart, dependency)
+        name, version = dependency["name"], find_locked_version(chart, dependency)
         place = str(dependency.get("repository") or "")
         repository = None if place.startswith("file:") else repository_at(place)
         if repository is None:
-            raise ChartError(_advice(name, place))
+            raise ChartError(_make_advice(name, place))
         fetched[f"{name}-{version.strip('^~>=< ') or 'newest'}"] = await fetch(repository, name, version)
         if sum(map(len, fetched.values())) > MAX_BYTES:
             raise ChartError(f"the chart's dependencies have more than the limit of {MAX_BYTES >> 20} MiB")
-    return await trio.to_thread.run_sync(_with_subcharts, archive, fetched) if fetched else archive
+    return await trio.to_thread.run_sync(_add_subcharts, archive, fetched) if fetched else archive
 
 
-def missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
+def list_missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
     """The listed dependencies that are not in ``charts/``, each version once."""
     listed = {(each["name"], str(each.get("version") or "")): each for each in chart.dependencies}
     names = Counter(name for name, _ in listed)
@@ -53,7 +53,7 @@ def missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
             yield dependency
 
 
-def _advice(name: str, place: str) -> str:
+def _make_advice(name: str, place: str) -> str:
     listed = f"Chart.yaml lists the chart {name!r}, which is missing in charts/"
     if place.startswith(("@", "alias:")):
         repository = place.removeprefix("@").removeprefix("alias:")
@@ -63,18 +63,21 @@ def _advice(name: str, place: str) -> str:
     return f"{listed}, and has no `repository` for it; put the chart into charts/"
 
 
-def locked(chart: Chart, dependency: Mapping[str, Any]) -> str:
+def find_locked_version(chart: Chart, dependency: Mapping[str, Any]) -> str:
     """The version in Chart.lock, if it still meets the constraint of Chart.yaml; else the constraint."""
     constraint = str(dependency.get("version") or "")
     for file in ("Chart.lock", "requirements.lock"):
-        locked = (parsed(chart.files[file], file) or {}).get("dependencies") if file in chart.files else None
+        locked = (parse_yaml(chart.files[file], file) or {}).get("dependencies") if file in chart.files else None
         for each in locked or ():
-            if each.get("name") == dependency["name"] and newest([str(each.get("version"))], constraint) is not None:
+            if (
+                each.get("name") == dependency["name"]
+                and find_newest([str(each.get("version"))], constraint) is not None
+            ):
                 return str(each["version"])
     return constraint
 
 
-def _with_subcharts(archive: bytes, subcharts: Mapping[str, bytes]) -> bytes:
+def _add_subcharts(archive: bytes, subcharts: Mapping[str, bytes]) -> bytes:
     """The archive with further ones in ``charts/``."""
     result = io.BytesIO()
     with (

@@ -14,21 +14,21 @@ from pathlib import Path
 from msgspec import Struct
 
 from api.helm.charts import ChartError
-from hivemind.helm.chart import chart_of
-from hivemind.helm.dependencies import missing
-from hivemind.text_files import decoded
+from hivemind.helm.chart import make_chart
+from hivemind.helm.dependencies import list_missing
+from hivemind.text_files import decode_file
 
 _IGNORE = ".helmignore"
 
 
-def files_in(folder: Path) -> dict[str, bytes]:
+def read_files(folder: Path) -> dict[str, bytes]:
     """The files by their paths within `folder`. Links are followed. Raises ChartError, OSError."""
     path = folder / _IGNORE
-    rules = _rules(decoded(path.read_bytes()) if path.is_file() else "")
+    rules = _parse_rules(decode_file(path.read_bytes()) if path.is_file() else "")
     return {each.relative_to(folder).as_posix(): each.read_bytes() for each in _walk(folder, folder, rules)}
 
 
-def archive(folder: Path) -> bytes:
+def pack_folder(folder: Path) -> bytes:
     """The chart in `folder` as ``.tgz``, also with its subcharts at ``file://``. Raises ChartError, OSError."""
     result = io.BytesIO()
     with tarfile.open(fileobj=result, mode="w:gz") as tar:
@@ -37,14 +37,14 @@ def archive(folder: Path) -> bytes:
 
 
 def _add(tar: tarfile.TarFile, folder: Path, prefix: str, depth: int = 0) -> None:
-    files = files_in(folder)
+    files = read_files(folder)
     for name, data in files.items():
         entry = tarfile.TarInfo(f"{prefix}/{name}")
         entry.size = len(data)
         tar.addfile(entry, io.BytesIO(data))
     if depth > 10:
         raise ChartError(f"{folder}: expected no circle of file:// dependencies")
-    for dependency in missing(chart_of(files)):
+    for dependency in list_missing(make_chart(files)):
         place = str(dependency.get("repository") or "")
         other = folder / place.removeprefix("file://")
         if place.startswith("file://") and (other / "Chart.yaml").is_file():
@@ -68,7 +68,7 @@ class _Rule(Struct, frozen=True):
 _DEFAULT = _Rule("templates/.?*", for_path=True)
 
 
-def _rules(text: str) -> list[_Rule]:
+def _parse_rules(text: str) -> list[_Rule]:
     rules = [_DEFAULT]
     for line in text.splitlines():
         pattern = line.strip()

@@ -15,23 +15,23 @@ from hivemind import go_yaml
 _VERB = re.compile(r"%[-+# 0]*\d*(?:\.\d+)?([a-zA-Z%])")
 
 
-def _nothing(value: Any) -> bool:
+def _is_nothing(value: Any) -> bool:
     return value is None or value is INVALID or value is UNTYPED_NIL
 
 
-def _same(left: Any, right: Any) -> bool:
-    if _nothing(left) or _nothing(right):
-        return _nothing(left) and _nothing(right)
+def _is_same(left: Any, right: Any) -> bool:
+    if _is_nothing(left) or _is_nothing(right):
+        return _is_nothing(left) and _is_nothing(right)
     return isinstance(left, bool) is isinstance(right, bool) and bool(left == right)
 
 
-def equal(first: Any, *others: Any) -> bool:
+def is_equal(first: Any, *others: Any) -> bool:
     """Whether `first` equals one of `others`."""
-    return any(_same(first, each) for each in others)
+    return any(_is_same(first, each) for each in others)
 
 
-def unequal(left: Any, right: Any) -> bool:
-    return not _same(left, right)
+def is_unequal(left: Any, right: Any) -> bool:
+    return not _is_same(left, right)
 
 
 def index(value: Any, *keys: Any) -> Any:
@@ -39,53 +39,53 @@ def index(value: Any, *keys: Any) -> Any:
     for key in keys:
         if isinstance(value, Mapping):
             value = value.get(key)
-        elif isinstance(value, Sequence) and not _nothing(value):
+        elif isinstance(value, Sequence) and not _is_nothing(value):
             value = value[int(key)]
         else:
             return None
     return value
 
 
-def _plain(value: Any) -> Any:
+def _unwrap_nil(value: Any) -> Any:
     """`value`, or None for a literal ``nil``, which templates could not use again."""
     return None if value is UNTYPED_NIL else value
 
 
-def dictionary(*pairs: Any) -> dict[str, Any]:
+def make_dict(*pairs: Any) -> dict[str, Any]:
     """``dict "a" 1 "b" nil``. A last key without a value gets an empty text."""
-    padded = [*map(_plain, pairs), ""]
+    padded = [*map(_unwrap_nil, pairs), ""]
     return {str(key): value for key, value in zip(padded[:-1:2], padded[1::2], strict=False)}
 
 
 def set_key(mapping: dict[str, Any], key: str, value: Any) -> dict[str, Any]:
-    mapping[key] = _plain(value)
+    mapping[key] = _unwrap_nil(value)
     return mapping
 
 
-def listed(*items: Any) -> list[Any]:
-    return [_plain(item) for item in items]
+def make_list(*items: Any) -> list[Any]:
+    return [_unwrap_nil(item) for item in items]
 
 
 def has_key(value: Any, key: Any) -> bool:
     return isinstance(value, Mapping) and key in value
 
 
-def from_yaml(text: str) -> Any:
+def parse_yaml(text: str) -> Any:
     try:
         return go_yaml.load(str(text)) or {}
     except yaml.YAMLError as error:
         return {"Error": f"error converting YAML to JSON: yaml: {error}"}
 
 
-def from_yaml_array(text: str) -> Any:
+def parse_yaml_array(text: str) -> Any:
     try:
         return go_yaml.load(str(text)) or []
     except yaml.YAMLError as error:
         return [f"error converting YAML to JSON: yaml: {error}"]
 
 
-def to_yaml(value: Any) -> str:
-    return go_yaml.dump(None if _nothing(value) else value)
+def format_yaml(value: Any) -> str:
+    return go_yaml.dump(None if _is_nothing(value) else value)
 
 
 def printf(text: str, *values: Any) -> str:
@@ -99,15 +99,15 @@ def printf(text: str, *values: Any) -> str:
 
 
 FUNCTIONS: Mapping[str, Callable[..., Any]] = {
-    "eq": equal,
-    "ne": unequal,
+    "eq": is_equal,
+    "ne": is_unequal,
     "index": index,
-    "dict": dictionary,
+    "dict": make_dict,
     "set": set_key,
-    "list": listed,
+    "list": make_list,
     "hasKey": has_key,
-    "fromYaml": from_yaml,
-    "fromYamlArray": from_yaml_array,
+    "fromYaml": parse_yaml,
+    "fromYamlArray": parse_yaml_array,
     "printf": printf,
-    "toYaml": to_yaml,
+    "toYaml": format_yaml,
 }

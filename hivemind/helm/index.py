@@ -14,8 +14,8 @@ import msgspec
 from msgspec import Struct
 
 from api.helm.charts import ChartError, ChartSearch, ChartVersion
-from hivemind.helm.chart import parsed
-from hivemind.helm.versions import fitting, newest
+from hivemind.helm.chart import parse_yaml
+from hivemind.helm.versions import filter_versions, find_newest
 
 _INDENTED = re.compile(rb"(\n +)[^ #\n]")
 _VERSION = re.compile(rb"""(?:- |\n)( *)version: *["']?([^"'\s]+)""")
@@ -34,10 +34,10 @@ class _Chart(Struct, frozen=True):
         if head.strip().endswith(b":") and dash is not None:
             starts = [match.start() for match in re.finditer(rb"^" + dash[0], rest, re.MULTILINE)]
             items = [rest[start:end] for start, end in zip(starts, [*starts[1:], len(rest)], strict=True)]
-            versions = [_version_of(item, len(dash[0])) for item in items]
+            versions = [_read_version(item, len(dash[0])) for item in items]
             if None not in versions:
                 return {str(version): item for version, item in zip(versions, items, strict=True)}
-        mapping = parsed(self.block, "index.yaml")
+        mapping = parse_yaml(self.block, "index.yaml")
         return {str(each.get("version")): each for each in next(iter(mapping.values())) or ()}
 
 
@@ -45,7 +45,7 @@ class _JsonIndex(Struct, frozen=True):
     entries: dict[str, list[dict[str, msgspec.Raw]]]
 
 
-def _version_of(item: bytes, depth: int) -> str | None:
+def _read_version(item: bytes, depth: int) -> str | None:
     """The version in the text of an entry, whose keys have `depth` characters before them."""
     for match in _VERSION.finditer(item):
         is_first = match.start() + 2 == depth
@@ -54,7 +54,7 @@ def _version_of(item: bytes, depth: int) -> str | None:
     return None
 
 
-def in_lines(index: bytes) -> bytes:
+def split_json_lines(index: bytes) -> bytes:
     """The same index with a line for each field, if it is JSON, as `helm repo index --json` writes it.
 
     Raises ChartError.
@@ -74,23 +74,23 @@ def in_lines(index: bytes) -> bytes:
     return b"\n".join(lines) + b"\n"
 
 
-def entries(index: bytes, chart: str) -> dict[str, bytes | dict[str, Any]]:
+def find_entries(index: bytes, chart: str) -> dict[str, bytes | dict[str, Any]]:
     """The entries of `chart` by version, for `entry`. Empty if there is no such chart. Raises ChartError."""
-    top, indent = _top(index)
+    top, indent = _locate_entries(index)
     heads = (indent + quote + chart.encode() + quote + b":" for quote in (b"", b'"', b"'") if indent)
     start = next((found for head in heads if (found := index.find(head, top)) >= 0), None)
-    return {} if start is None else _Chart(chart, _block(index, indent, start)).items()
+    return {} if start is None else _Chart(chart, _cut_block(index, indent, start)).items()
 
 
-def entry(found: bytes | dict[str, Any]) -> dict[str, Any]:
+def parse_entry(found: bytes | dict[str, Any]) -> dict[str, Any]:
     """Raises ChartError."""
     if isinstance(found, dict):
         return found
-    item = parsed(found, "index.yaml")[0]
+    item = parse_yaml(found, "index.yaml")[0]
     return item if isinstance(item, dict) else {}
 
 
-def _shown(found: bytes | dict[str, Any]) -> dict[str, Any]:
+def _parse_shown_fields(found: bytes | dict[str, Any]) -> dict[str, Any]:
     """The fields of an entry that a search shows. Parsing only their lines makes searches twice as fast."""
     if isinstance(found, dict):
         return found
@@ -104,19 +104,19 @@ def _shown(found: bytes | dict[str, Any]) -> dict[str, Any]:
         re.MULTILINE,
     )
     text = b"\n".join(field[0] for field in fields)
-    return parsed(text, "index.yaml") or entry(found)
+    return parse_yaml(text, "index.yaml") or parse_entry(found)
 
 
 def search(index: bytes, wanted: ChartSearch) -> Iterator[ChartVersion]:
     """The charts in the order of their names, each with its newest version first. Raises ChartError."""
     keyword = wanted.keyword.lower()
-    for chart in sorted(_charts(index), key=lambda chart: chart.name):
+    for chart in sorted(_list_charts(index), key=lambda chart: chart.name):
         if keyword.encode() not in chart.block.lower():
             continue
         items = chart.items()
-        versions = fitting(items, wanted.version, devel=wanted.devel)
+        versions = filter_versions(items, wanted.version, devel=wanted.devel)
         for version in versions if wanted.all_versions else versions[:1]:
-            item = _shown(items[version])
+            item = _parse_shown_fields(items[version])
             texts = (chart.name, str(item.get("description") or ""), *map(str, item.get("keywords") or ()))
             if not any(keyword in text.lower() for text in texts):
                 break
@@ -129,26 +129,26 @@ def search(index: bytes, wanted: ChartSearch) -> Iterator[ChartVersion]:
             )
 
 
-def chosen(index: bytes, chart: str, version: str, *, devel: bool = False) -> tuple[str, dict[str, Any]] | None:
+def choose_version(index: bytes, chart: str, version: str, *, devel: bool = False) -> tuple[str, dict[str, Any]] | None:
     """The newest version of `chart` that meets `version`, and its entry; None if there is no such chart.
 
     Raises ChartError, which names the versions that there are.
     """
-    found = entries(index, chart)
+    found = find_entries(index, chart)
     if not found:
         return None
-    best = newest(found, version, devel=devel)
+    best = find_newest(found, version, devel=devel)
     if best is None:
-        raise no_version(chart, version, found)
-    return best, entry(found[best])
+        raise make_version_error(chart, version, found)
+    return best, parse_entry(found[best])
 
 
-def no_version(chart: str, version: str, known: Any) -> ChartError:
+def make_version_error(chart: str, version: str, known: Any) -> ChartError:
     some = ", ".join(list(known)[:10]) or "none"
     return ChartError(f"chart {chart!r} has no version {version or 'that is a release'}; there are: {some}")
 
 
-def _top(index: bytes) -> tuple[int, bytes]:
+def _locate_entries(index: bytes) -> tuple[int, bytes]:
     """Where `entries` begins, and the newline and spaces before the name of each chart; b"" without charts."""
     top = 0 if index.startswith(b"entries:") else index.find(b"\nentries:") + 1
     if not index.startswith(b"entries:", top):
@@ -157,20 +157,20 @@ def _top(index: bytes) -> tuple[int, bytes]:
     return top, b"" if first is None else first[1]
 
 
-def _block(index: bytes, indent: bytes, start: int) -> bytes:
+def _cut_block(index: bytes, indent: bytes, start: int) -> bytes:
     """The lines of the chart whose name begins at `start`, with the newline before it."""
     # The block ends at the next key of the same depth. Its items may begin at that depth, too.
     end = re.compile(rb"^(?! )|^" + indent.strip(b"\n") + rb"(?![ #-])", re.MULTILINE).search(index, start + 2)
     return index[start + 1 : None if end is None else end.start()]
 
 
-def _charts(index: bytes) -> Iterator[_Chart]:
-    start, indent = _top(index)
+def _list_charts(index: bytes) -> Iterator[_Chart]:
+    start, indent = _locate_entries(index)
     if not indent:
         return
     start = index.find(indent, start)
     while start >= 0:
-        block = _block(index, indent, start)
+        block = _cut_block(index, indent, start)
         name = block.partition(b":")[0].strip().strip(b"\"'")
         if name and not name.startswith(b"#"):
             yield _Chart(name.decode(errors="replace"), block)

@@ -9,9 +9,9 @@ from typing import Any
 from hivemind.helm.rendering import Lookup
 
 
-def lookup_in(known: Sequence[Mapping[str, Any]]) -> Lookup:
+def make_lookup(known: Sequence[Mapping[str, Any]]) -> Lookup:
     """Finds one object of `known`, or without a name all of its kind. Nothing is {}, as in Helm."""
-    stored = list(map(_stored, known))
+    stored = list(map(_convert_string_data, known))
 
     def lookup(version: str, kind: str, namespace: str, name: str) -> Any:
         found = [each for each in stored if (each.get("apiVersion"), each.get("kind")) == (version, kind)]
@@ -22,7 +22,7 @@ def lookup_in(known: Sequence[Mapping[str, Any]]) -> Lookup:
     return lookup
 
 
-def _stored(document: Mapping[str, Any]) -> Mapping[str, Any]:
+def _convert_string_data(document: Mapping[str, Any]) -> Mapping[str, Any]:
     """`document` as Kubernetes returns it: it moves `stringData` to `data`."""
     plain = document.get("stringData")
     if document.get("kind") != "Secret" or not plain:

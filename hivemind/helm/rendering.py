@@ -18,10 +18,10 @@ from msgspec import Struct
 
 from api.helm.charts import ChartError
 from hivemind import go_yaml
-from hivemind.helm.chart import Chart, Values, parsed
+from hivemind.helm.chart import Chart, Values, parse_yaml
 from hivemind.helm.functions import FUNCTIONS
 from hivemind.helm.schema import check
-from hivemind.helm.values import prepared
+from hivemind.helm.values import prepare_values
 
 KUBERNETES = "1.34"
 """The version that charts see. Newer ones of public charts refuse old versions."""
@@ -71,10 +71,10 @@ class Files(dict[str, bytes]):
         return Files({name: data for name, data in sorted(self.items()) if _matches(name, pattern)})
 
     def AsConfig(self) -> str:
-        return _as_yaml({posixpath.basename(name): self.Get(name) for name in self})
+        return _format_yaml({posixpath.basename(name): self.Get(name) for name in self})
 
     def AsSecrets(self) -> str:
-        return _as_yaml({posixpath.basename(name): base64.b64encode(data).decode() for name, data in self.items()})
+        return _format_yaml({posixpath.basename(name): base64.b64encode(data).decode() for name, data in self.items()})
 
 
 def render(
@@ -95,7 +95,7 @@ def render(
     Raises:
         ChartError: a template failed, or its result is not YAML. The message is Helm's.
     """
-    chart, values = prepared(chart, values)
+    chart, values = prepare_values(chart, values)
     if checks_values:
         check(chart, values)
     sources: dict[str, str] = {}
@@ -109,7 +109,7 @@ def render(
             "IsInstall": not release.is_upgrade,
             "Service": "Helm",
         },
-        "Capabilities": _capabilities(),
+        "Capabilities": _make_capabilities(),
     }
     _collect(chart, values, chart.name, common, sources, contexts, is_root=True)
     try:
@@ -119,7 +119,10 @@ def render(
         raise ChartError(f"chart {chart.name}: {error}") from None
     notes = texts.pop(f"{chart.name}/{_NOTES}", "")
     found = [
-        (name, each) for name, text in texts.items() if not name.endswith("/NOTES.txt") for each in _objects(name, text)
+        (name, each)
+        for name, text in texts.items()
+        if not name.endswith("/NOTES.txt")
+        for each in _parse_objects(name, text)
     ]
     return Rendered(objects=[each for _, each in found], sources=[name for name, _ in found], notes=notes.strip())
 
@@ -137,7 +140,7 @@ def _collect(
     """Adds the templates of `chart` and its subcharts by their full paths. Returns the context of the chart."""
     context: dict[str, Any] = {
         **common,
-        "Chart": _metadata(chart, is_root=is_root),
+        "Chart": _convert_metadata(chart, is_root=is_root),
         "Files": Files({name: data for name, data in chart.files.items() if name not in _NOT_FOR_TEMPLATES}),
         "Values": values,
         "Subcharts": {},
@@ -149,7 +152,7 @@ def _collect(
         context["Subcharts"][each.name] = inner
     for name, text in chart.templates.items():
         full = f"{path}/{name}"
-        sources[full] = _spaced(text)
+        sources[full] = _insert_spaces(text)
         if not (posixpath.basename(name).startswith("_") or chart.is_library):
             contexts[full] = {**context, "Template": {"Name": full, "BasePath": f"{path}/templates"}}
     return context
@@ -161,7 +164,7 @@ _WORD = re.compile(r"""("(?:\\.|[^"\\])*"|`[^`]*`)|(?<![\w.$])([a-z]\w*)(?=\.[A-
 _KEYWORDS = ("if", "range", "with", "template", "block", "break", "continue", "define", "else", "end")
 
 
-def _spaced(text: str) -> str:
+def _insert_spaces(text: str) -> str:
     """`text` with ``range .Values`` for ``range.Values``, and ``(merge).Values`` for ``merge.Values``.
 
     Go allows both, and public charts have them by mistake. `.Values.AsMap` are the same values with another type of Go.
@@ -173,7 +176,7 @@ def _spaced(text: str) -> str:
     return _ACTION.sub(lambda action: _WORD.sub(word, action[0]).replace(".Values.AsMap", ".Values"), text)
 
 
-def _metadata(chart: Chart, *, is_root: bool) -> dict[str, Any]:
+def _convert_metadata(chart: Chart, *, is_root: bool) -> dict[str, Any]:
     """Chart.yaml with the names that templates use: ``appVersion`` is `.Chart.AppVersion`."""
     special = {"apiVersion": "APIVersion"}
     fields = {special.get(key, key[:1].upper() + key[1:]): value for key, value in chart.metadata.items()}
@@ -188,7 +191,7 @@ class _ApiVersions(tuple[str, ...]):
         return version in self or version.rpartition("/")[0] in self
 
 
-def _capabilities() -> dict[str, Any]:
+def _make_capabilities() -> dict[str, Any]:
     major, minor = KUBERNETES.split(".")
     version = f"v{KUBERNETES}.0"
     return {
@@ -198,9 +201,9 @@ def _capabilities() -> dict[str, Any]:
     }
 
 
-def _objects(name: str, text: str) -> Iterator[dict[str, Any]]:
+def _parse_objects(name: str, text: str) -> Iterator[dict[str, Any]]:
     for part in ("\n" + text).split("\n---"):
-        document = parsed(f"{part}\n", name) if part.strip() else None
+        document = parse_yaml(f"{part}\n", name) if part.strip() else None
         if isinstance(document, dict) and document.get("kind"):
             yield document
 
@@ -212,5 +215,5 @@ def _matches(name: str, pattern: str) -> bool:
     return name.count("/") == pattern.count("/") and fnmatch.fnmatchcase(name, pattern)
 
 
-def _as_yaml(value: Mapping[str, str]) -> str:
+def _format_yaml(value: Mapping[str, str]) -> str:
     return go_yaml.dump(dict(value)) if value else ""

@@ -14,8 +14,8 @@ import trio
 
 from api.helm.charts import ChartError, ChartRepository, ChartSearch, ChartVersion
 from hivemind.helm import index
-from hivemind.helm.chart import MAX_BYTES, parsed
-from hivemind.helm.versions import newest
+from hivemind.helm.chart import MAX_BYTES, parse_yaml
+from hivemind.helm.versions import find_newest
 from runtime.engine.registry_token import PlainTextLogin, authorization, basic_authorization, scheme_of
 from runtime.request_errors import REQUEST_ERRORS
 from runtime.user_urls import UserUrls
@@ -33,10 +33,12 @@ async def fetch(
 
     async def work(source: Source) -> bytes:
         if not chart:
-            return await source.archive_at(repository.url)
-        return await (source.of_registry if repository.is_oci else source.of_index)(chart, version, devel=devel)
+            return await source.download(repository.url)
+        return await (source.fetch_from_registry if repository.is_oci else source.fetch_from_index)(
+            chart, version, devel=devel
+        )
 
-    return await _asked(urls, repository, work)
+    return await _ask(urls, repository, work)
 
 
 async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearch) -> list[ChartVersion]:
@@ -50,10 +52,10 @@ async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearc
         data = await source.index()
         return await trio.to_thread.run_sync(lambda: list(index.search(data, wanted)))
 
-    return await _asked(urls, repository, work)
+    return await _ask(urls, repository, work)
 
 
-async def _asked(urls: UserUrls, repository: ChartRepository, work: Callable[[Source], Awaitable[T]]) -> T:
+async def _ask(urls: UserUrls, repository: ChartRepository, work: Callable[[Source], Awaitable[T]]) -> T:
     try:
         with trio.fail_after(_TIMEOUT_S):
             async with urls.client(timeout_s=_TIMEOUT_S, follow_redirects=True) as client:
@@ -89,25 +91,25 @@ class Source:
         username, password = self._repository.username, self._repository.password
         return {} if username is None else {"Authorization": basic_authorization(username, password)}
 
-    def _checked(self, response: httpx2.Response, url: str) -> bytes:
+    def _check(self, response: httpx2.Response, url: str) -> bytes:
         if response.status_code in (401, 403):
             raise ChartError(f"repository {self._repository} refused the login ({response.status_code})")
         if not response.is_success:
             raise ChartError(f"{url}: status {response.status_code}")
         return response.content
 
-    async def archive_at(self, url: str) -> bytes:
-        return self._checked(await self._get(url, self._basic), url)
+    async def download(self, url: str) -> bytes:
+        return self._check(await self._get(url, self._basic), url)
 
     async def index(self) -> bytes:
         url = f"{self._repository.url.rstrip('/')}/index.yaml"
-        data = self._checked(await self._get(url, self._basic), url)
-        return await trio.to_thread.run_sync(index.in_lines, data)
+        data = self._check(await self._get(url, self._basic), url)
+        return await trio.to_thread.run_sync(index.split_json_lines, data)
 
-    async def of_index(self, chart: str, version: str, *, devel: bool = False) -> bytes:
+    async def fetch_from_index(self, chart: str, version: str, *, devel: bool = False) -> bytes:
         base = f"{self._repository.url.rstrip('/')}/"
         data = await self.index()
-        found = await trio.to_thread.run_sync(lambda: index.chosen(data, chart, version, devel=devel))
+        found = await trio.to_thread.run_sync(lambda: index.choose_version(data, chart, version, devel=devel))
         if found is None:
             raise ChartError(f"repository {self._repository} has no chart {chart!r}")
         chosen, item = found
@@ -118,41 +120,41 @@ class Source:
         if url.startswith("oci://"):
             other = ChartRepository(name=self._repository.name, url=url.rpartition("/")[0])
             name, _, tag = url.rpartition("/")[2].partition(":")
-            return await Source(self._client, other).of_registry(name, tag or chosen)
+            return await Source(self._client, other).fetch_from_registry(name, tag or chosen)
         # Charts may be on another host, which must not get the login.
         same = urlsplit(url).netloc == urlsplit(base).netloc
-        return self._checked(await self._get(url, self._basic if same else {}), url)
+        return self._check(await self._get(url, self._basic if same else {}), url)
 
-    async def of_registry(self, chart: str, version: str, *, devel: bool = False) -> bytes:
+    async def fetch_from_registry(self, chart: str, version: str, *, devel: bool = False) -> bytes:
         parts = urlsplit(self._repository.url)
         base = f"{scheme_of(parts.netloc)}://{parts.netloc}/v2{parts.path.rstrip('/')}/{chart}"
         headers = dict(self._basic)
         listed = await self._get(f"{base}/tags/list", headers)
         if listed.status_code == 401:
-            headers = await self._token(listed.headers.get("www-authenticate", ""))
+            headers = await self._fetch_token(listed.headers.get("www-authenticate", ""))
             listed = await self._get(f"{base}/tags/list", headers)
         if listed.status_code == 404:
             raise ChartError(f"repository {self._repository} has no chart {chart!r}")
         # A tag cannot have a plus sign.
-        tags = [str(tag).replace("_", "+") for tag in parsed(self._checked(listed, base), base).get("tags") or ()]
+        tags = [str(tag).replace("_", "+") for tag in parse_yaml(self._check(listed, base), base).get("tags") or ()]
         while "next" in listed.links:
             url = urljoin(f"{base}/tags/list", listed.links["next"]["url"])
             if urlsplit(url).netloc != parts.netloc:
                 raise ChartError(f"{base}/tags/list: expected the next page on the same host, got {url}")
             listed = await self._get(url, headers)
-            tags += [str(tag).replace("_", "+") for tag in parsed(self._checked(listed, url), url).get("tags") or ()]
-        chosen = newest(tags, version, devel=devel)
+            tags += [str(tag).replace("_", "+") for tag in parse_yaml(self._check(listed, url), url).get("tags") or ()]
+        chosen = find_newest(tags, version, devel=devel)
         if chosen is None:
-            raise index.no_version(chart, version, tags)
+            raise index.make_version_error(chart, version, tags)
         url = f"{base}/manifests/{chosen.replace('+', '_')}"
-        manifest = parsed(self._checked(await self._get(url, {**headers, "Accept": _MANIFEST}), url), url)
+        manifest = parse_yaml(self._check(await self._get(url, {**headers, "Accept": _MANIFEST}), url), url)
         layer = next((each for each in manifest.get("layers") or () if each.get("mediaType") == _LAYER), None)
         if layer is None:
             raise ChartError(f"{url}: expected a Helm chart")
         blob = f"{base}/blobs/{layer['digest']}"
-        return self._checked(await self._get(blob, headers), blob)
+        return self._check(await self._get(blob, headers), blob)
 
-    async def _token(self, challenge: str) -> dict[str, str]:
+    async def _fetch_token(self, challenge: str) -> dict[str, str]:
         """The headers that the registry asks for. Raises ChartError."""
         repository = self._repository
         try:

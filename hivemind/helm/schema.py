@@ -22,16 +22,16 @@ _MOST = 10
 
 def check(chart: Chart, values: Mapping[str, Any]) -> None:
     """Raises ChartError with all faults, up to 10."""
-    faults = list(_faults(chart, values, ""))
+    faults = list(_find_faults(chart, values, ""))
     if faults:
         more = [f"and {len(faults) - _MOST} more"] if len(faults) > _MOST else []
         raise ChartError("; ".join([*faults[:_MOST], *more]))
 
 
-def _faults(chart: Chart, values: Mapping[str, Any], path: str) -> Iterator[str]:
+def _find_faults(chart: Chart, values: Mapping[str, Any], path: str) -> Iterator[str]:
     if chart.schema is not None:
         try:
-            schema = _local(json.loads(chart.schema))
+            schema = _drop_remote_references(json.loads(chart.schema))
             kind = validator_for(schema)
             kind.check_schema(schema)
             for error in kind(schema, format_checker=FormatChecker()).iter_errors(values):
@@ -40,15 +40,15 @@ def _faults(chart: Chart, values: Mapping[str, Any], path: str) -> Iterator[str]
         except (ValueError, SchemaError, Unresolvable) as error:
             raise ChartError(f"chart {chart.name}: values.schema.json: {str(error).partition(chr(10))[0]}") from None
     for each in chart.subcharts:
-        yield from _faults(each, values[each.name], f"{path}{each.name}.")
+        yield from _find_faults(each, values[each.name], f"{path}{each.name}.")
 
 
-def _local(schema: Any) -> Any:
+def _drop_remote_references(schema: Any) -> Any:
     """`schema` without references to other documents. They would need the network."""
     if isinstance(schema, dict):
         return {
-            key: _local(value)
+            key: _drop_remote_references(value)
             for key, value in schema.items()
             if not (key == "$ref" and isinstance(value, str) and not value.startswith("#"))
         }
-    return [_local(each) for each in schema] if isinstance(schema, list) else schema
+    return [_drop_remote_references(each) for each in schema] if isinstance(schema, list) else schema

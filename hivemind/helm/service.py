@@ -37,10 +37,10 @@ class HelmCharts:
 
         `chart` "" is the archive at the URL of `source` itself.
         """
-        source = await self._with_login(source, chart)
+        source = await self._add_login(source, chart)
         return await repository.fetch(self._urls, source, chart, version, devel=devel)
 
-    async def _with_login(self, source: ChartRepository, chart: str) -> ChartRepository:
+    async def _add_login(self, source: ChartRepository, chart: str) -> ChartRepository:
         if not (source.is_oci and source.namespace and source.username is None):
             return source
         try:

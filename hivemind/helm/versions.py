@@ -9,19 +9,19 @@ from semantic_version import NpmSpec, Version
 from api.helm.charts import ChartError
 
 
-def newest(versions: Iterable[str], constraint: str = "", *, devel: bool = False) -> str | None:
+def find_newest(versions: Iterable[str], constraint: str = "", *, devel: bool = False) -> str | None:
     """The highest of `versions` that meets `constraint`; None if none does. Raises ChartError."""
-    return next(iter(fitting(versions, constraint, devel=devel)), None)
+    return next(iter(filter_versions(versions, constraint, devel=devel)), None)
 
 
-def fitting(versions: Iterable[str], constraint: str = "", *, devel: bool = False) -> list[str]:
+def filter_versions(versions: Iterable[str], constraint: str = "", *, devel: bool = False) -> list[str]:
     """Those of `versions` that meet `constraint`, such as ``^1.2``, ``>=1.2 <2`` or ``1.x``, the highest first.
 
     Pre-releases count only with `devel`, or if the constraint names one, as ``>0.0.0-0`` does. Raises ChartError for a
     malformed constraint.
     """
-    known = {parsed: text for text in versions if (parsed := _version(text)) is not None}
-    exact = _version(constraint) if constraint else None
+    known = {parsed: text for text in versions if (parsed := _parse_version(text)) is not None}
+    exact = _parse_version(constraint) if constraint else None
     if exact in known:
         return [known[exact]]
     try:
@@ -37,10 +37,10 @@ def fitting(versions: Iterable[str], constraint: str = "", *, devel: bool = Fals
 
 
 def is_version(text: str) -> bool:
-    return _version(text) is not None
+    return _parse_version(text) is not None
 
 
-def _version(text: str) -> Version | None:
+def _parse_version(text: str) -> Version | None:
     try:
         return Version(text.strip().removeprefix("v"))
     except ValueError:

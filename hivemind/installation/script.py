@@ -9,7 +9,8 @@ from importlib.resources import files
 
 
 def script(server: str = "", join: str = "", ca: str = "") -> str:
-    """
+    """Return the install script with its settings filled in.
+
     Args:
         server: the address of the node that gives the program; empty if the user names a source.
         join: HOST:PORT of the member that admits new nodes.

@@ -47,7 +47,9 @@ class InstallError(Exception):
 
 
 def proof(secret_hash: str, *, nonce: str, digest: str) -> str:
-    """Args:
+    """Compute the keyed hash by which a machine shows that it has the join token's secret.
+
+    Args:
     secret_hash: SHA-256 of the join token's secret, in hex, as the cluster's state has it.
     digest: SHA-256 of the archive, in hex.
     """

@@ -81,7 +81,7 @@ class Leaving:
             await self._until_empty()
         if scope.cancelled_caught:
             log.warning(
-                "leaving_undrained", tasks=[task.id for task in self._machine.state.tasks_on_node(self._node_id)]
+                "leaving_undrained", tasks=[task.id for task in self._machine.state.list_node_tasks(self._node_id)]
             )
         await self._hand_over()
         await self._until_another_leads()
@@ -106,9 +106,9 @@ class Leaving:
     async def _until_empty(self) -> None:
         while True:
             index = self._machine.watch.index
-            if all(task.ended for task in self._machine.state.tasks_on_node(self._node_id)):
+            if all(task.ended for task in self._machine.state.list_node_tasks(self._node_id)):
                 return
-            await self._machine.watch.changed(index)
+            await self._machine.watch.wait_past(index)
 
     async def _until_another_leads(self) -> None:
         """Hands over the leadership: the leader that removes this node must also choose the voters afterwards.

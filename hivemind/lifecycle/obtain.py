@@ -13,7 +13,7 @@ import trio
 from api.auth.weak_passwords import find_weakness
 from consensus.model.network import DEFAULT_RANGE, DEFAULT_SERVICE_RANGE, Encryption, Network
 from consensus.model.node import NodeFacts
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig, generated_name
 from hivemind.lifecycle import bootstrap, first_steps, seeds
@@ -108,7 +108,7 @@ async def _check_seeds(config: DaemonConfig, identity: Identity, now_s: float) -
 
 
 def _day(time_s: float) -> str:
-    return iso_utc(time_s)[:10]
+    return format_utc(time_s)[:10]
 
 
 async def _new_identity(

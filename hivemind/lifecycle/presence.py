@@ -28,7 +28,8 @@ _ANNOUNCE_TIMEOUT_S = 1.5
 
 
 class Presence:
-    """
+    """Announces the starts and restarts of this node to the cluster.
+
     Args:
         boot_id: names this run of the daemon.
     """

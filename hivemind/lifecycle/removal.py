@@ -45,7 +45,7 @@ class Removal:
         """Waits for a leader first: the log that is replayed at a start may contain an earlier removal."""
         await self._cluster.caught_up()
         while self._leaving.under_way or (reason := self._cluster.why_removed(self._cluster.node_id)) is None:
-            await self._machine.watch.changed(self._machine.watch.index)
+            await self._machine.watch.wait_past(self._machine.watch.index)
         return reason
 
     async def _by_members(self) -> str:

@@ -62,7 +62,8 @@ def tls(setting: str, bind: str, *, has_certificate: bool) -> Finding:
 
 
 def ports(taken: Mapping[Port, str], wanted: Mapping[Port, str]) -> list[Finding]:
-    """
+    """Judge the ports that the daemon needs.
+
     Args:
         taken: why a wanted port cannot be bound.
         wanted: the setting of each port.
@@ -126,7 +127,8 @@ def engine(name: str, version: str) -> Finding:
 
 
 def clock(synchronised: bool | None, ahead_s: Mapping[str, float]) -> Finding:
-    """
+    """Judge the machine's clock.
+
     Args:
         synchronised: None where the kernel does not say.
         ahead_s: how far this clock is ahead of those of other nodes, by their addresses.
@@ -214,7 +216,8 @@ def oom_protection(score: int) -> Finding:
 
 
 def reserve(planned: Limits, present: Limits, *, outside: int) -> list[Finding]:
-    """
+    """Judge the resources that are reserved for the daemon and the system.
+
     Args:
         planned: the limits of all containers together, by the settings.
         present: the limits that the kernel shows.

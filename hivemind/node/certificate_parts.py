@@ -9,8 +9,8 @@ from consensus.challenges import Challenges
 from consensus.machine import Machine
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.versions import version_id
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from hivemind.certificates.accounts import Sources
 from hivemind.certificates.obtaining import FAST, CertificateKeeper
 from hivemind.certificates.ready_nodes import answering
@@ -70,7 +70,7 @@ class CertificateParts:
 def _config_file(machine: Machine, reference: str) -> bytes:
     """Raises LookupError."""
     state, (namespace, name) = machine.state, split(reference)
-    row = state.config_files.get(key_for(homes(state, "config_files"), namespace or DEFAULT, name))
+    row = state.config_files.get(find_or_make_key(map_homes(state, "config_files"), namespace or DEFAULT, name))
     if row is None:
         raise LookupError(f"there is no config file {reference!r}")
     return state.config_versions[version_id(row.name, row.version)].content

@@ -11,7 +11,7 @@ import trio
 from nacl.exceptions import CryptoError
 
 from consensus.errors import ConsensusError
-from consensus.machine_order import token_secret
+from consensus.machine_order import derive_token_secret
 from consensus.model.cloud_instance import CloudAway
 from consensus.model.cluster import Cluster
 from hivemind.cloud.drivers import Drivers
@@ -57,7 +57,7 @@ class CloudParts:
             """With the fingerprint of the cluster's CA, by which the machine knows the cluster."""
             try:
                 own = str(await trio.to_thread.run_sync(join_token, cluster(), member_keys.all))
-                secret = token_secret(keys.of_fingerprints(), operation)
+                secret = derive_token_secret(keys.of_fingerprints(), operation)
             except (ConsensusError, TrustError, CryptoError) as error:
                 raise CloudAway(f"the leader cannot make a join token: {error}", refused=True) from error
             return f"{own.rpartition('.')[0]}.{secret}"

@@ -94,6 +94,6 @@ class ProbeTargets:
         state = self._machine.state
         if state.network_policies:
             return []
-        isolations = [(state.spec_of(task).isolation, task.status) for task in state.tasks_on_node(node_id)]
+        isolations = [(state.resolve_spec(task).isolation, task.status) for task in state.list_node_tasks(node_id)]
         open_ones = [status for isolation, status in isolations if isolation is not None and isolation.admits is None]
         return [each.ip_address for each in open_ones if each.state is TaskState.RUNNING and each.ip_address]

@@ -154,7 +154,7 @@ class Daemon:
         """Ends the daemon when its state machine cannot apply an entry."""
         machine = self.core.machine
         while machine.failed_entry is None:
-            await machine.watch.changed(machine.watch.index)
+            await machine.watch.wait_past(machine.watch.index)
         raise StartupError(explain_way_out(machine.failed_entry, self.core.config.data_dir))
 
     async def _watch_removal(self, parts: Parts) -> None:

@@ -23,7 +23,8 @@ log = structlog.get_logger()
 
 
 class FactKeeper:
-    """
+    """Reports changes of this node's facts to the cluster.
+
     Args:
         facts: those that the daemon started with.
         gather: makes the facts from the engine's info.

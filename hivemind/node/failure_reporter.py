@@ -66,7 +66,7 @@ class FailureReporter:
         while True:
             state = self._machine.state
             if self._node_id not in state.nodes:
-                await self._machine.watch.changed(self._machine.watch.index)
+                await self._machine.watch.wait_past(self._machine.watch.index)
             elif commands := list(self._plan(state)):
                 if await self._propose(commands):
                     pauses.reset()

@@ -68,7 +68,7 @@ class NetworkParts:
             rng=core.rng,
             config=MeshConfig(bind_address=config.bind),
             local_overlay=local_overlay,
-            closed=ClosedPorts(conditions, lambda port: machine.state.publisher_of(port)),
+            closed=ClosedPorts(conditions, lambda port: machine.state.find_publisher(port)),
         )
         self.port_reporter = PortReporter(
             node_id, core.boot_id, machine, core.proposer, self.mesh, scan=partial(ports_in_use, config.bind)

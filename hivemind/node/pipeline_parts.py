@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from consensus.image_policy import policies_for
+from consensus.image_policy import list_policies
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from hivemind.node.core import NodeCore
 from hivemind.node.image_parts import ImageParts
 from hivemind.node.secret_reader import SecretReader
@@ -58,18 +58,18 @@ def _tools(
     urls: UserUrls,
 ) -> Tools:
     def architectures(namespace: str, image: str) -> list[str]:
-        held = core.machine.state.held_image(image, namespace)
+        held = core.machine.state.find_held_image(image, namespace)
         return [] if held is None else held.architectures
 
     def rollout(pipeline: Pipeline) -> str:
         state = core.machine.state
-        app = state.apps.get(key_for(homes(state, "apps"), pipeline.namespace, pipeline.app))
-        found = None if app is None else state.deployment_of(app)
+        app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
+        found = None if app is None else state.find_deployment(app)
         # A paused one waits for a user.
         return found.id if found and found.status.active and found.status is not DeploymentStatus.PAUSED else ""
 
     def needs_scan(namespace: str) -> bool:
-        return any(policy.enforce for policy in policies_for(core.machine.state, namespace))
+        return any(policy.enforce for policy in list_policies(core.machine.state, namespace))
 
     engine = core.engine
     return Tools(

@@ -5,8 +5,8 @@ from __future__ import annotations
 from consensus.machine import Machine
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.secret import SecretUnavailable
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from hivemind.credentials.secret_values import SecretValues
 
 
@@ -24,7 +24,7 @@ class SecretReader:
 
     def value(self, namespace: str, name: str) -> bytes:
         state = self._machine.state
-        key = key_for(homes(state, "secrets"), namespace, name)
+        key = find_or_make_key(map_homes(state, "secrets"), namespace, name)
         if key not in state.secrets:
             raise LookupError(f"there is no secret {name!r} in namespace {namespace!r}")
         try:

@@ -133,7 +133,7 @@ def _windows_s(app: App) -> tuple[float, float]:
 
 def measured_tasks(state: State, app: App) -> list[Task]:
     """The replicas whose use counts: those that receive requests."""
-    return [task for task in state.tasks_of_app(app.name) if task.serving and not state.on_standby(task)]
+    return [task for task in state.list_app_tasks(app.name) if task.serving and not state.is_on_standby(task)]
 
 
 def recommend(app: App, used: Mapping[str, float], now_s: float) -> Recommendation | None:

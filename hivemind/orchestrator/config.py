@@ -6,7 +6,8 @@ from msgspec import Struct
 
 
 class OrchestratorConfig(Struct, frozen=True, kw_only=True):
-    """
+    """The timings and limits of the orchestrator.
+
     Attributes:
         lost_after_s: a node that gossip calls suspect or dead is lost when it has not answered on the peer channel
             for this time either.

@@ -29,7 +29,7 @@ def waiting(state: State) -> dict[tuple[str, int], AwaitsApps]:
 
 
 def _begun(state: State, name: str, revision: int) -> bool:
-    return any(task.revision == revision and state.serves(task) for task in state.tasks_of_app(name))
+    return any(task.revision == revision and state.serves(task) for task in state.list_app_tasks(name))
 
 
 def _awaited(state: State, dependency: Dependency) -> AwaitedApp | None:
@@ -37,7 +37,7 @@ def _awaited(state: State, dependency: Dependency) -> AwaitedApp | None:
     app = state.apps.get(dependency.app)
     if app is None:
         return AwaitedApp(dependency.app)
-    tasks = [task for task in state.tasks_of_app(app.name) if task.wanted and not state.on_standby(task)]
+    tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]
     ready = sum(_meets(state, task, dependency.condition) for task in tasks)
     needed = app.spec.least_available
     return None if ready >= needed else AwaitedApp(app.name, ready, needed, dependency.condition)

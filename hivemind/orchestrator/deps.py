@@ -24,7 +24,8 @@ LastLines = Callable[[Task, int], Awaitable[Sequence[str]]]
 
 @dataclass(frozen=True, kw_only=True)
 class Deps:
-    """
+    """What the orchestrator needs from the rest of the daemon.
+
     Attributes:
         self_id: this node's id.
         machine: this node's replica of the state.

@@ -10,8 +10,8 @@ from consensus.commands import DeleteApp, DeployApp, PlaceTasks, RemoveTasks
 from consensus.draft import Draft
 from consensus.entry import CommandId
 from consensus.model.app_spec import AppSpec
-from consensus.names import key_for
-from consensus.namespaces import WORKLOADS, homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import WORKLOADS, map_homes
 from consensus.outcomes import Deployed, Refusal, conflict
 from consensus.state import State
 from hivemind.orchestrator import global_apps, placement, replicas
@@ -37,7 +37,8 @@ def dry_run(
     reach: frozenset[str] | None = None,
     updates: bool = False,
 ) -> Refusal | DryRun:
-    """
+    """Place the replicas of a spec without changing the cluster.
+
     Args:
         reach: the namespaces whose rows the answer may name; None: all.
         updates: whether an app of the same name is updated. Then the result is where the replicas are in the end.
@@ -67,13 +68,13 @@ def dry_run(
         for task_id in found.task_ids
     ]
     # Replicas of a deleted app of this name may still be stopping.
-    return DryRun([by_task[task.id] for task in after.tasks_of_app(name) if task.id in by_task], preempted)
+    return DryRun([by_task[task.id] for task in after.list_app_tasks(name) if task.id in by_task], preempted)
 
 
 def _make_way(draft: Draft, spec: AppSpec) -> None:
     """Takes away the app that has the name of `spec`, with all that it occupies. Its volumes keep their places."""
-    name = key_for(homes(draft.state, *WORKLOADS), spec.namespace, spec.name)
+    name = find_or_make_key(map_homes(draft.state, *WORKLOADS), spec.namespace, spec.name)
     if name in draft.state.apps:
         apply_command(draft, DeleteApp(name))
-        for task in draft.state.tasks_of_app(name):
+        for task in draft.state.list_app_tasks(name):
             draft.delete_task(task)

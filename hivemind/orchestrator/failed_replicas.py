@@ -10,7 +10,7 @@ from consensus.commands import AdvanceDeployment
 from consensus.model.container_access import LINES, shortened
 from consensus.model.deployment import FailedReplica
 from consensus.model.task import Task, TaskState
-from consensus.progress import new_tasks
+from consensus.progress import list_new_tasks
 from consensus.state import State
 from hivemind.orchestrator.deps import LastLines
 
@@ -25,7 +25,7 @@ async def with_failed_replicas(command: AdvanceDeployment, state: State, last_li
     known = features.FIELDS_SINCE[AdvanceDeployment, "failed_replicas"] <= state.feature_level
     if deployment is None or app is None or not known:
         return command
-    failing = [task for task in new_tasks(state, app, deployment) if not task.serving and _has_run(task)]
+    failing = [task for task in list_new_tasks(state, app, deployment) if not task.serving and _has_run(task)]
     failing.sort(key=lambda task: (not task.failing, task.slot, task.id))
     lines: dict[str, list[str]] = {}
 

@@ -134,7 +134,7 @@ def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Proble
 
 
 def _wanted(state: State, app: App) -> list[Task]:
-    return [task for task in state.tasks_of_app(app.name) if task.wanted]
+    return [task for task in state.list_app_tasks(app.name) if task.wanted]
 
 
 def _app_problem(state: State, app: App) -> Problem | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.commands import RestartApp
-from consensus.followed_apps import follows, must_restart
+from consensus.followed_apps import list_followed, must_restart
 from consensus.state import State
 from runtime.supervision.containment import collect, contained
 
@@ -23,7 +23,7 @@ class Followers:
             self._followed.pop(name, None)
             with contained(f"app {name}"):
                 app = state.apps.get(name)
-                if app is not None and app.spec.depends_on and (followed := follows(app.spec)):
+                if app is not None and app.spec.depends_on and (followed := list_followed(app.spec)):
                     self._followed[name] = frozenset(followed)
         concerned = [
             name for name, followed in self._followed.items() if name in changed or not followed.isdisjoint(changed)

@@ -47,7 +47,7 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
         node.id
         for node in state.nodes.values()
         if _may_stay(node, spec, terms)
-        and node.belongs_to(state.node_tenant(spec.namespace))
+        and node.belongs_to(state.find_node_tenant(spec.namespace))
         # A new policy stops no replica. Its successor waits, and says why.
         and (may_run_on(state, app.name, spec, node) or (node.id in current and not state.is_isolated(spec.namespace)))
         and (not app.confined or is_open_to_roles(node, spec.namespace))
@@ -63,13 +63,15 @@ def accepts(state: State, app: App, node: Node) -> bool:
     except ValueError:
         return False
     return (
-        _may_stay(node, spec, terms) and _may_begin(node, spec) and node.belongs_to(state.node_tenant(spec.namespace))
+        _may_stay(node, spec, terms)
+        and _may_begin(node, spec)
+        and node.belongs_to(state.find_node_tenant(spec.namespace))
     )
 
 
 def _next_spec(state: State, app: App) -> AppSpec:
     """The spec of the running deployment, if there is one: its replicas will replace the old ones."""
-    deployment = state.deployment_of(app)
+    deployment = state.find_deployment(app)
     if deployment is None or deployment.status is DeploymentStatus.ROLLING_BACK:
         return app.spec
     return state.specs[app.name, deployment.new_revision]

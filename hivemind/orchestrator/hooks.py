@@ -48,5 +48,5 @@ def forgotten(state: State) -> list[ForgetRuns]:
     for deployments in by_app.values():
         deployments.sort(key=lambda deployment: (-deployment.created_at_s, deployment.id))
         stale += (deployment.id for deployment in deployments[KEPT:])
-    run_ids = sorted(run.id for owner in stale for run in state.runs_of(owner) if run.status.finished)
+    run_ids = sorted(run.id for owner in stale for run in state.list_runs(owner) if run.status.finished)
     return [ForgetRuns(run_ids)] if run_ids else []

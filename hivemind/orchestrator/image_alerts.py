@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.image_policy import counted, images_of, listed, policies_for
+from consensus.image_policy import describe_findings, filter_findings, list_images, list_policies
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.image_scan import scan_key
@@ -32,18 +32,18 @@ def plan(state: State, apps: Collection[str], wall_s: float) -> list[RaiseAlert 
 
 
 def _problem(state: State, app: App, wall_s: float) -> Problem | None:
-    for image in images_of(app.spec):
+    for image in list_images(app.spec):
         scan = state.image_scans.get(scan_key(image))
         if scan is None or not scan.later:
             continue
         later = frozenset(scan.later)
-        for policy in policies_for(state, app.spec.namespace):
+        for policy in list_policies(state, app.spec.namespace):
             found = [
                 one
-                for one in counted(policy, scan.findings, wall_s)
+                for one in filter_findings(policy, scan.findings, wall_s)
                 if one.id in later and one.severity > policy.worst_allowed
             ]
             if found:
-                message = f"new findings in image {scan.image} of {app.name}: {listed(found)}"
+                message = f"new findings in image {scan.image} of {app.name}: {describe_findings(found)}"
                 return Problem(Severity.WARNING, f"app/{app.name}", message)
     return None

@@ -27,7 +27,7 @@ def plan(state: State, names: Iterable[str], wall_s: float) -> list[ScheduleRun 
             late_s = wall_s - due
             too_late = late_s > job.spec.starting_deadline_s
             commands.append(ScheduleRun(name, due, f"it was {late_s:.0f} s late" if too_late else ""))
-        forgotten = _beyond_history(job, state.runs_of(name))
+        forgotten = _beyond_history(job, state.list_runs(name))
         if forgotten:
             commands.append(ForgetRuns([run.id for run in forgotten]))
     return commands

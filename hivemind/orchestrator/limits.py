@@ -7,12 +7,13 @@ from msgspec import Struct
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.strategy import RollingUpdate, Simple, Strategy, amount
-from consensus.progress import within_ratio
+from consensus.progress import is_within_ratio
 from consensus.state import State
 
 
 class Limits(Struct, frozen=True):
-    """
+    """How far a rollout may deviate from the wanted number of replicas.
+
     Attributes:
         surge: how many replicas more than wanted may run.
         unavailable: how many replicas fewer than wanted may serve.
@@ -40,7 +41,7 @@ def limits_of(state: State, app: App, deployment: Deployment | None) -> Limits:
     strategy = deployment.strategy
     if deployment.forced or isinstance(strategy, Simple):
         return Limits(0, replicas, stop_first=True)
-    accept = not back and (strategy.failure_action == "continue" or within_ratio(state, app, deployment))
+    accept = not back and (strategy.failure_action == "continue" or is_within_ratio(state, app, deployment))
     if app.spec.keep_lost and not _starts_first(strategy):
         stops = RollingUpdate(order="stop-first", max_unavailable=getattr(strategy, "max_unavailable", None))
         return Limits(0, stops.at_once(replicas)[1], stop_first=True, give_way=back, accept_failing=accept)

@@ -80,7 +80,7 @@ def _news(state: State, app: App) -> News | None:
     since_s = 0.0
     for table, noun in _NOUNS.items():
         rows = getattr(state, table)
-        for mount in data_uses.mounts(app.spec, table):
+        for mount in data_uses.list_data_mounts(app.spec, table):
             row = rows.get(mount.name)
             if row is None or mount.version is not None or mount.on_change == "none":
                 continue

@@ -17,8 +17,8 @@ from consensus.model.node import NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineDeployment
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.model.quantity import duration_s
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.pipeline_turns import Turns
 from consensus.state import State
 from runtime.supervision.containment import contained
@@ -129,7 +129,7 @@ def _deployed(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPipelin
             return _end(run), _NEVER
         reason = deployment.message or "no reason is known"
         return _end(run, f"deploy: deployment {deployment.id} is {deployment.status}: {reason}"), _NEVER
-    app = state.apps.get(key_for(homes(state, "apps"), pipeline.namespace, pipeline.app))
+    app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
     if app is None:
         return _end(run, f"deploy: app {pipeline.app!r} was deleted"), _NEVER
     return _serving(state, run, app, _deadline_s(pipeline, app), wall_s)
@@ -143,8 +143,8 @@ def _deadline_s(pipeline: Pipeline, app: App) -> float:
 def _serving(
     state: State, run: PipelineRun, app: App, deadline_s: float, wall_s: float
 ) -> tuple[EndPipelineRun | None, float]:
-    tasks = [task for task in state.tasks_of_app(app.name) if task.wanted]
-    serving = sum(state.serves(state.as_endpoint(task)) for task in tasks)
+    tasks = [task for task in state.list_app_tasks(app.name) if task.wanted]
+    serving = sum(state.serves(state.view_as_endpoint(task)) for task in tasks)
     if serving >= app.spec.replicas:
         return _end(run), _NEVER
     if wall_s < deadline_s:

@@ -21,7 +21,7 @@ from consensus.features import FIELDS_SINCE
 from consensus.model.task import Task
 from consensus.model.wait import AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
 from consensus.state import State
-from consensus.writers import contested, follows_when_ready, in_the_way
+from consensus.writers import find_contested_volume, follows_when_ready, map_blockers
 from hivemind.orchestrator import dependencies
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
@@ -56,7 +56,7 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
     if not pending:
         return commands
     snapshot = take_snapshot(state, [wish for _, wish in pending], node_metrics, cache)
-    writers = in_the_way(state, [task for task, _ in pending])
+    writers = map_blockers(state, [task for task, _ in pending])
     if writers:
         followers = [(task, wish) for task, wish in pending if task.id in writers]
         commands += _place_tasks(state, _follow_writers(state, snapshot, followers, writers))
@@ -119,14 +119,14 @@ def _one_writer_each(
     allowed: list[tuple[Request, Placement]] = []
     writers: dict[tuple[str, str], list[Task]] = {}
     for (task, wish), decision in zip(pending, decisions, strict=True):
-        if decision.node_id is not None and (written := state.spec_of(task).written_volumes):
+        if decision.node_id is not None and (written := state.resolve_spec(task).written_volumes):
             placed = (other for name in written for other in writers.get((task.app, name), ()))
-            other = next((other for other in placed if contested(state, task, other)), None)
+            other = next((other for other in placed if find_contested_volume(state, task, other)), None)
             if other is None:
                 for name in written:
                     writers.setdefault((task.app, name), []).append(task)
             else:
-                decision = _waiting(task, AwaitsWriter(other.id, contested(state, task, other)))
+                decision = _waiting(task, AwaitsWriter(other.id, find_contested_volume(state, task, other)))
         allowed.append(((task, wish), decision))
     return allowed
 
@@ -143,13 +143,13 @@ def _follow_writers(
     reserved = dict(snapshot.reserved)
     for writer in {writer.id: writer for writer in writers.values()}.values():
         if writer.node_id in reserved:
-            reserved[writer.node_id] = reserved[writer.node_id].without(state.spec_of(writer).all_resources)
+            reserved[writer.node_id] = reserved[writer.node_id].without(state.resolve_spec(writer).all_resources)
     decisions = place(replace(snapshot, reserved=reserved), [wish for _, wish in pending])
     news = []
     for (task, _), decision in zip(pending, decisions, strict=True):
         writer = writers[task.id]
         if decision.node_id is not None and (decision.node_id != writer.node_id or not follows_when_ready(state)):
-            decision = _waiting(task, AwaitsWriter(writer.id, contested(state, task, writer)))
+            decision = _waiting(task, AwaitsWriter(writer.id, find_contested_volume(state, task, writer)))
         if decision.node_id is not None or _is_news(state, decision):
             news.append(decision)
     return news
@@ -157,8 +157,8 @@ def _follow_writers(
 
 def _await_port(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
     """The decision for a task that only lacks a port of its predecessor's node; None if it lacks more."""
-    for other in state.tasks_of_app(task.app):
-        node_id, spec = other.node_id, state.spec_of(other)
+    for other in state.list_app_tasks(task.app):
+        node_id, spec = other.node_id, state.resolve_spec(other)
         taken = spec.bound_ports & (wish.demand.bound_ports | wish.demand.host_ports)
         if other.slot != task.slot or other.id == task.id or not taken:
             continue

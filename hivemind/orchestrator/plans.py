@@ -212,7 +212,7 @@ class Plans:
         for node_id, node in state.nodes.items():
             before = self._nodes.get(node_id)
             if before is not node and _repulsion(node) != (_NO_REPULSION if before is None else _repulsion(before)):
-                names |= {task.app for task in state.tasks_on_node(node_id)}
+                names |= {task.app for task in state.list_node_tasks(node_id)}
         return names
 
     def _global_apps(self, state: State, now_s: float, wall_s: float) -> Job | None:

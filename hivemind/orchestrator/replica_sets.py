@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from consensus.anonymous_volumes import slots_with_data
+from consensus.anonymous_volumes import list_slots_with_data
 from consensus.apply.slots import free_slots, surplus, wanted_by_slot
 from consensus.model.app import App
 from consensus.model.deployment import Share, shares
@@ -20,7 +20,8 @@ from consensus.state import State
 
 
 class ReplicaSet(Struct, frozen=True, kw_only=True):
-    """
+    """The replicas that an app should have of one revision.
+
     Attributes:
         replicas: the wanted number.
         slots: the existing tasks by slot, without `surplus` and those that are stopping.
@@ -48,7 +49,7 @@ def sets_of(state: State, app: App) -> list[ReplicaSet]:
 
     The apps of a suspended tenant have no replicas.
     """
-    tasks: Sequence[Task] = state.tasks_of_app(app.name)
+    tasks: Sequence[Task] = state.list_app_tasks(app.name)
     if state.is_suspended(app.spec.namespace):
         return [ReplicaSet(replicas=0, slots={}, revisions={}, surplus=[task for task in tasks if task.wanted])]
     if app.name not in state.changing_apps:
@@ -59,7 +60,7 @@ def sets_of(state: State, app: App) -> list[ReplicaSet]:
         idle = [task for task in tasks if task.revision == standby.revision]
         tasks = [task for task in tasks if task.revision != standby.revision]
         beside = [_make(state, app, [Share(standby.revision, standby.replicas)], wanted_by_slot(idle))]
-    return [_make(state, app, shares(app, state.deployment_of(app)), wanted_by_slot(tasks)), *beside]
+    return [_make(state, app, shares(app, state.find_deployment(app)), wanted_by_slot(tasks)), *beside]
 
 
 def _make(state: State, app: App, wanted: list[Share], slots: dict[int, list[Task]]) -> ReplicaSet:
@@ -71,7 +72,7 @@ def _make(state: State, app: App, wanted: list[Share], slots: dict[int, list[Tas
     else:
         excess = surplus(state, slots, replicas) if len(slots) > replicas else []
         lacking = replicas - len(slots)
-        missing = free_slots(slots, lacking, slots_with_data(state, app.name)) if lacking > 0 else []
+        missing = free_slots(slots, lacking, list_slots_with_data(state, app.name)) if lacking > 0 else []
     dropped = {task.slot for task in excess}
     kept = {slot: tasks for slot, tasks in slots.items() if slot not in dropped}
     if len(wanted) == 1:
@@ -115,7 +116,7 @@ def _serves(state: State, tasks: list[Task], revision: int) -> bool:
 
 def fits(state: State, task: Task, revision: int) -> bool:
     """Whether `task` is up to date, with `revision` wanted for its slot."""
-    return task.revision == revision and not state.outdated(task)
+    return task.revision == revision and not state.is_outdated(task)
 
 
 def runs(task: Task) -> bool:

@@ -41,15 +41,15 @@ def _left_behind(state: State, name: str) -> list[str]:
     """Replicas of a deleted app: too many to be removed by the command that deleted it."""
     if name in state.workloads:
         return []
-    return [task.id for task in state.tasks_of_app(name) if task.wanted and not task.run]
+    return [task.id for task in state.list_app_tasks(name) if task.wanted and not task.run]
 
 
 def _still_stopping(state: State, app: App) -> frozenset[int]:
     """Slots whose old replica is still stopping and must be gone before the next one starts."""
-    deployment = state.deployment_of(app)
+    deployment = state.find_deployment(app)
     if not app.spec.keep_lost and (deployment is None or not limits_of(state, app, deployment).stop_first):
         return frozenset()
-    return frozenset(task.slot for task in state.tasks_of_app(app.name) if not task.wanted)
+    return frozenset(task.slot for task in state.list_app_tasks(app.name) if not task.wanted)
 
 
 def _duplicates(state: State, tasks: list[Task], revision: int) -> list[Task]:

@@ -30,7 +30,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
     for name in sorted(apps):
         app = state.apps.get(name)
         if app is not None:
-            limits = limits_of(state, app, state.deployment_of(app))
+            limits = limits_of(state, app, state.find_deployment(app))
             for replica_set in sets_of(state, app):
                 # Surplus tasks go first (`replicas`), because replacements could change which slots are surplus.
                 if replica_set.surplus:

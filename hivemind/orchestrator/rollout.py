@@ -12,7 +12,14 @@ from consensus.commands import AdvanceDeployment, EndStandby, ForgetRuns
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
-from consensus.progress import Progress, complaint, new_tasks, progress, still_testing, tolerates
+from consensus.progress import (
+    Progress,
+    describe_failures,
+    is_still_testing,
+    list_new_tasks,
+    measure_progress,
+    tolerates,
+)
 from consensus.state import State
 from hivemind.orchestrator.hooks import Advance, after_hook, forgotten
 from hivemind.orchestrator.scheduler.impossible import why_impossible
@@ -45,7 +52,7 @@ def judge(state: State, wall_s: float) -> tuple[list[Command], float]:
 
 
 def _decide_app(state: State, app: App, wall_s: float) -> AdvanceDeployment | EndStandby | Wait:
-    deployment, standby = state.deployment_of(app), app.standby
+    deployment, standby = state.find_deployment(app), app.standby
     until_s = INF
     if deployment is not None:
         decision = _decide(state, app, deployment, wall_s)
@@ -82,9 +89,9 @@ def _decide(state: State, app: App, deployment: Deployment, wall_s: float) -> De
 
 
 def _decide_forward(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
-    seen = progress(state, app, deployment, wall_s)
+    seen = measure_progress(state, app, deployment, wall_s)
     # In an A/B test, a variant that fails has lost, so the step need not wait for it.
-    complete = _complete(state, app, deployment, seen) or (still_testing(deployment) and seen.failing > 0)
+    complete = _complete(state, app, deployment, seen) or (is_still_testing(deployment) and seen.failing > 0)
     deadline_s = seen.moved_at_s + deployment.strategy.progress_deadline_s
     late = not complete and wall_s >= deadline_s
     if not tolerates(deployment) and (why := _failure(state, app, deployment, seen, late=late)):
@@ -105,7 +112,7 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
     """Why the deployment has failed; "" if it has not."""
     strategy = deployment.strategy
     if seen.failing > (strategy.max_failure_ratio or 0.0) * seen.wanted:
-        return f"{seen.failing} of {seen.wanted} new replicas fail: {complaint(state, app, deployment)}"
+        return f"{seen.failing} of {seen.wanted} new replicas fail: {describe_failures(state, app, deployment)}"
     serving = f"{seen.counted} of {seen.wanted} new replicas serve"
     if seen.unplaced is not None and (why := _impossible(state, app, deployment)):
         return f"{serving}, and the others never will: {why}"
@@ -114,7 +121,7 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
         if seen.counted >= seen.wanted:
             return f"the old replicas have not stopped, {since}"
         blocked = "" if seen.unplaced is None else seen.unplaced.placement_message
-        why = blocked or complaint(state, app, deployment) or "they are not healthy"
+        why = blocked or describe_failures(state, app, deployment) or "they are not healthy"
         return f"{serving}, {since}: {why}"
     return ""
 
@@ -152,7 +159,7 @@ def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) 
     patience_s = deployment.strategy.progress_deadline_s
     deadline_s = deployment.step_at_s + patience_s
     late = wall_s >= deadline_s
-    wanted = [task for task in state.tasks_of_app(app.name) if task.wanted and not state.on_standby(task)]
+    wanted = [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]
     old = [task for task in wanted if task.revision == app.revision]
     missing = app.spec.replicas - len(old)
     given_up = deployment.forced and wall_s >= deadline_s + patience_s
@@ -173,7 +180,7 @@ def _winner(state: State, deployment: Deployment) -> int:
     """The revision with the fewest failures a replica, then the largest variant, then the first; 0 if none compete."""
     if not isinstance(deployment.strategy, ABTesting) or len(deployment.new_revisions) < 2:
         return 0
-    tasks = new_tasks(state, state.apps[deployment.app], deployment)
+    tasks = list_new_tasks(state, state.apps[deployment.app], deployment)
 
     def rank(number: int) -> tuple[bool, float, int, int]:
         own = [task for task in tasks if task.revision == deployment.new_revisions[number]]

@@ -15,7 +15,7 @@ def plan(state: State, owners: Iterable[str], wall_s: float) -> list[Command]:
     """For the unfinished runs of `owners`, which are jobs and deployments. `wall_s` is Unix time."""
     commands: list[Command] = []
     for owner in sorted(owners):
-        for run in state.runs_of(owner):
+        for run in state.list_runs(owner):
             if not run.status.finished:
                 commands += _plan_run(state, run, wall_s)
     return commands
@@ -24,9 +24,9 @@ def plan(state: State, owners: Iterable[str], wall_s: float) -> list[Command]:
 def _plan_run(state: State, run: Run, wall_s: float) -> list[Command]:
     if wall_s >= run.ends_by_s:
         return [EndRun(run.id, RunStatus.FAILED, f"it was not done within {run.policy.timeout_s:g} s")]
-    active = [task for task in state.tasks_of_run(run) if not task.ended]
+    active = [task for task in state.list_run_tasks(run) if not task.ended]
     # An attempt on a draining node is stopped. When it has ended, the next one starts on another node.
-    evicted = [task.id for task in active if task.wanted and state.outdated(task)]
+    evicted = [task.id for task in active if task.wanted and state.is_outdated(task)]
     commands: list[Command] = [RemoveTasks(evicted)] if evicted else []
     slots = _slots_to_start(state, run, {task.slot for task in active})
     if slots and wall_s >= run.retry_at_s:
@@ -36,7 +36,7 @@ def _plan_run(state: State, run: Run, wall_s: float) -> list[Command]:
 
 def _slots_to_start(state: State, run: Run, busy: set[int]) -> list[int]:
     """The slots that need an attempt now. `busy` have one."""
-    if run.waits and state.in_the_way_of(run):
+    if run.waits and state.list_blocking_tasks(run):
         return []
     policy, done = run.policy, set(run.completed)
     count = min(policy.parallelism, policy.completions - len(done)) - len(busy)
@@ -52,9 +52,9 @@ def _slots_to_start(state: State, run: Run, busy: set[int]) -> list[int]:
 def due_s(state: State, owner: str) -> float:
     """When the runs of `owner` need another look if nothing changes, in Unix seconds; infinity for never."""
     instants = [float("inf")]
-    for run in state.runs_of(owner):
+    for run in state.list_runs(owner):
         if not run.status.finished:
             instants.append(run.ends_by_s)
-            if _slots_to_start(state, run, {task.slot for task in state.tasks_of_run(run) if not task.ended}):
+            if _slots_to_start(state, run, {task.slot for task in state.list_run_tasks(run) if not task.ended}):
                 instants.append(run.retry_at_s)
     return min(instants)

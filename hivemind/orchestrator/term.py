@@ -95,7 +95,7 @@ class Term:
 
     async def _follow_replica(self, index: int) -> None:
         while True:
-            index = await self._deps.machine.watch.changed(index)
+            index = await self._deps.machine.watch.wait_past(index)
             self._wake()
 
     async def _round(self, nursery: trio.Nursery) -> float:

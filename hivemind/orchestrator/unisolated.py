@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consensus.anonymous_volumes import slot_volumes
+from consensus.anonymous_volumes import find_slot_volumes
 from consensus.commands import RemoveTasks
 from consensus.isolation_needs import needs_isolation
 from consensus.model.node import ConditionKind
@@ -29,8 +29,8 @@ def plan(state: State, node_metrics: NodeMetrics) -> list[RemoveTasks]:
 def _find_waiting(state: State) -> Iterator[Task]:
     for node in state.nodes.values():
         if node.holds_tasks and node.condition(ConditionKind.NO_ISOLATION) is not None:
-            for task in state.tasks_on_node(node.id):
-                has_anonymous_data = task.id in state.task_volumes or slot_volumes(state, task) is not None
+            for task in state.list_node_tasks(node.id):
+                has_anonymous_data = task.id in state.task_volumes or find_slot_volumes(state, task) is not None
                 is_free = task.wanted and task.awaits_address and not has_anonymous_data
-                if is_free and needs_isolation(state, task.app, state.spec_of(task)):
+                if is_free and needs_isolation(state, task.app, state.resolve_spec(task)):
                     yield task

@@ -87,7 +87,7 @@ def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack
             command = _command("certificate update", short(name), "CERTIFICATE", "KEY", namespace=row.namespace)
             yield Lack(f"the key of certificate {name}", command)
     for name, share in sorted(state.volumes.items()):
-        if not all(_opens(value, member_keys) for value in sealed.values(share)):
+        if not all(_opens(value, member_keys) for value in sealed.list_values(share)):
             command = _command("volume rm", short(name), namespace=share.namespace)
             yield Lack(
                 f"the password of volume {name}", f"{command}    # then create it again; the server keeps the data"
@@ -97,7 +97,7 @@ def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack
         options = []
         if spec.passphrase_sealed is not None and not _opens(spec.passphrase_sealed, member_keys):
             options += ["--passphrase-file", "FILE"]
-        if not all(_opens(value, member_keys) for value in sealed.values(spec.target)):
+        if not all(_opens(value, member_keys) for value in sealed.list_values(spec.target)):
             options += ["--s3-access-key-id", "ID", "--s3-secret-key-file", "FILE"]
         if options:
             namespace = DEFAULT if volume is None else volume.namespace

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from consensus import snapshot
-from consensus.dropping import DROPPABLE, find_key, without_row
+from consensus.dropping import DROPPABLE, find_key, remove_row
 from consensus.failed_entry import FailedEntry
 from consensus.raft.offline import StoppedLog, open_stopped
 from consensus.raft.record import REGULAR
@@ -128,7 +128,7 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
             # An earlier run may have been interrupted between the snapshot and the log.
             log.replace_state(index, snapshot.encode(image))
             return Repair(message=f"Nothing to do: {table} has no row {key!r} any more.", position=position)
-        changed = without_row(image, table, key)
+        changed = remove_row(image, table, key)
         copy = _keep_copy(log, raft_dir, f"drop-{index}")
         log.replace_state(index, snapshot.encode(changed))
     return Repair(message=f"Dropped {key!r} from {table}.", copy=copy, position=position)

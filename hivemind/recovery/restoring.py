@@ -15,7 +15,7 @@ from consensus import snapshot
 from consensus.model.network import Network
 from consensus.raft import StorageDamaged, offline
 from consensus.raft.snapshot import Snapshot, read_snapshot
-from consensus.restoring import restored
+from consensus.restoring import restore_image
 from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.first_steps import StartFromBackup
 from hivemind.lifecycle.founding import Founding, found_cluster
@@ -90,7 +90,7 @@ def restore(
     cluster = founding.command.cluster
     admin = founding.command.admin if reset_admin else None
     state = image.state
-    image = restored(image, cluster, admin=admin, time_s=time.time())
+    image = restore_image(image, cluster, admin=admin, time_s=time.time())
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     if first_steps.load(data_dir) == StartFromBackup():
         # An earlier restore was interrupted, such as by a full disk: a whole one has an identity.

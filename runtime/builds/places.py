@@ -6,7 +6,7 @@ import hashlib
 
 from consensus.model.container_access import GatewayError
 from consensus.state import State
-from consensus.tenancy import limited_tenant
+from consensus.tenancy import find_limited_tenant
 
 _BUILDERS = ("docker", "podman")
 
@@ -19,14 +19,14 @@ def place(state: State, namespace: str, own_id: str, *, is_busy: bool) -> str:
 
     Raises GatewayError if there is none.
     """
-    owner = state.node_tenant(namespace)
+    owner = state.find_node_tenant(namespace)
     builders = [node for node in state.nodes.values() if node.facts.engine in _BUILDERS and node.belongs_to(owner)]
     able = sorted(node.id for node in builders if node.schedulable)
     if not able:
         whose = f" of tenant {owner!r}" if owner else ""
         reasons = "".join(f"; {node.id}: {node.obstacle.message}" for node in builders if node.obstacle is not None)
         raise GatewayError(f"no node{whose} that is ready has Docker or Podman, which build images{reasons}")
-    tenant = limited_tenant(state, namespace)
+    tenant = find_limited_tenant(state, namespace)
     if tenant is not None:
         return min(able, key=lambda node_id: hashlib.blake2s(f"{tenant.id} {node_id}".encode()).digest())
     others = [node_id for node_id in able if node_id != own_id]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.model.quantity import memory_bytes
 from consensus.state import State
-from consensus.tenancy import limited_tenant
+from consensus.tenancy import find_limited_tenant
 from runtime.engine.docker.step_cgroups import StepLimits
 
 LEAST = StepLimits(cpu_cores=0.1, memory_bytes=128 * 1024**2)
@@ -13,7 +13,7 @@ LEAST = StepLimits(cpu_cores=0.1, memory_bytes=128 * 1024**2)
 
 def share(state: State, namespace: str, most: StepLimits) -> StepLimits:
     """The limits of a container of `namespace`: those of its tenant's quotas, but no more than `most`."""
-    tenant = limited_tenant(state, namespace)
+    tenant = find_limited_tenant(state, namespace)
     if tenant is None:
         return most
     cpu_cores, memory = tenant.resource_quotas.cpu_limit, tenant.resource_quotas.memory_limit

@@ -58,7 +58,8 @@ class DataValues(Protocol):
 
 
 class DataDelivery:
-    """
+    """Provides this node's containers with their secrets and config files.
+
     Args:
         machine: this node's replica of the cluster's state.
         folder: has a folder for each task with secrets or configs.
@@ -102,7 +103,7 @@ class DataDelivery:
         task = self._machine.state.tasks.get(task_id)
         if task is None:
             return settings
-        known = _containers(self._machine.state.spec_of(task))
+        known = _containers(self._machine.state.resolve_spec(task))
         return next((each for each in known if _name(each) == _name(settings)), settings)
 
     def _path(self, task_id: str, settings: ContainerSettings) -> Path:
@@ -167,7 +168,7 @@ class DataDelivery:
                     contain(f"container {task_id}", error)
                     left = True
             with trio.move_on_after(_RETRY_S if left or self._signals else float("inf")):
-                await watch.changed(index)
+                await watch.wait_past(index)
                 await trio.sleep(_BATCH_S)
 
     async def _update(

@@ -17,8 +17,8 @@ from msgspec import Struct
 from consensus.machine import Machine
 from consensus.model.task import Task
 from consensus.model.usage import UsageQuery, UsageSeries
-from consensus.names import key_for
-from consensus.namespaces import homes
+from consensus.names import find_or_make_key
+from consensus.namespaces import map_homes
 from consensus.state import State
 from runtime import labels
 from runtime.engine.base import ContainerState, ContainerUsage, Engine
@@ -57,7 +57,8 @@ READ_USAGE = Service("usage.read", UsageQuery, list[UsageSeries], envelope="")
 
 
 class UsageSampler:
-    """
+    """Samples the usage of this node and its containers.
+
     Args:
         containers: returns the running containers of this node by id.
         local: whether the containers' processes are on this machine.
@@ -233,10 +234,10 @@ def _rates(state: State, before: Totals, now: Totals, passed_s: float) -> Reques
                 answers, errors = total.count - known.count, total.answers[-1] - known.answers[-1]
                 yield key, [each / passed_s for each in (answers, errors, total.response_s - known.response_s)]
 
-    homes_of_apps, tasks = homes(state, "apps"), state.tasks
+    homes_of_apps, tasks = map_homes(state, "apps"), state.tasks
     return RequestSamples(
         {
-            Owner(key_for(homes_of_apps, namespace, name), namespace): sample
+            Owner(find_or_make_key(homes_of_apps, namespace, name), namespace): sample
             for (namespace, name), sample in samples(before.apps, now.apps)
         },
         {

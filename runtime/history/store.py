@@ -60,7 +60,8 @@ class _File(Struct, frozen=True, kw_only=True):
 
 
 class UsageStore:
-    """
+    """Holds the usage samples of the last hours.
+
     Attributes:
         node: the samples of the machine itself. Slots without one were not sampled.
     """

@@ -30,10 +30,10 @@ class Needs(Struct, frozen=True):
 
 def needs_of(state: State, node_id: str) -> Needs:
     """Takes a while if there are thousands of apps, so it should run in a thread."""
-    specs: list[AppSpec | JobSpec] = [state.spec_of(task) for task in state.tasks_on_node(node_id)]
+    specs: list[AppSpec | JobSpec] = [state.resolve_spec(task) for task in state.list_node_tasks(node_id)]
     specs += [job.spec for job in state.jobs.values()]
     now = {(image, spec.namespace) for spec in specs for image in images_of(spec)}
-    held = (state.held_image(image, namespace) for image, namespace in now)
+    held = (state.find_held_image(image, namespace) for image, namespace in now)
     again = {reference(image): (image, spec.namespace) for spec in state.specs.values() for image in images_of(spec)}
     names = {reference(image) for image, _ in now}
     return Needs(frozenset(names | {version.digest for version in held if version is not None}), again)

@@ -183,6 +183,6 @@ def _exposes(state: State, task: Task, container_port: int) -> bool:
     """Whether the task's own spec or its service declares the port."""
     app = state.apps.get(task.app)
     services = [state.services.get(name) for name in (() if app is None else app.service_names)]
-    return container_port in state.spec_of(task).container_ports or any(
+    return container_port in state.resolve_spec(task).container_ports or any(
         port.target == container_port for service in services if service is not None for port in service.ports
     )

@@ -16,7 +16,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.published_port import PublishedPort
-from consensus.steps import pieces
+from consensus.steps import split_work
 from runtime.backoff import Backoff
 from runtime.network import reply_source
 from runtime.network.host_ports import ports_listened_on
@@ -149,7 +149,7 @@ class GroupSockets:
 
     async def _close_except(self, wanted: Mapping[Place, Set[int]], poller: select.epoll) -> None:
         for place, sockets in list(self._open.items()):
-            for piece in pieces(sockets.keys() - wanted.get(place, ()), weight=_SOCKET_WORK):
+            for piece in split_work(sockets.keys() - wanted.get(place, ()), weight=_SOCKET_WORK):
                 for number in piece:
                     self._close(sockets.pop(number), poller)
                 await trio.lowlevel.checkpoint()
@@ -170,7 +170,7 @@ class GroupSockets:
         sockets = self._open.setdefault(place, {})
         missing = sorted(numbers - sockets.keys())
         failed: dict[int, list[int]] = {}
-        for piece in pieces(missing, weight=_SOCKET_WORK):
+        for piece in split_work(missing, weight=_SOCKET_WORK):
             for number in piece:
                 try:
                     sockets[number] = self._open_port(PublishedPort(number, *place), poller)

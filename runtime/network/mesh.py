@@ -51,7 +51,8 @@ _GATEWAY_ATTEMPTS = 200
 
 
 class MeshConfig(Struct, frozen=True, kw_only=True):
-    """
+    """The settings of published ports.
+
     Attributes:
         bind_address: the address on which published ports are opened.
         max_connections: concurrent connections per port; more of them wait in the kernel's backlog. Also the most
@@ -173,7 +174,7 @@ class Mesh:
                     index, seen = self._machine.watch.index, self._machine.state
                     await run_paced(self._reconcile(nursery))
                     while not affects_routes(seen, self._machine.state):
-                        index = await self._machine.watch.changed(index)
+                        index = await self._machine.watch.wait_past(index)
         finally:
             self._machine.off_touch(self._touch)
             # The listeners have ended with the nursery, so a new run opens all ports again.

@@ -123,12 +123,12 @@ class PolicyCheck:
 
         Only containers of this node connect to it here. An unknown one has just started, and may be in any network.
         """
-        other = None if target is None else state.isolation_of(state.spec_of(target))
+        other = None if target is None else state.find_isolation(state.resolve_spec(target))
         if target is not None and other is None:
             return True
-        source = next((task for task in state.tasks_on_node(self._node_id) if task.addresses[0] == client), None)
+        source = next((task for task in state.list_node_tasks(self._node_id) if task.addresses[0] == client), None)
         sources = self._list_starting(state, client) if source is None else [source]
-        possible = [own for task in sources if (own := state.isolation_of(state.spec_of(task))) is not None]
+        possible = [own for task in sources if (own := state.find_isolation(state.resolve_spec(task))) is not None]
         if other is None:
             return not any(own.internal for own in possible)
         if other.admits is not None and (source is None or not possible):
@@ -140,7 +140,7 @@ class PolicyCheck:
         node = state.nodes.get(self._node_id)
         if node is None or node.subnet is None or ipaddress.ip_address(client) not in parsed_subnet(node.subnet):
             return []
-        return [task for task in state.tasks_on_node(self._node_id) if task.awaits_address]
+        return [task for task in state.list_node_tasks(self._node_id) if task.awaits_address]
 
     def _is_this_node(self, state: State, client: str) -> bool:
         node = state.nodes.get(self._node_id)

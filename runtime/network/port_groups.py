@@ -32,7 +32,8 @@ class _Served:
 
 
 class PortGroups:
-    """
+    """Opens and closes this node's published ports in groups.
+
     Args:
         closed: reports published ports that clients cannot reach.
         set_taken: gets the published ports at which other programs listen.

@@ -14,7 +14,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.published_port import PublishedPort, check_host_address
 from consensus.model.service import Service, ServicePort
-from consensus.steps import Steps, pieces
+from consensus.steps import Steps, split_work
 from runtime.network.frontends import Frontend, PortGroup, ServiceAddress, SinglePort
 from runtime.supervision.containment import contain
 
@@ -56,7 +56,7 @@ class _Targets:
     def read(self, service: Service) -> Steps[None]:
         app, spec = self.app, self._spec
         own = app.ports_in(service.name, spec)
-        for piece in pieces(own):
+        for piece in split_work(own):
             for port in piece:
                 self.in_service.setdefault((port.number_in_service, port.protocol), port.container_port)
             yield
@@ -68,14 +68,14 @@ class _Targets:
     def _read_outdated(self, present: Sequence[Port]) -> Steps[None]:
         """A deployment may add a port of the service. It then leads where the app's present spec says."""
         exposed: set[tuple[int, str]] = set()
-        for piece in pieces(self._spec.ports):
+        for piece in split_work(self._spec.ports):
             for port in piece:
                 exposed.add((port.container_port, port.protocol))
                 if (published := port.published) is not None:
                     self._published.setdefault(published, port.container_port)
                     self._by_host_port.setdefault((published.host_port, port.protocol), port.container_port)
             yield
-        for piece in pieces(present):
+        for piece in split_work(present):
             for port in piece:
                 if (port.container_port, port.protocol) in exposed:
                     self.in_service.setdefault((port.number_in_service, port.protocol), port.container_port)
@@ -104,11 +104,11 @@ def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[LaidOut
         yield from each.read(service)
     leads: dict[_Key, tuple[_Shifts, ServicePort | None]] = {}
     for app in (app for app, spec in variants if spec is app.spec):
-        for piece in pieces(app.ports_in(service.name, app.spec), weight=len(targets)):
+        for piece in split_work(app.ports_in(service.name, app.spec), weight=len(targets)):
             for port in piece:
                 _add_app_port(leads, service, app, port, targets)
             yield
-    for service_ports in pieces(service.ports, weight=len(targets)):
+    for service_ports in split_work(service.ports, weight=len(targets)):
         for service_port in service_ports:
             _add_service_port(leads, service, service_port, targets)
         yield
@@ -161,12 +161,12 @@ def _shifts(container_ports: Sequence[int | None], number: int) -> _Shifts:
 
 def _group(leads: dict[_Key, tuple[_Shifts, ServicePort | None]]) -> Steps[list[LaidOutPort]]:
     alike: dict[tuple[bool, str, str, _Shifts, ServicePort | None], list[int]] = {}
-    for piece in pieces(leads.items()):
+    for piece in split_work(leads.items()):
         for (is_virtual, address, protocol, number), (shifts, external) in piece:
             alike.setdefault((is_virtual, address, protocol, shifts, external), []).append(number)
         yield
     layout: list[LaidOutPort] = []
-    for laid_out in pieces(port for key, numbers in alike.items() for port in _frontends(*key, numbers)):
+    for laid_out in split_work(port for key, numbers in alike.items() for port in _frontends(*key, numbers)):
         layout += laid_out
         yield
     return layout

@@ -44,7 +44,8 @@ def ports_in_use(bind: str, proc: Path = PROC) -> frozenset[PublishedPort]:
 
 
 class PortReporter:
-    """
+    """Reports this node's ports to the cluster.
+
     Attributes:
         foreign_ports: the ports held by other programs, as of the last scan.
     """

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from itertools import chain
 
 from consensus.state import State
-from consensus.steps import Steps, finished, pieces
+from consensus.steps import Steps, run_steps, split_work
 from runtime.network.routes import Frontend, Route, ServiceRouter
 from runtime.supervision.containment import Units
 
@@ -30,7 +30,7 @@ class RouteTable:
 
     def update(self, state: State, touched_apps: Iterable[str]) -> set[Frontend]:
         """Take all steps of `update_in_steps` at once."""
-        return finished(self.update_in_steps(state, touched_apps))
+        return run_steps(self.update_in_steps(state, touched_apps))
 
     def update_in_steps(self, state: State, touched_apps: Iterable[str]) -> Steps[set[Frontend]]:
         """Recompute the services that may have changed and return the frontends that were added, removed or changed.
@@ -74,7 +74,7 @@ class RouteTable:
         if new:
             self._by_service[name], self._routers[name] = new, router
         changed: set[Frontend] = set()
-        for piece in pieces(chain(new, (frontend for frontend in old if frontend not in new))):
+        for piece in split_work(chain(new, (frontend for frontend in old if frontend not in new))):
             for frontend in piece:
                 if old.get(frontend) == new.get(frontend):
                     continue

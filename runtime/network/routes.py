@@ -11,7 +11,7 @@ from consensus.model.quantity import duration_s
 from consensus.model.service import GivenEndpoint, Service, ServicePort, Strategy
 from consensus.model.task import Task
 from consensus.state import State
-from consensus.steps import Steps, finished, pieces
+from consensus.steps import Steps, run_steps, split_work
 from runtime.network.frontends import Frontend as Frontend
 from runtime.network.frontends import ServiceAddress as ServiceAddress
 from runtime.network.nft.literals import encode_address
@@ -111,7 +111,7 @@ class ServiceRouter:
             self._layout = yield from lay_out(service, variants)
             self._inputs = inputs
         policy, routes = balancing_policy(service), {}
-        for piece in pieces(self._layout, weight=4 + len(replicas) + len(service.endpoints)):
+        for piece in split_work(self._layout, weight=4 + len(replicas) + len(service.endpoints)):
             for port in piece:
                 routes[port.frontend] = _build_route(state, service, policy, port, replicas)
             yield
@@ -120,7 +120,7 @@ class ServiceRouter:
 
 def service_routes(state: State, service: Service) -> dict[Frontend, Route]:
     """The result of `ServiceRouter.route`, computed at once."""
-    return finished(ServiceRouter().route(state, service))
+    return run_steps(ServiceRouter().route(state, service))
 
 
 def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple[list[Variant], list[tuple[Task, int]]]:
@@ -131,11 +131,11 @@ def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple
         first = len(variants)
         variants.append((app, app.spec))
         index_by_revision: dict[int, int] = {}
-        for task in state.tasks_of_app(app.name):
+        for task in state.list_app_tasks(app.name):
             if not state.takes_traffic(task, service.name):
                 continue
             if task.revision not in index_by_revision:
-                spec = state.spec_of(task)
+                spec = state.resolve_spec(task)
                 same = (i for i in range(first, len(variants)) if variants[i][1].ports == spec.ports)
                 index = index_by_revision[task.revision] = next(same, len(variants))
                 if index == len(variants):

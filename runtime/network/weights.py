@@ -37,7 +37,7 @@ def weights_of(state: State, service: Service, tasks: Sequence[Task], external_c
 
 def _split(state: State, app: str, revisions: dict[int, int]) -> dict[int, Fraction]:
     """Each revision's share of the app's requests; the shares add up to 1. `revisions` counts the serving tasks."""
-    wanted = {} if app not in state.apps else request_split(state.apps[app], state.deployment_of(state.apps[app]))
+    wanted = {} if app not in state.apps else request_split(state.apps[app], state.find_deployment(state.apps[app]))
     total = sum(revisions.values())
     even = {revision: Fraction(count, total) for revision, count in revisions.items()}
     if not wanted or len(revisions) == 1:

@@ -49,7 +49,7 @@ class FormerNodes:
                     await self._remove(node_id, engine_ids)
             members = list(filter(self._is_member, others))
             while members and all(map(self._is_member, members)):
-                await self._machine.watch.changed(self._machine.watch.index)
+                await self._machine.watch.wait_past(self._machine.watch.index)
 
     def _is_member(self, node_id: str) -> bool:
         node = self._machine.state.nodes.get(node_id)

@@ -54,7 +54,7 @@ class NodeReporter:
             node = self._machine.state.nodes.get(self._node_id)
             if node is None or node.boot_id != self._boot_id:
                 # The cluster does not know of this run of the daemon yet.
-                await self._machine.watch.changed(index)
+                await self._machine.watch.wait_past(index)
             elif (report := self._due(node)) is None:
                 await self._changed()
             elif (problem := await self._propose(report)) is None:

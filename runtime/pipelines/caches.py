@@ -85,7 +85,7 @@ class CacheKeeper:
             if pipelines is not seen:
                 seen = pipelines
                 await self._tidy()
-            index = await self._machine.watch.changed(index)
+            index = await self._machine.watch.wait_past(index)
 
     async def _tidy(self) -> None:
         """Try until it succeeds: the last container of a deleted pipeline may take a moment to end."""

@@ -31,4 +31,4 @@ async def _rollout_ended(pipeline: Pipeline, tools: Tools, progress: Progress) -
         if rollout != shown:
             shown = rollout
             await progress.line(f"waiting for {rollout}, which changes the app now")
-        index = await tools.watch.changed(index)
+        index = await tools.watch.wait_past(index)

@@ -13,8 +13,8 @@ from consensus.model.commit_status import CommitStatus
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRun, RunState
-from consensus.signature import hex_signature
-from consensus.timestamp import iso_utc
+from consensus.signature import sign_hex
+from consensus.timestamp import format_utc
 
 _LONGEST_DESCRIPTION = 140
 """GitHub accepts no longer ones."""
@@ -59,8 +59,8 @@ def contents(pipeline: Pipeline, run: PipelineRun) -> dict[str, object]:
         else {"passed": tests.passed, "failed": tests.failed, "skipped": tests.skipped, "failures": tests.failures},
         "image": None if deployed is None else deployed.image,
         "image_digest": None if deployed is None else deployed.digest,
-        "start_time": iso_utc(run.created_at_s),
-        "end_time": None if run.ended_at_s is None else iso_utc(run.ended_at_s),
+        "start_time": format_utc(run.created_at_s),
+        "end_time": None if run.ended_at_s is None else format_utc(run.ended_at_s),
     }
 
 
@@ -69,7 +69,7 @@ def webhook(pipeline: Pipeline, run: PipelineRun, secret: str) -> Notice:
     body = json.dumps(contents(pipeline, run)).encode()
     headers = {"X-Hivemind-Delivery": f"{run.id}-{run.status}"}
     if secret:
-        headers["X-Hub-Signature-256"] = f"sha256={hex_signature(secret, body)}"
+        headers["X-Hub-Signature-256"] = f"sha256={sign_hex(secret, body)}"
     return Notice("webhook_url", pipeline.spec.webhook_url, headers, body)
 
 

@@ -35,7 +35,8 @@ def teller(state: State, run: PipelineRun) -> str:
 
 
 class Notifier:
-    """
+    """Sends the notifications and commit statuses of pipeline runs.
+
     Args:
         secret: returns the value of a secret, by namespace and name. Raises LookupError.
         report: proposes a command until the cluster has taken it.
@@ -76,7 +77,7 @@ class Notifier:
                     if notice_id not in served and self._due(notice_id) is not None:
                         served.add(notice_id)
                         nursery.start_soon(serve, notice_id)
-                await self._machine.watch.changed(index)
+                await self._machine.watch.wait_past(index)
 
     def _due(self, notice_id: str) -> PipelineNotice | None:
         """The notice, if this node is to send it. When a run ends, its notice is replaced."""
@@ -104,7 +105,7 @@ class Notifier:
         for pause_s in self._pauses_s:
             with trio.move_on_after(pause_s):
                 while self._due(due.id) is due:
-                    await self._machine.watch.changed(self._machine.watch.index)
+                    await self._machine.watch.wait_past(self._machine.watch.index)
                 return None
             try:
                 request = self._request(due)

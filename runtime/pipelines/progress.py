@@ -15,7 +15,9 @@ _HIDDEN = "***"
 
 
 class Progress:
-    """Attributes:
+    """The progress of one attempt of a pipeline run.
+
+    Attributes:
     step: the one that the attempt has reached.
     """
 

@@ -85,7 +85,7 @@ class PipelineRunner:
                         nursery.start_soon(self._tools.logs.keep_only, frozenset(runs))
                     seen = runs
                     self._reconcile(self._own_runs(), nursery)
-                index = await self._machine.watch.changed(index)
+                index = await self._machine.watch.wait_past(index)
 
     async def _tidy(self) -> None:
         """Remove what runs have left behind that ended with the daemon."""

@@ -16,7 +16,9 @@ from runtime.pipelines.tools import StepFailed
 
 
 class OpenedSecrets(Struct, frozen=True):
-    """Attributes:
+    """The values of the secrets that a pipeline's steps get.
+
+    Attributes:
     values: all of them, as text; those that are no text are left out.
     mounts: of the files, for the engine.
     """

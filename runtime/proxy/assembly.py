@@ -26,7 +26,8 @@ from runtime.proxy.plan import API, RouteTarget
 
 
 class ThisNode(Struct, frozen=True, kw_only=True):
-    """
+    """The facts about this node that the proxy's configuration needs.
+
     Attributes:
         addresses: those at which domains are answered.
         api: the URL of this node's API.
@@ -46,7 +47,8 @@ class ThisNode(Struct, frozen=True, kw_only=True):
 
 
 class Assembled(Struct, frozen=True, kw_only=True):
-    """
+    """The proxy's configuration with its certificates.
+
     Attributes:
         certificates: the contents of their files, by name.
         relayed: the replicas that the daemon must lead to.
@@ -72,7 +74,8 @@ def assemble(
     bundles: Mapping[str, PemBundle],
     refused: Mapping[bytes, str],
 ) -> Assembled:
-    """
+    """Make the proxy's configuration and collect its certificates.
+
     Args:
         opened: those of the two ports that can be opened.
         overlay: this node's part of it, if it takes part.
@@ -139,9 +142,9 @@ def _certificates(
     choice, served, files = CertificateChoice(state.certificates), dict[str, str](), dict[str, str]()
     for target in targets:
         if target.app == API:
-            key = choice.key_for_api(target.route.domain)
+            key = choice.find_api_key(target.route.domain)
         else:
-            key = choice.key(target.namespace, target.route.domain, target.route.tls)
+            key = choice.find_key(target.namespace, target.route.domain, target.route.tls)
         if key is None or (bundle := bundles.get(key)) is None:
             continue
         name = served[target.name] = f"certificate-{hashlib.blake2s(key.encode(), digest_size=8).hexdigest()}.pem"

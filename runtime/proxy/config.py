@@ -54,7 +54,8 @@ _LOG = (
 
 
 class Listening(Struct, frozen=True, kw_only=True):
-    """
+    """The addresses and ports at which the proxy listens.
+
     Attributes:
         addresses: of this node; `0.0.0.0` and `::` for all of the two versions of IP.
         http_port, https_port: None where the port cannot be opened.
@@ -70,7 +71,8 @@ class Listening(Struct, frozen=True, kw_only=True):
 
 
 class Surroundings(Struct, frozen=True, kw_only=True):
-    """
+    """The paths and addresses that the proxy's configuration refers to.
+
     Attributes:
         folder: the folder of the maps and certificates.
         api: the URL of this node's API, which answers challenges of ACME.
@@ -110,7 +112,8 @@ class Server(Struct, frozen=True, kw_only=True):
 
 
 class Config(Struct, frozen=True, kw_only=True):
-    """
+    """A compiled configuration of HAProxy.
+
     Attributes:
         sections: the text of the configuration without servers, by section. Changes need a reload.
         servers: by target and replica. They can change while the proxy runs, as can `addresses`.
@@ -145,7 +148,8 @@ def compile_config(
     addresses: Mapping[str, Mapping[str, str]],
     clients: Mapping[str, Clients],
 ) -> Config:
-    """
+    """Compile routes into a configuration of HAProxy.
+
     Args:
         served: the certificate of each target that has one, as the name of its file.
         access: by target, for those with `basic_auth`.

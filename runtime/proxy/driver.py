@@ -19,7 +19,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.domains import api_domain
+from consensus.domains import get_api_domain
 from consensus.machine import Machine
 from consensus.model.certificate import PemBundle
 from consensus.model.domain_settings import DomainSettings
@@ -96,7 +96,8 @@ def _assemble_all(
 
 
 class ProxyDriver:
-    """
+    """Keeps this node's HAProxy in line with the routes in the replicated state.
+
     Args:
         bind: the address of the daemon; see `addresses_of`.
         api, secret: as in `ThisNode`.
@@ -207,7 +208,7 @@ class ProxyDriver:
                     await self._update(state, nursery)
             self._haproxy.limit_messages()
             with trio.move_on_at(min(self._again_at_s, trio.current_time() + WATCH_S)) as wait:
-                await self._machine.watch.changed(index)
+                await self._machine.watch.wait_past(index)
             if wait.cancelled_caught and self._serving is not None:
                 await self._look_after()
 
@@ -262,7 +263,7 @@ class ProxyDriver:
         """Bring HAProxy in step with `state`, and report what keeps it from answering."""
         self._again_at_s = math.inf
         targets = self._table.targets
-        if (domain := api_domain(state)) is not None:
+        if (domain := get_api_domain(state)) is not None:
             targets = (*targets, api_target(domain, is_served=self._to_api is not None))
         problems: list[str] = []
         try:
@@ -346,7 +347,7 @@ class ProxyDriver:
                     check_free(self._node.addresses, port)
             except OSError as error:
                 reason = os.strerror(error.errno or 0).lower()
-                holder = self._machine.state.publisher_of(PublishedPort(port, "tcp"))
+                holder = self._machine.state.find_publisher(PublishedPort(port, "tcp"))
                 by = f", app {holder} publishes it" if holder and error.errno == errno.EADDRINUSE else ""
                 problems.append(f"port {port} cannot be opened for domains: {reason}{by}")
             else:

@@ -91,7 +91,8 @@ _Worker = Mapping[tuple[str, str], _Row]
 
 
 class RequestFigures:
-    """
+    """Reads the proxy's counters of requests.
+
     Attributes:
         totals: as last read.
     """

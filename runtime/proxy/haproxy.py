@@ -88,7 +88,8 @@ def max_connections() -> int:
 
 
 class Haproxy:
-    """
+    """Starts, reloads and stops this node's HAProxy.
+
     Args:
         folder: in memory, for the configuration and the socket of the master.
         requests: the file of the access log, to which HAProxy appends.

@@ -25,7 +25,8 @@ def _changed(name: str, now: Server, server: Server) -> Iterator[str]:
 
 
 class LiveServers:
-    """
+    """Tracks the servers of a running HAProxy, which change without a reload.
+
     Attributes:
         present: the servers that take requests.
         left: those that take no more and still exist.

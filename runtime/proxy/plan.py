@@ -82,13 +82,13 @@ def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:
     if not app.spec.routes:
         return ()
     service = state.services.get(app.service_name)
-    tasks = [task for task in state.tasks_of_app(app.name) if state.takes_traffic(task)]
+    tasks = [task for task in state.list_app_tasks(app.name) if state.takes_traffic(task)]
     weights = (1,) * len(tasks) if service is None else weights_of(state, service, tasks, 0)
     targets = []
     for route in app.spec.routes:
         replicas = []
         for task, weight in zip(tasks, weights, strict=True):
-            port = _port(state.spec_of(task), app.spec, route)
+            port = _port(state.resolve_spec(task), app.spec, route)
             backend = None if port is None else backend_of(task, port)
             if backend is not None:
                 replicas.append(Replica(backend, weight))
@@ -137,7 +137,7 @@ def _balances_alike(before: State, after: State, name: str) -> bool:
     if old is None or new is None:
         return False
     same_service = before.services.get(old.service_name) is after.services.get(new.service_name)
-    return same_service and before.deployment_of(old) is after.deployment_of(new)
+    return same_service and before.find_deployment(old) is after.find_deployment(new)
 
 
 def _holding_tasks(state: State) -> set[str]:

@@ -26,7 +26,10 @@ async def find_refused(
 
 
 def report(problems: Iterable[tuple[str, str]]) -> list[str]:
-    """Word the first problem of each domain as `consensus.domains.problem_on` reads it. `problems`: domain, reason."""
+    """Word the first problem of each domain as `consensus.domains.find_domain_problem` reads it.
+
+    `problems`: domain, reason.
+    """
     first: dict[str, str] = {}
     for domain, reason in problems:
         first.setdefault(domain, reason.replace("; ", ", ")[:_LONGEST_REASON])

@@ -25,7 +25,7 @@ class ClusterSource:
 
     def name(self, image: str, namespace: str) -> str | None:
         """The name on this node's engine of an image that the cluster holds; None for any other image."""
-        version = self._state().held_image(image, namespace)
+        version = self._state().find_held_image(image, namespace)
         return None if version is None else pinned(name_at(self._door.address, namespace, image), version.digest)
 
     def find(self, image: str, namespace: str) -> PullSource | None:

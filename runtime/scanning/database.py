@@ -33,7 +33,8 @@ class _Metadata(Struct, frozen=True, rename="pascal"):
 
 
 class VulnerabilityDatabase:
-    """
+    """Keeps Trivy's database of vulnerabilities up to date.
+
     Args:
         repository: where Trivy downloads the database; None: where it does by default. OFF: the operator copies
             `trivy.db` and `metadata.json` to `folder`.

@@ -51,7 +51,7 @@ class ScanGateway:
         if not (offers[self._node_id].able and offers[self._node_id].image_id):
             # A node that has the image need not pull it.
             offers.update(await self._offers(request))
-        is_held = self._machine.state.held_image(image, namespace) is not None
+        is_held = self._machine.state.find_held_image(image, namespace) is not None
         node_id, source = _chosen(offers, in_registry=is_held or bool(digest_in(image)))
         if source:
             request = replace(request, source=source, image_id=offers[source].image_id)

@@ -8,8 +8,8 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.features import since
-from consensus.image_policy import images_of
+from consensus.features import get_first_level
+from consensus.image_policy import list_images
 from consensus.machine import Machine
 from consensus.model.container_access import GatewayError
 from consensus.model.image import digest_in
@@ -37,12 +37,12 @@ class RunningImage(Struct, frozen=True):
 def running_images(state: State, node_id: str) -> dict[str, RunningImage]:
     """By `scan_key`. Takes a while if there are thousands of apps, so it should run in a thread."""
     found: dict[str, RunningImage] = {}
-    for task in state.tasks_on_node(node_id):
+    for task in state.list_node_tasks(node_id):
         spec = state.specs[task.app, task.revision]
-        for image in images_of(spec):
+        for image in list_images(spec):
             found[scan_key(image)] = RunningImage(image, spec.namespace, True)
     for workload in (*state.apps.values(), *state.jobs.values()):
-        for image in images_of(workload.spec):
+        for image in list_images(workload.spec):
             found.setdefault(scan_key(image), RunningImage(image, workload.spec.namespace, False))
     return found
 
@@ -99,7 +99,7 @@ class RunningScans:
 
     async def look(self) -> None:
         """Scan the images that are due, one after the other. Raises ScannerMissing."""
-        if self._machine.state.feature_level < since(ImageScan) or self._scans.obstacle:
+        if self._machine.state.feature_level < get_first_level(ImageScan) or self._scans.obstacle:
             return
         state, now_s = self._machine.state, trio.current_time()
         images = await trio.to_thread.run_sync(running_images, state, self._node_id)

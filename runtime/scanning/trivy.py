@@ -36,7 +36,8 @@ _INSTALL = "install Trivy (https://trivy.dev) on a node, in the daemon's PATH or
 
 
 class Trivy:
-    """
+    """Runs the scanner Trivy.
+
     Args:
         program: a name in PATH or a path; None: this node does not scan.
         folder: has the database in `db`.

@@ -145,12 +145,12 @@ class StatusReporter:
         except ConsensusError as error:
             log.info("report_delayed", tasks=len(waiting) + len(removed), reason=str(error))
             with trio.move_on_after(_RETRY_S):
-                await self._machine.watch.changed(index)
+                await self._machine.watch.wait_past(index)
             return False
         if isinstance(committed.outcome, Refusal):
             log.info("report_refused", tasks=len(waiting) + len(removed), reason=committed.outcome.message)
             while self._machine.state.nodes.get(self._node_id) is node:
-                index = await self._machine.watch.changed(index)
+                index = await self._machine.watch.wait_past(index)
             return False
         for task_id, report in waiting.items():
             # Keep a newer report that arrived while this one was being sent.

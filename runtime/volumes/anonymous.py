@@ -13,7 +13,7 @@ from contextlib import suppress
 import structlog
 import trio
 
-from consensus.anonymous_volumes import mounts_of, slot_volumes
+from consensus.anonymous_volumes import find_slot_volumes, list_anonymous_mounts
 from consensus.commands import AdoptAnonymousVolumes, AnyCommand, ClaimAnonymousVolumes, EndVolumeAdoption
 from consensus.errors import ConsensusError
 from consensus.features import ANONYMOUS_VOLUMES
@@ -32,7 +32,7 @@ from consensus.model.volume_data import VolumeBusy, VolumeError
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import Refusal
 from consensus.proposer import Proposer
-from consensus.volume_copies import live_copy
+from consensus.volume_copies import find_live_copy
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeNotFound
@@ -85,7 +85,7 @@ class AnonymousVolumes:
     def claimed(self, task_id: str) -> list[AnonymousMount]:
         """The anonymous volumes that the containers of the replica have got so far."""
         task = self._replica(task_id)
-        return [] if task is None else mounts_of(self._machine.state, task)
+        return [] if task is None else list_anonymous_mounts(self._machine.state, task)
 
     async def claim(self, container_id: str, image_paths: Sequence[str]) -> None:
         """Get the volumes of a container whose image has `image_paths` as `VOLUME`. `claimed` then has them.
@@ -96,7 +96,7 @@ class AnonymousVolumes:
         if task is None or state.feature_level < ANONYMOUS_VOLUMES:
             return
         paths = anonymous_paths(state.specs[task.app, task.revision], name, image_paths)
-        slot = slot_volumes(state, task)
+        slot = find_slot_volumes(state, task)
         if paths:
             if self._paths(container_id).issuperset(paths):
                 return
@@ -131,7 +131,7 @@ class AnonymousVolumes:
                 wait = AwaitsWriter(labels.replica_of(holder.labels.get(labels.TASK, "")))
                 waiting(sentence(wait), wait)
             with trio.move_on_after(_LOOK_AGAIN_S):
-                await self._machine.watch.changed(index)
+                await self._machine.watch.wait_past(index)
 
     # -- containers with volumes that only the engine knows
 
@@ -180,7 +180,7 @@ class AnonymousVolumes:
         """
         index = self._machine.watch.index
         while self._machine.state.feature_level < ANONYMOUS_VOLUMES:
-            index = await self._machine.watch.changed(index)
+            index = await self._machine.watch.wait_past(index)
         while True:
             self._due, complete = trio.Event(), True
             try:
@@ -255,7 +255,7 @@ class AnonymousVolumes:
 
     def _is_unchanged(self, adoption: VolumeAdoption) -> bool:
         """Whether no user has restored, reset or moved the volume since its adoption."""
-        copy = live_copy(self._machine.state, adoption.volume, self._node_id)
+        copy = find_live_copy(self._machine.state, adoption.volume, self._node_id)
         return copy is not None and copy.line == adoption.line
 
     async def _source(self, adoption: VolumeAdoption) -> VolumeState:

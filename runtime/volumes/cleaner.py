@@ -22,7 +22,7 @@ from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id
 from consensus.outcomes import Refusal
 from consensus.proposer import Proposer
 from consensus.state import State
-from consensus.volume_copies import live_copy, records_copies
+from consensus.volume_copies import find_live_copy, records_copies
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeInUse, VolumeNotFound
@@ -198,7 +198,7 @@ class VolumeCleaner:
             name, directory = found.labels[labels.VOLUME], Path(found.path)
             if found.name in self._tidied or self.in_use[name]:
                 continue
-            copy = live_copy(state, name, self._node_id)
+            copy = find_live_copy(state, name, self._node_id)
             if not self._own.items() <= found.labels.items() and (copy is None or copy.engine_name != found.name):
                 continue
             self._tidied.add(found.name)

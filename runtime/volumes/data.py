@@ -26,7 +26,7 @@ from consensus.model.volume_data import (
     VolumeUnreachable,
     VolumeUnsupported,
 )
-from consensus.volume_copies import live_copy, missing_message, records_copies
+from consensus.volume_copies import describe_missing, find_live_copy, records_copies
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive
@@ -59,7 +59,7 @@ class VolumeData:
 
     def line(self, name: str) -> str:
         """The line of the volume's data on this node; see `LiveCopy`."""
-        copy = live_copy(self._provider.state(), name, self._node_id)
+        copy = find_live_copy(self._provider.state(), name, self._node_id)
         return "" if copy is None else copy.line
 
     @asynccontextmanager
@@ -141,10 +141,10 @@ class VolumeData:
         if found is not None:
             return await made_whole(name, found)
         state = self._provider.state()
-        volume, copy = state.volumes.get(name), live_copy(state, name, self._node_id)
+        volume, copy = state.volumes.get(name), find_live_copy(state, name, self._node_id)
         if engine_name or volume is None or copy is None or copy.status == "new":
             raise VolumeNotHere(f"volume {name!r} has no data on node {self._node_id}")
-        raise VolumeNotHere(missing_message(state, volume, self._node_id))
+        raise VolumeNotHere(describe_missing(state, volume, self._node_id))
 
     @asynccontextmanager
     async def _target(self, name: str, *, like: str, may_replace: bool) -> AsyncIterator[tuple[Path, str]]:

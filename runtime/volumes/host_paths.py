@@ -51,7 +51,7 @@ class HostPaths:
             await trio.sleep(min(1.0, 9 * (trio.current_time() - began_at_s)))
             with trio.move_on_after(LOOK_INTERVAL_S if self.found else math.inf):
                 while _sources(self._machine.state) == _sources(state):
-                    index = await self._machine.watch.changed(index)
+                    index = await self._machine.watch.wait_past(index)
 
     async def _look(self, state: State) -> Mapping[str, bool]:
         paths = await trio.to_thread.run_sync(_mounted, state) if state.specs else []

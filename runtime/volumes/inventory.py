@@ -11,7 +11,7 @@ from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
 from consensus.state import State
-from consensus.volume_copies import is_member, live_copy
+from consensus.volume_copies import find_live_copy, is_member
 from runtime import labels
 from runtime.engine.base import VolumeState
 
@@ -92,7 +92,7 @@ def is_legacy_data(state: State, found: VolumeState, node_id: str) -> bool:
     volume = state.volumes.get(found.labels[labels.VOLUME])
     if volume is None or volume.type != "local" or IDENTIFIED in found.labels:
         return False
-    if live_copy(state, volume.name, node_id) is not None:
+    if find_live_copy(state, volume.name, node_id) is not None:
         return False
     return volume.node_id == node_id or (not is_former(volume, found) and _is_on_each_node(state, volume.name))
 

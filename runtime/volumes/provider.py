@@ -24,7 +24,7 @@ from consensus.model.volume_data import VolumeBusy, VolumeNotHere
 from consensus.outcomes import Refusal
 from consensus.proposer import Proposer
 from consensus.state import State
-from consensus.volume_copies import live_copy, missing_message, records_copies
+from consensus.volume_copies import describe_missing, find_live_copy, records_copies
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
@@ -127,7 +127,7 @@ class VolumeProvider:
 
     async def existing(self, name: str) -> VolumeState | None:
         """The engine's volume with the volume's data on this node; None if there is none. Creates nothing."""
-        copy = live_copy(self.state(), name, self.node_id)
+        copy = find_live_copy(self.state(), name, self.node_id)
         if copy is not None:
             return (await self.local_volumes()).get(copy.engine_name)
         found = await self._legacy(name)
@@ -158,7 +158,7 @@ class VolumeProvider:
     async def _provide_copy(self, name: str) -> VolumeState:
         """No container starts before the cluster has recorded the copy. Otherwise the node could be replaced after a
         container has written, and its successor would create the copy again."""
-        if live_copy(self.state(), name, self.node_id) is None:
+        if find_live_copy(self.state(), name, self.node_id) is None:
             legacy = await self.existing(name)
             await self._propose(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
         copy = self._live(name)
@@ -169,7 +169,7 @@ class VolumeProvider:
         names = (CopyName(name, copy.engine_name),)
         if found is None:
             await self._report_missing(copy, names)
-            raise VolumeNotHere(missing_message(self.state(), self._volume(name), self.node_id))
+            raise VolumeNotHere(describe_missing(self.state(), self._volume(name), self.node_id))
         if copy.status != "present":
             await self._propose(name, ReportCopies(self.node_id, present=names))
         if not labels.is_own(found.labels, self.cluster_id, self.node_id):
@@ -179,7 +179,7 @@ class VolumeProvider:
         return found
 
     def _live(self, name: str) -> LiveCopy:
-        copy = live_copy(self.state(), name, self.node_id)
+        copy = find_live_copy(self.state(), name, self.node_id)
         if copy is None:
             raise _changed(name)
         return copy

@@ -70,7 +70,7 @@ def hivemind(port: int) -> Iterator[None]:
 @contextmanager
 def dnsmasq(port: int) -> Iterator[None]:
     state = cluster().state
-    lines = [f"{task.status.ip_address} {app}.local" for app in state.apps for task in state.tasks_of_app(app)]
+    lines = [f"{task.status.ip_address} {app}.local" for app in state.apps for task in state.list_app_tasks(app)]
     with tempfile.NamedTemporaryFile("w", suffix=".hosts") as hosts:
         hosts.write("\n".join(lines) + "\n")
         hosts.flush()

@@ -31,7 +31,7 @@ def make_cluster(apps: int) -> Cluster:
     cluster = Cluster()
     for number in range(apps):
         cluster.accepted(c.DeployApp(spec(f"app{number}", 3)))
-        tasks = [task.id for task in cluster.state.tasks_of_app(f"app{number}")]
+        tasks = [task.id for task in cluster.state.list_app_tasks(f"app{number}")]
         status = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, ip_address=f"10.244.0.{2 + number % 250}")
         cluster.accepted(c.PlaceTasks([c.Placement(task, "n1") for task in tasks]))
         cluster.accepted(c.ReportTasks(node_id="n1", reports=[c.TaskReport(task, status) for task in tasks]))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from api.names import named_variables
+from api.names import map_named_variables
 from api.parameter import NAMESPACE, Parameter
 from api.route import Route
 from scripts.clients.go_types import HEADER as GO_HEADER
@@ -38,7 +38,7 @@ def go_named_paths(routes: Iterable[Route[Any]]) -> str:
 def _named_paths(routes: Iterable[Route[Any]]) -> tuple[Sequence[str], Sequence[str]]:
     nouns, others, without = set(), set(), set()
     for route in routes:
-        if named_variables(route.path) or ("{" in route.path and NAMESPACE.name in map(_name, route.parameters)):
+        if map_named_variables(route.path) or ("{" in route.path and NAMESPACE.name in map(_name, route.parameters)):
             nouns.add(route.path.partition("/{")[0])
         elif "{" not in route.path and (route.takes_namespace or _lists_namespaces(route)):
             others.add(route.path)

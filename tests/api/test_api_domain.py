@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.certificates import CertificateChoice, used, wanted
-from consensus.domains import api_domain
+from consensus.certificates import CertificateChoice, list_used_keys, map_wanted_domains
+from consensus.domains import get_api_domain
 from consensus.features import LEVEL
 from consensus.model.setting import kinds
 from hivemind.certificates.agenda import agenda
@@ -37,7 +37,7 @@ def app(**more: Any) -> dict[str, Any]:
 async def test_only_a_plain_domain_is_accepted(world: World, admin: Any, value: object) -> None:
     status, error = await admin.send("PUT", SETTING, {"value": value})
     assert (status, error["message"].startswith("domains.api: expected a domain")) == (400, True)
-    assert api_domain(world.machine.state) is None
+    assert get_api_domain(world.machine.state) is None
 
 
 @pytest.mark.parametrize("level", [2, 3])
@@ -81,7 +81,7 @@ async def test_the_domain_is_listed_and_gets_a_certificate(world: World, admin: 
     assert request == c.RequestCertificate(DOMAIN, "default", "acme")
     await world.propose(request)
     state = world.machine.state
-    assert used(state, CertificateChoice(state.certificates)) == {DOMAIN}
+    assert list_used_keys(state, CertificateChoice(state.certificates)) == {DOMAIN}
     status, error = await admin.send("DELETE", f"/certificates/{DOMAIN}")
     assert (status, "used by the dashboard and the API" in error["message"]) == (409, True)
 
@@ -89,7 +89,7 @@ async def test_the_domain_is_listed_and_gets_a_certificate(world: World, admin: 
 async def test_only_admins_choose_the_certificate(world: World, admin: Any) -> None:
     def is_obtained() -> bool:
         state = world.machine.state
-        return DOMAIN in wanted(state, CertificateChoice(state.certificates))
+        return DOMAIN in map_wanted_domains(state, CertificateChoice(state.certificates))
 
     await admin.send("PUT", SETTING, {"value": DOMAIN})
     nora, contents = await scoped(world, ("*", "*", "namespace/default")), body(own("*.shop.dev"))

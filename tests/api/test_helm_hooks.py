@@ -48,8 +48,8 @@ class Chart:
         """Waits until the job runs, and ends it."""
         machine = self.world.machine
         with trio.fail_after(5):
-            while not (tasks := [each for each in machine.state.tasks_of_app(job) if each.wanted and not each.ended]):
-                await machine.watch.changed(machine.watch.index)
+            while not (tasks := [each for each in machine.state.list_app_tasks(job) if each.wanted and not each.ended]):
+                await machine.watch.wait_past(machine.watch.index)
         placement = commands.Placement(tasks[0].id, "node-1")
         await self.world.propose(commands.PlaceTasks(placements=[placement]))
         await self.world.report(tasks[0].id, TaskStatus(state=TaskState.RUNNING, engine_id="e"))

@@ -18,7 +18,7 @@ from api.host_access.admission import CHECKS, admit
 from api.host_access.fields import RULES
 from api.host_access.programs import Author
 from consensus import commands
-from consensus.features import LEVEL, _fields, _structs_in
+from consensus.features import LEVEL, _find_structs, _list_fields
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec
 from consensus.model.image_build import BuildOptions
@@ -79,7 +79,7 @@ CIFS = {**NFS, "type": "network", "filesystem": "cifs"}
 def inside(*roots: type) -> set[type]:
     found, waiting = set(roots), list(roots)
     while waiting:
-        new = {kind for field in _fields(waiting.pop()) for kind in field.structs} - found
+        new = {kind for field in _list_fields(waiting.pop()) for kind in field.structs} - found
         found |= new
         waiting += new
     return found
@@ -102,7 +102,7 @@ def test_every_field_of_a_request_has_a_decision() -> None:
     """Requests for operations on nodes, as far as they are no specs. Their fields are in host_requests.txt."""
     prefixes = tuple(f"/{word}" for word in ON_NODES.split())
     bodies = [route.body for route in all_routes() if route.body is not None and route.path.startswith(prefixes)]
-    kinds = inside(*(kind for body in bodies for kind in _structs_in(body))) - RULES.keys()
+    kinds = inside(*(kind for body in bodies for kind in _find_structs(body))) - RULES.keys()
     found = {f"{kind.__module__}.{kind.__name__}: {' '.join(sorted(kind.__struct_fields__))}" for kind in kinds}
     lines = Path(__file__).with_name("host_requests.txt").read_text().splitlines()
     decided = {line for line in lines if line and not line.startswith("#")}

@@ -5,7 +5,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from api.kubernetes.manifests import wanted_of
+from api.kubernetes.manifests import translate_manifests
 from tests.api.test_kubernetes_ingress import APPS, NGINX, RULE
 
 TRAEFIK, ALB = "traefik.ingress.kubernetes.io/", "alb.ingress.kubernetes.io/"
@@ -22,7 +22,7 @@ def apply(*ingresses, service=None):
     for number, annotations in enumerate(ingresses):
         metadata, spec = {"name": f"i{number}", "annotations": annotations}, {"rules": [yaml.safe_load(RULE)]}
         documents.append({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec})
-    return wanted_of(documents, "shop")
+    return translate_manifests(documents, "shop")
 
 
 @given(st.sampled_from(PREFIXES), st.from_regex(r"new[a-z.-]{0,12}", fullmatch=True))

@@ -6,8 +6,8 @@ from typing import Any
 
 import yaml
 
-from api.kubernetes.earlier import without
-from api.kubernetes.manifests import wanted_of
+from api.kubernetes.earlier import drop_contributions
+from api.kubernetes.manifests import translate_manifests
 from consensus.model.app_spec import AppSpec
 
 WEB = """
@@ -46,7 +46,7 @@ def documents(text: str) -> list[Any]:
 
 def applied(text: str, earlier: AppSpec | None = None) -> AppSpec:
     """The app after `text` was applied to a namespace with `earlier`."""
-    found = wanted_of(documents(text), "default", earlier={} if earlier is None else {"web": earlier})
+    found = translate_manifests(documents(text), "default", earlier={} if earlier is None else {"web": earlier})
     assert found.notes == ()
     return found.apps["web"]
 
@@ -78,10 +78,10 @@ def test_a_changed_service_replaces_the_earlier_one() -> None:
 def test_other_apps_are_left_alone() -> None:
     before = applied(f"{WEB}---{AROUND_WEB}")
     other = WEB.replace("web", "other")
-    assert wanted_of(documents(other), "default", earlier={"web": before}).apps.keys() == {"other"}
+    assert translate_manifests(documents(other), "default", earlier={"web": before}).apps.keys() == {"other"}
 
 
 def test_deleted_objects_take_their_settings_along() -> None:
     alone = applied(WEB)
-    assert without(applied(f"{WEB}---{AROUND_WEB}"), documents(AROUND_WEB)) == alone
-    assert without(alone, documents(AROUND_WEB)) == alone
+    assert drop_contributions(applied(f"{WEB}---{AROUND_WEB}"), documents(AROUND_WEB)) == alone
+    assert drop_contributions(alone, documents(AROUND_WEB)) == alone

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from api.kubernetes.manifests import wanted_of
+from api.kubernetes.manifests import translate_manifests
 from api.stacks.wanted import Wanted
 from consensus.model.app_spec import AppSpec
 
@@ -16,7 +16,7 @@ CONTAINER = "name: web, image: nginx"
 
 
 def wanted(text: str) -> Wanted:
-    return wanted_of(yaml.safe_load_all(text), "shop")
+    return translate_manifests(yaml.safe_load_all(text), "shop")
 
 
 def app(pod: str) -> AppSpec:

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from api.kubernetes.manifests import wanted_of
+from api.kubernetes.manifests import translate_manifests
 from api.stacks.wanted import Wanted
 from consensus.features import LEVEL
 from consensus.model.http_route import HttpRoute, Redirect
@@ -36,7 +36,7 @@ def mapped(ingress: str, **annotations: str) -> Wanted:
     documents[-1] |= {"apiVersion": "networking.k8s.io/v1", "kind": "Ingress"}
     named = {f"{NGINX}{name.replace('_', '-')}": value for name, value in annotations.items()}
     documents[-1]["metadata"] = {"name": "i", "annotations": named}
-    return wanted_of(documents, "shop")
+    return translate_manifests(documents, "shop")
 
 
 def routes(ingress: str, **annotations: str) -> list[HttpRoute]:
@@ -197,7 +197,7 @@ def test_a_load_balancer_leaves_the_ports_of_domains_free() -> None:
     documents = [*yaml.safe_load_all(APPS), {"apiVersion": "networking.k8s.io/v1", "kind": "Ingress"}]
     documents[1]["spec"]["type"] = "LoadBalancer"
     documents[-1] |= {"metadata": {"name": "i"}, "spec": {"rules": [yaml.safe_load(RULE)]}}
-    result = wanted_of(filter(None, documents), "shop")
+    result = translate_manifests(filter(None, documents), "shop")
     assert [port.host_port for port in result.apps["web"].ports] == [None, 9090]
     assert "app web.ports: 80 is not published" in str(result.notes[-1])
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from api.kubernetes.manifests import wanted_of
+from api.kubernetes.manifests import translate_manifests
 from consensus.features import LEVEL
 
 NAME = "kubernetes.io/metadata.name"
@@ -25,7 +25,7 @@ WEB = {
 def peers_of(*peers: dict[str, Any]) -> Any:
     """The peers by which a rule with `peers` allows connections; None if it allows none, a text if it is ignored."""
     spec = {"podSelector": {"matchLabels": {"app": "web"}}, "ingress": [{"from": list(peers)}]}
-    wanted = wanted_of([{"kind": "NetworkPolicy", "metadata": {"name": "p"}, "spec": spec}], "shop")
+    wanted = translate_manifests([{"kind": "NetworkPolicy", "metadata": {"name": "p"}, "spec": spec}], "shop")
     if not wanted.policies:
         return str(wanted.notes[0])
     policy = wanted.policies["shop.p"]
@@ -79,7 +79,7 @@ def test_peers(peer: dict[str, Any], expected: Any) -> None:
 )
 def test_expressions_select_what_they_select_in_kubernetes(selectors: dict[str, Any], selected: str) -> None:
     spec = {"podSelector": {}, "ingress": [{"from": [selectors]}]}
-    wanted = wanted_of([{"kind": "NetworkPolicy", "metadata": {"name": "p"}, "spec": spec}], "shop")
+    wanted = translate_manifests([{"kind": "NetworkPolicy", "metadata": {"name": "p"}, "spec": spec}], "shop")
     (peer,) = wanted.policies["shop.p"].everywhere.ingress_rules[0].peers
     assert peer.selector is not None
     found = []
@@ -92,7 +92,7 @@ def test_expressions_select_what_they_select_in_kubernetes(selectors: dict[str, 
 def test_expressions_without_their_values_are_refused() -> None:
     conditions = [{"key": "a", "operator": "In"}, {"key": "a", "operator": "Exists", "values": ["b"]}]
     spec = {"podSelector": {"matchExpressions": conditions}}
-    wanted = wanted_of([{"kind": "NetworkPolicy", "metadata": {"name": "p"}, "spec": spec}], "shop")
+    wanted = translate_manifests([{"kind": "NetworkPolicy", "metadata": {"name": "p"}, "spec": spec}], "shop")
     assert [str(note) for note in wanted.refusals] == [
         "NetworkPolicy p.selector.expressions[0].values: expected at least one for In",
         "NetworkPolicy p.selector.expressions[1].values: expected none for Exists",

@@ -40,11 +40,11 @@ LISTING = Listing("items", Item, {"grade": "rank"})
 
 
 def select(items: list[Any], query: Query, listing: Listing) -> dict[str, Any]:
-    """Filter, sort and page `items` in one step; `Call.listed` does the same in slices."""
+    """Filter, sort and page `items` in one step; `Call.paginate` does the same in slices."""
     request = lists.read(query, listing)
-    chosen = lists.in_order([item for item in items if request.wants(item)], request)
+    chosen = lists.sort_items([item for item in items if request.wants(item)], request)
     page = chosen[request.offset : request.offset + request.limit]
-    return lists.page_of(page, len(chosen), request, listing)
+    return lists.make_page(page, len(chosen), request, listing)
 
 
 def item(i: int) -> Item:

@@ -19,7 +19,7 @@ from api.catalog import all_routes
 from api.graphql.schema import schema
 from api.routes.nouns import NOUNS
 from consensus import sealed
-from consensus.features import LEVEL, _structs_in
+from consensus.features import LEVEL, _find_structs
 from consensus.model.mount_passwords import hide_passwords
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.test_host_fields import inside
@@ -202,7 +202,7 @@ def test_every_text_field_of_a_request_has_a_case_or_is_public() -> None:
         for route in routes:
             if re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", route.name), request):
                 marked |= set(list_marked_fields(msgspec.convert(body, route.body)))
-    kinds = inside(*(kind for route in routes for kind in _structs_in(route.body)))
+    kinds = inside(*(kind for route in routes for kind in _find_structs(route.body)))
     fields = {name_field(kind, f.name) for kind in kinds for f in msgspec.structs.fields(kind) if has_text(f.type)}
     public = set(re.sub("#.*", "", Path(__file__).with_name("public_fields.txt").read_text()).split())
     undecided = {field for field in fields - marked - public if field.partition(".")[2] not in public}
@@ -274,8 +274,8 @@ async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(
     volume = next(volume for volume in world.machine.state.volumes.values() if volume.type == "network")
     assert volume.mount_options == "username=ann,password=<hidden>"
     # The key of these tests seals nothing.
-    assert list(sealed.values(volume)) == [f"username=ann,password={SECRET}".encode()]
-    assert volume in sealed.rows(world.machine.state)
+    assert list(sealed.list_values(volume)) == [f"username=ann,password={SECRET}".encode()]
+    assert volume in sealed.list_rows(world.machine.state)
     olga = Client(world, await world.login("olga"))
     for password, expected in ((f"{SECRET} x", 400), ("<hidden>", 400), (f"{SECRET},,bind", 403)):
         body = {"name": "other", **CIFS, "mount_options": f"password={password}"}

@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 
 from api.catalog import all_routes
-from api.names import named_variables
+from api.names import map_named_variables
 from api.route import Route
 from consensus.features import LEVEL
 from consensus.namespaces import NAMED_TABLES
-from consensus.tables import NAMESPACED_TABLES, namespace_of
+from consensus.tables import NAMESPACED_TABLES, find_namespace
 from tests.api.conftest import Client, World
 from tests.api.seeding import Seeded
 from tests.api.test_scopes import scoped
 
 BOTH = ("default", "shop")
-NAMED = [route for route in all_routes() if named_variables(route.path)]
+NAMED = [route for route in all_routes() if map_named_variables(route.path)]
 IN_BODY = [route for route in all_routes() if route.path in ("/scale", "/restart", "/deployments", "/volumes/delete")]
 
 
@@ -47,7 +47,7 @@ def rows(world: Any, namespace: str) -> dict[tuple[str, str], Any]:
         (table, key): row
         for table in NAMESPACED_TABLES
         for key, row in getattr(state, table).items()
-        if namespace_of(state, table, key) == namespace
+        if find_namespace(state, table, key) == namespace
     }
 
 
@@ -62,7 +62,7 @@ async def ask(client: Client, route: Route, path: str, body: Any) -> tuple[int, 
 
 def test_the_tables_of_names() -> None:
     assert {"apps", "jobs", "services", "volumes", "backup_schedules"} <= NAMED_TABLES
-    assert {table for route in NAMED for table in named_variables(route.path).values()} == NAMED_TABLES
+    assert {table for route in NAMED for table in map_named_variables(route.path).values()} == NAMED_TABLES
 
 
 @pytest.mark.parametrize("route", NAMED, ids=lambda route: route.name)

@@ -16,7 +16,7 @@ from api.views.app import AppDetail
 from consensus.commands import AnyCommand
 from consensus.commands.base import CreateRow
 from consensus.model.app_spec import AppSpec
-from consensus.tables import table_of
+from consensus.tables import find_command_table
 
 MODULES = sorted(path.stem for path in Path(api.routes.__file__).parent.glob("*.py") if path.stem != "__init__")
 CREATED = [kind for kind in typing.get_args(AnyCommand) if issubclass(kind, CreateRow)]
@@ -32,7 +32,7 @@ def test_the_routes_of_each_module_are_served(name: str) -> None:
 
 @pytest.mark.parametrize("command", CREATED, ids=lambda command: command.__name__)
 def test_every_row_that_can_be_created_can_be_read(command: type[CreateRow[typing.Any]]) -> None:
-    table = table_of(command)
+    table = find_command_table(command)
     described = table.name in {noun.table for noun in NOUNS}
     assert described, f"api/routes/{table.name}.py: describe {table.row.__name__} with plain_noun, and list it in NOUNS"
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from api.proxies import client_address
+from api.proxies import find_client_address
 
 TRUSTED = (ip_network("10.0.0.0/8"), ip_network("fd00::/8"))
 
@@ -18,7 +18,7 @@ def client(peer: str, **headers: str | list[str]) -> str:
         for name, values in headers.items()
         for value in ([values] if isinstance(values, str) else values)
     ]
-    return client_address({"client": (peer, 1), "headers": lines}, TRUSTED)
+    return find_client_address({"client": (peer, 1), "headers": lines}, TRUSTED)
 
 
 @pytest.mark.parametrize(

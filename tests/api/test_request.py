@@ -46,7 +46,7 @@ async def test_a_body_is_received_only_when_it_is_read() -> None:
 async def test_a_whole_body_can_be_read_twice() -> None:
     receive, _ = receiving(piece(b"one"), piece(b"two"), END)
     body = request(receive).body
-    assert await body.whole(6) == await body.whole(6) == b"onetwo"
+    assert await body.read_all(6) == await body.read_all(6) == b"onetwo"
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ async def test_bodies_that_are_too_large_or_incomplete_are_refused(
 ) -> None:
     receive, left = receiving(*messages)
     with pytest.raises(error):
-        await request(receive, **headers).body.whole(6)
+        await request(receive, **headers).body.read_all(6)
     assert not left
 
 

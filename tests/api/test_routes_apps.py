@@ -35,7 +35,7 @@ async def test_a_deploy_responds_as_in_the_api_reference(admin: Any, world: Any)
     assert status == 201
     assert data == {
         "app_id": "web-server",
-        "container_ids": [task.id for task in world.machine.state.tasks_of_app("web-server")],
+        "container_ids": [task.id for task in world.machine.state.list_app_tasks("web-server")],
         "service_id": "web.local",
         "message": "Application deployed successfully",
     }

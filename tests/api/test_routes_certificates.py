@@ -14,7 +14,7 @@ from consensus.certificates import CertificateChoice
 from consensus.challenges import Challenges
 from consensus.features import LEVEL
 from consensus.model.certificate import CertificateOrder
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from hivemind.certificates.responder import ChallengeResponder
 from hivemind.certificates.store import ServedCertificates
 from tests.api.conftest import NOW_S, World
@@ -91,7 +91,7 @@ async def test_which_certificate_serves_a_domain(world: World, admin: Any) -> No
         ("other", "shop.example.org", "auto"): "other/wild",
         ("other", "shop.example.org", "new"): None,
     }
-    assert {given: choice.key(*given) for given in expected} == expected
+    assert {given: choice.find_key(*given) for given in expected} == expected
 
 
 async def test_any_node_answers_acme_servers_also_for_orders_that_it_gets_late(world: World) -> None:
@@ -125,7 +125,7 @@ async def test_certificates_of_the_cluster_are_renewed_on_demand_or_replaced(wor
     path = f"{PATH}/%2A.shop.dev"
     item = await admin.get(path)
     assert (item["namespace"], item["status"], item["reason"]) == ("shop", "pending", "no record")
-    assert item["renews_at"] == iso_utc(NOW_S + 60)
+    assert item["renews_at"] == format_utc(NOW_S + 60)
     assert (await admin.send("POST", f"{path}/renew"))[0] == 202
     assert (await admin.get(path))["reason"] == "it is being obtained"
     assert (await admin.send("PUT", path, body(own("*.shop.dev"))))[0] == 409

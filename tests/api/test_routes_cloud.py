@@ -35,7 +35,7 @@ async def world() -> World:
 async def _lead(world: World, phase: MachinePhase, message: str = "") -> None:
     """What the leader does once there is a pending machine."""
     while not (rows := world.machine.state.cloud_machines):
-        await world.machine.watch.changed(world.machine.watch.index)
+        await world.machine.watch.wait_past(world.machine.watch.index)
     (row,) = rows.values()
     report = commands.ReportCloudMachine(
         name=row.name, operation=row.operation, phase=phase, instance_id="i-12345", message=message

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from api.usage_sums import summed
+from api.usage_sums import sum_usage
 from consensus.model.usage import Usage, UsageSeries
 
 
@@ -35,7 +35,7 @@ def test_requests_of_all_nodes_count_for_a_container() -> None:
         return UsageSeries(name=name, app="web", namespace="default", usage=usage)
 
     # Node c, where web.3 runs, did not answer.
-    rows = summed({"a": [row("web.2", None, 1.0), row("web.3", None, 5.0)], "b": [row("web.2", 10.0, 2.0)]})
+    rows = sum_usage({"a": [row("web.2", None, 1.0), row("web.3", None, 5.0)], "b": [row("web.2", 10.0, 2.0)]})
     assert [(each.name, each.node_id, each.memory, each.requests) for each in rows] == [("web.2", "b", [10.0], [3.0])]
 
 

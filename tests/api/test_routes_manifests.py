@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from api.stacks.changes import coming_spec
+from api.stacks.changes import find_coming_spec
 from consensus.features import LEVEL
 from consensus.model.namespace import name_from
 
@@ -437,4 +437,4 @@ async def test_services_are_deleted_without_their_apps(admin: Any, world: Any) -
         answer
     )
     state = world.machine.state
-    assert [port.host_port for port in coming_spec(state, state.apps["web"]).ports] == [None]
+    assert [port.host_port for port in find_coming_spec(state, state.apps["web"]).ports] == [None]

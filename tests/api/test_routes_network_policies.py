@@ -59,7 +59,9 @@ async def test_users_learn_that_a_guarded_app_waits_or_runs_unguarded(admin: Any
     job = {"name": "sum", "namespace": "shop", "image": "x", "resolve_image": False, "internal": True}
     _, answer = await admin.send("POST", "/jobs", job)
     assert answer["warnings"] == ["sum may run on node-1, where no overlay enforces `internal`"]
-    await world.propose(PlaceTasks([Placement(task.id, "node-1") for task in world.machine.state.tasks_of_app("web")]))
+    await world.propose(
+        PlaceTasks([Placement(task.id, "node-1") for task in world.machine.state.list_app_tasks("web")])
+    )
     warnings = (await admin.get("/apps/web"))["warnings"]
     assert warnings == ["its network policy is not enforced on node-1: the overlay is off there"]
 

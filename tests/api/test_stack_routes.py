@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from api.stacks.compose import ComposeProject
-from api.stacks.project import wanted
+from api.stacks.project import translate_project
 from consensus.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute, Redirect
@@ -21,7 +21,7 @@ MIDDLEWARES = "traefik.http.routers.web.middlewares"
 
 def deployed(services: dict[str, Any], **options: Any) -> tuple[dict[str, AppSpec], list[str]]:
     project = msgspec.convert({"services": services}, ComposeProject, strict=False)
-    result = wanted(project, "shop", **options)
+    result = translate_project(project, "shop", **options)
     assert not result.refusals
     return dict(result.apps), list(map(str, result.notes))
 
@@ -98,7 +98,7 @@ def test_middlewares_of_any_service_become_settings() -> None:
         PORT: "8443",
     }
     services = {"proxy": {"image": "proxy", "labels": auth}, "web": {"image": "web", "labels": web}}
-    result = wanted(ComposeProject(services=services), "shop")
+    result = translate_project(ComposeProject(services=services), "shop")
     assert result.apps["web"].routes == [
         HttpRoute(
             domain="a.example",
@@ -237,7 +237,7 @@ def test_own_routes_come_before_labels() -> None:
 )
 def test_wrong_routes_are_refused(given: Any, refusal: str) -> None:
     services = {"web": {"image": "web", "x-hivemind": given}}
-    (note,) = wanted(ComposeProject(services=services), "shop").refusals
+    (note,) = translate_project(ComposeProject(services=services), "shop").refusals
     assert str(note).startswith(refusal)
 
 

@@ -9,14 +9,14 @@ import msgspec
 import pytest
 
 from api.stacks.compose import ComposeProject
-from api.stacks.project import wanted
+from api.stacks.project import translate_project
 from api.stacks.wanted import Wanted
 
 
 def deployed(project: Mapping[str, Any] = {}, **service: Any) -> Wanted:
     """The objects of `project` with the service `web`."""
     given = {**project, "services": {"web": {"image": "nginx", **service}}}
-    return wanted(msgspec.convert(given, ComposeProject, strict=False), "shop")
+    return translate_project(msgspec.convert(given, ComposeProject, strict=False), "shop")
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from api.stacks.compose import ComposeProject
-from api.stacks.project import wanted
+from api.stacks.project import translate_project
 from tests.api.traefik_files import CASES, describe, translate
 
 ROUTERS, MIDDLEWARES = "traefik.http.routers.", "traefik.http.middlewares."
@@ -30,7 +30,9 @@ def deploy(labels, file=FILE, **proxy):
         "wiki": {"image": "web", "labels": {**WIKI, **labels}, "expose": ["80"]},
         "tools": {"image": "web", "labels": {f"{ROUTERS}tools.rule": "Host(`tools.test`)"}},
     }
-    return wanted(msgspec.convert({"services": services, "configs": {"t": {"content": file}}}, ComposeProject), "s")
+    return translate_project(
+        msgspec.convert({"services": services, "configs": {"t": {"content": file}}}, ComposeProject), "s"
+    )
 
 
 @pytest.mark.parametrize(

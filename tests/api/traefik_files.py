@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from api.stacks.compose import ComposeProject
-from api.stacks.project import wanted
+from api.stacks.project import translate_project
 
 PORT = 8080
 OFFICE = "127.0.1.0/24"
@@ -70,7 +70,7 @@ def compose(one, two=None, *, proxy=None, flags=(), ports=PORTS, image="traefik:
 
 
 def translate(services):
-    return wanted(msgspec.convert({"services": services}, ComposeProject), "s")
+    return translate_project(msgspec.convert({"services": services}, ComposeProject), "s")
 
 
 REDIRECT = router("plain", entrypoints="web", middlewares="https")

@@ -77,7 +77,7 @@ def listed() -> dict[str, Listed]:
 
 def level_of(field: Field) -> int:
     """The feature level of a field according to consensus/features.py."""
-    return max(features.since(field.kind), features.FIELDS_SINCE.get((field.kind, field.name), 1))
+    return max(features.get_first_level(field.kind), features.FIELDS_SINCE.get((field.kind, field.name), 1))
 
 
 def problems(current: list[Field], known: dict[str, Listed]) -> Iterator[str]:
@@ -96,7 +96,9 @@ def problems(current: list[Field], known: dict[str, Listed]) -> Iterator[str]:
                 "if nothing that is applied depends on it, write `kept` after it in the list"
             )
         elif (
-            entry.level > max(1, features.since(field.kind)) and not field.has_default and field.kind not in new_structs
+            entry.level > max(1, features.get_first_level(field.kind))
+            and not field.has_default
+            and field.kind not in new_structs
         ):
             yield f"{name} has no default: entries of before level {entry.level} could not be read"
     for name in known.keys() - {str(field) for field in current}:

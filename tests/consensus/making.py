@@ -108,7 +108,7 @@ class Feed:
         return names
 
     def tasks(self, app: str = "web") -> list[Task]:
-        return self.state.tasks_of_app(app)
+        return self.state.list_app_tasks(app)
 
     def report(self, status: TaskStatus, *task_ids: str) -> AnyOutcome:
         """Report `status` for placed tasks, as the agents of their nodes would."""

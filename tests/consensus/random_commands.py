@@ -156,7 +156,7 @@ def _status(rng: random.Random) -> TaskStatus:
 
 def _report(rng: random.Random, state: State) -> c.ReportTasks:
     node_id = rng.choice(_NODES)
-    here = sorted(task.id for task in state.tasks_on_node(node_id)) or _some_tasks(rng, state)
+    here = sorted(task.id for task in state.list_node_tasks(node_id)) or _some_tasks(rng, state)
     reports = [c.TaskReport(task_id, _status(rng)) for task_id in here if rng.random() < 0.7]
     return c.ReportTasks(node_id, reports, [task_id for task_id in here if rng.random() < 0.5])
 

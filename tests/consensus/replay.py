@@ -19,7 +19,7 @@ def replayed(entries: list[bytes]) -> list[str]:
         before = machine.events.newest
         machine.apply(index, entry)
         assert machine.fault is None, machine.fault
-        emitted = msgspec.json.encode(machine.events.after(before)).decode()
+        emitted = msgspec.json.encode(machine.events.read_after(before)).decode()
         results.append(f"{machine.fingerprint.chain.hex()} {emitted}")
     return results
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.digest import digest
+from consensus.digest import digest_row
 
 
 class Row(Struct, frozen=True):
@@ -13,9 +13,9 @@ class Row(Struct, frozen=True):
 
 
 def test_the_order_of_keys_does_not_affect_the_digest() -> None:
-    assert digest(Row({80: 1, 443: 2}, {"a": 1, "b": 2})) == digest(Row({443: 2, 80: 1}, {"b": 2, "a": 1}))
+    assert digest_row(Row({80: 1, 443: 2}, {"a": 1, "b": 2})) == digest_row(Row({443: 2, 80: 1}, {"b": 2, "a": 1}))
 
 
 def test_mappings_with_integer_keys_affect_the_digest() -> None:
     """The port map of a running container is such a mapping."""
-    assert digest(Row({80: 1}, {})) != digest(Row({80: 2}, {})) != digest(Row({}, {}))
+    assert digest_row(Row({80: 1}, {})) != digest_row(Row({80: 2}, {})) != digest_row(Row({}, {}))

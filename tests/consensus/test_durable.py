@@ -18,7 +18,7 @@ def test_a_writer_never_publishes_the_half_of_another(tmp_path: Path) -> None:
     path, begun, ended = tmp_path / "backup", threading.Event(), threading.Event()
 
     def second() -> None:
-        with suppress(ConnectionError), durable.private_file(path) as file:
+        with suppress(ConnectionError), durable.open_private_file(path) as file:
             file.write(b"half")
             file.flush()
             begun.set()
@@ -27,7 +27,7 @@ def test_a_writer_never_publishes_the_half_of_another(tmp_path: Path) -> None:
 
     thread = threading.Thread(target=second)
     try:
-        with durable.private_file(path) as file:
+        with durable.open_private_file(path) as file:
             file.write(b"whole")
             thread.start()
             # The second writer either has its file by now, or waits for this one.

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.events import EventLog, Gap, History
 from consensus.features import LEVEL
-from consensus.follow import event_id, follow, resume_position
+from consensus.follow import follow, format_event_id, resume_position
 from consensus.machine import Machine
 from consensus.model.event import Event, EventId, EventPosition, EventType
 from consensus.model.node import NodeStatus
@@ -26,7 +26,7 @@ def event(index: int, number: int = 0) -> Event:
 
 
 def types(feed: Feed, after: EventPosition) -> list[str]:
-    result = feed.machine.events.after(after)
+    result = feed.machine.events.read_after(after)
     assert not isinstance(result, Gap)
     return [e.type.value for e in result]
 
@@ -41,15 +41,15 @@ def test_reading_after_a_position_returns_all_later_events_or_a_gap(
         log.append(batch)
         everything += batch
     position, got = EventPosition(since, 0), list[Event]()
-    result = log.after(position, most=3)
+    result = log.read_after(position, most=3)
     if isinstance(result, Gap):
         assert result.after == position < result.until
         position = result.until
-        result = log.after(position, most=3)
+        result = log.read_after(position, most=3)
     while result:
         assert not isinstance(result, Gap)
         got += result
-        result = log.after(got[-1].position, most=3)
+        result = log.read_after(got[-1].position, most=3)
     assert got == [e for e in everything if e.position > position]
     assert len(got) >= min(remembered, len([e for e in everything if e.position > EventPosition(since, 0)]))
     assert log.newest == (everything[-1].position if everything else EventPosition(0, 0))
@@ -70,7 +70,7 @@ def test_a_snapshot_keeps_the_newest_events_and_the_end_of_the_gap() -> None:
 def test_ids_name_epoch_index_and_number() -> None:
     feed = Feed()
     feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
-    text = event_id(feed.machine, EventPosition(7, 2))
+    text = format_event_id(feed.machine, EventPosition(7, 2))
     assert text == "e1.7.2"
     assert str(EventId.parse(text)) == text
     for wrong in ("", "7.2", "e1.7", "e1.x.2", "e1.7.2.1", "e1.-1.0"):
@@ -104,7 +104,7 @@ async def test_following_yields_past_and_new_events_exactly_once() -> None:
                     feed.accepted(c.DeployApp(spec(f"app{len(got)}")), c.DeleteApp(f"app{len(got)}"))
                 if item.position == feed.machine.events.newest and len(got) >= 8:
                     break
-    everything = feed.machine.events.after(EventPosition(0, 0))
+    everything = feed.machine.events.read_after(EventPosition(0, 0))
     assert isinstance(everything, list)
     assert got == [e.position for e in everything]
 
@@ -120,20 +120,20 @@ async def test_a_client_can_resume_on_another_node() -> None:
     feed.accepted(c.DeployApp(spec("web", 2)), c.DeleteApp("web"), c.RemoveNode("n2"))
     for entry in feed.entries[seen:]:
         other.apply(other.index + 1, entry)
-    everything = feed.machine.events.after(EventPosition(0, 0))
+    everything = feed.machine.events.read_after(EventPosition(0, 0))
     assert isinstance(everything, list)
     for i, last in enumerate(everything):
-        position = resume_position(other, event_id(feed.machine, last.position))
-        assert other.events.after(position) == everything[i + 1 :]
+        position = resume_position(other, format_event_id(feed.machine, last.position))
+        assert other.events.read_after(position) == everything[i + 1 :]
 
 
 def test_a_follower_that_is_too_slow_gets_a_gap() -> None:
     log = EventLog(remembered=5)
     for i in range(1, 30):
         log.append([event(i)])
-    gap = log.after(EventPosition(2, 0))
+    gap = log.read_after(EventPosition(2, 0))
     assert isinstance(gap, Gap)
-    rest = log.after(gap.until)
+    rest = log.read_after(gap.until)
     assert isinstance(rest, list)
     assert rest[-1].position.index == 29
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.fingerprint import rows_of
+from consensus.fingerprint import sum_rows
 from consensus.machine import CHECKPOINT_ENTRIES, CHECKPOINTS_KEPT, Machine
 from consensus.snapshot import KEYED_TABLES, StateDamaged
 from tests.consensus.making import Feed, spec
@@ -25,7 +25,7 @@ def test_the_incremental_fingerprint_equals_one_computed_from_all_rows(seed: int
     for _ in range(steps):
         command = random_command(rng, feed.state)
         feed(command)
-        assert feed.machine.fingerprint.rows == rows_of(feed.state, KEYED_TABLES), command
+        assert feed.machine.fingerprint.rows == sum_rows(feed.state, KEYED_TABLES), command
 
 
 @given(seeds, st.integers(0, 60), st.integers(1, 60))

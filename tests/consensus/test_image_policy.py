@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.image_policy import judged
+from consensus.image_policy import judge_images
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.deployment import Change, Move
 from consensus.model.hook import Hook, Hooks
@@ -88,7 +88,7 @@ def test_a_policy_holds_in_its_namespaces_and_default_where_no_other_does(feed: 
     high = f"busybox@{HIGH}"
 
     def policies(namespace: str) -> list[tuple[str, bool]]:
-        return [(one.policy, one.blocks) for _, one in judged(feed.state, [high], namespace, 0.0)]
+        return [(one.policy, one.blocks) for _, one in judge_images(feed.state, [high], namespace, 0.0)]
 
     assert policies("shop") == [("strict", True)]
     assert policies("other") == [("default", False)]
@@ -116,7 +116,7 @@ def test_a_policy_holds_in_its_namespaces_and_default_where_no_other_does(feed: 
 def test_what_makes_an_image_compliant(feed: Feed, fields: dict[str, Any], compliant: bool) -> None:
     """`now` is the second day of 1970."""
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", **fields)))
-    assert (not list(judged(feed.state, [f"busybox@{HIGH}"], "default", 86400.0 * 1.5))) is compliant
+    assert (not list(judge_images(feed.state, [f"busybox@{HIGH}"], "default", 86400.0 * 1.5))) is compliant
 
 
 def test_the_registry_is_that_of_the_resolved_image() -> None:

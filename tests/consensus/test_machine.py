@@ -16,14 +16,14 @@ from consensus import commands as c
 from consensus.apply import _APPLY, apply_command, apply_function
 from consensus.draft import Draft
 from consensus.entry import MAX_ENTRY_BYTES, CommandId, Entry, encode
-from consensus.indexes import with_indexes
+from consensus.indexes import rebuild_indexes
 from consensus.machine import SESSION_TTL_S, Machine
 from consensus.model.config_file import ConfigFile
 from consensus.model.origin import Origin
 from consensus.model.versions import MAX_BYTES
 from consensus.outcomes import Deployed, Done, Refusal
-from consensus.state import State, freed_in_pieces
-from consensus.steps import finished
+from consensus.state import State, free_in_pieces
+from consensus.steps import run_steps
 from tests.consensus.making import Feed, facts, spec
 from tests.consensus.random_commands import random_command
 
@@ -59,7 +59,7 @@ def test_indexes_always_equal_those_rebuilt_from_the_tables(seed: int, steps: in
         before = feed.state
         command = random_command(rng, before)
         outcome = feed(command)
-        assert tables(feed.state) == tables(with_indexes(feed.state)), command
+        assert tables(feed.state) == tables(rebuild_indexes(feed.state)), command
         if isinstance(outcome, Refusal):
             assert feed.state is before
         assert_sound(feed.state)
@@ -73,7 +73,7 @@ def assert_sound(state: State) -> None:
         assert (task.run in state.runs if task.run else task.app in state.apps) or not task.wanted
     referenced = {(app.name, entry.revision) for app in state.apps.values() for entry in app.history}
     for app in state.apps.values():
-        deployment = state.deployment_of(app)
+        deployment = state.find_deployment(app)
         revisions = () if deployment is None else (deployment.old_revision, *deployment.new_revisions)
         referenced |= {(app.name, revision) for revision in revisions}
         referenced |= {(app.name, app.standby.revision)} if app.standby else set()
@@ -247,7 +247,7 @@ class TestParts:
         next(steps)
         restored.restore(machine.freeze()())
         assert not machine.state.apps
-        assert finished(steps) == restored.apply(9, last)
+        assert run_steps(steps) == restored.apply(9, last)
         assert restored.freeze()() == machine.freeze()()
 
     def test_a_stray_part_leaves_nothing_behind(self) -> None:
@@ -327,7 +327,7 @@ def test_a_replaced_state_is_freed_a_hundred_rows_at_a_time() -> None:
             freed += 1
 
     holder = [State(apps=Map((str(number), Row()) for number in range(250)))]  # type: ignore[misc]
-    steps = [freed for _ in freed_in_pieces(holder)]
+    steps = [freed for _ in free_in_pieces(holder)]
     assert steps[0] == 0
     assert max(b - a for a, b in itertools.pairwise(steps)) == 100
     assert freed == 250

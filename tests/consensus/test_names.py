@@ -7,7 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.model.namespace import domain, in_url, qualified, short, split, word
-from consensus.names import AmbiguousName, key_for, key_of, key_referred, key_typed, new_key, reference_to
+from consensus.names import (
+    AmbiguousName,
+    find_key,
+    find_or_make_key,
+    make_key,
+    make_reference,
+    resolve_reference,
+    resolve_typed_name,
+)
 
 NAMESPACES = st.sampled_from(["default", "shop", "dev", "web"])
 NAMES = st.sampled_from(["web", "db", "shop", "a.b", "shop-web"])
@@ -24,7 +32,7 @@ class Rows:
         self.keys = {(namespace, name): name for name, namespace in legacy.items()}
         for namespace, name in new:
             if (namespace, name) not in self.keys:
-                key = new_key(self.homes.get, namespace, name)
+                key = make_key(self.homes.get, namespace, name)
                 assert key not in self.homes
                 self.homes[key] = namespace
                 self.keys[namespace, name] = key
@@ -37,7 +45,7 @@ def test_every_row_has_a_unique_key_that_its_namespace_and_name_resolve_to(
     rows = Rows(legacy, new)
     assert len(set(rows.keys.values())) == len(rows.keys) == len(rows.homes)
     for (namespace, name), key in rows.keys.items():
-        assert key_of(rows.homes.get, namespace, name) == key_for(rows.homes.get, namespace, name) == key
+        assert find_key(rows.homes.get, namespace, name) == find_or_make_key(rows.homes.get, namespace, name) == key
         assert short(key) == name
         assert split(key)[0] in (None, namespace)
 
@@ -48,8 +56,8 @@ def test_a_missing_row_has_no_key_and_a_new_row_gets_an_unused_one(
 ) -> None:
     rows = Rows(legacy, new)
     if (namespace, name) not in rows.keys:
-        assert key_of(rows.homes.get, namespace, name) is None
-        assert key_for(rows.homes.get, namespace, name) not in rows.homes
+        assert find_key(rows.homes.get, namespace, name) is None
+        assert find_or_make_key(rows.homes.get, namespace, name) not in rows.homes
 
 
 @given(LEGACY, ROWS, NAMES, st.sets(NAMESPACES))
@@ -59,7 +67,9 @@ def test_an_unqualified_name_means_the_row_in_default_or_the_only_visible_one(
     rows = Rows(legacy, new)
 
     def typed(reference: str, namespace: str | None = None) -> str:
-        return key_typed(rows.homes.get, rows.homes, reference, namespace=namespace, sees=readable.__contains__)
+        return resolve_typed_name(
+            rows.homes.get, rows.homes, reference, namespace=namespace, sees=readable.__contains__
+        )
 
     visible = {namespace: key for (namespace, n), key in rows.keys.items() if n == name and namespace in readable}
     if "default" in visible:
@@ -71,7 +81,7 @@ def test_an_unqualified_name_means_the_row_in_default_or_the_only_visible_one(
             typed(name)
         assert caught.value.candidates == sorted(qualified(namespace, name) for namespace in visible)
     for namespace in ("default", "shop", "dev", "web"):
-        expected = key_for(rows.homes.get, namespace, name)
+        expected = find_or_make_key(rows.homes.get, namespace, name)
         assert typed(name, namespace) == typed(qualified(namespace, name)) == expected
         assert typed(qualified(namespace, name), "elsewhere") == expected
 
@@ -82,16 +92,16 @@ def test_references_are_as_short_as_possible_and_resolve_to_the_same_row(
 ) -> None:
     rows = Rows(legacy, new)
     for (owner, name), key in rows.keys.items():
-        written = reference_to(rows.homes.get, namespace, key)
-        assert key_referred(rows.homes.get, namespace, written, sees=lambda _: True) == key
+        written = make_reference(rows.homes.get, namespace, key)
+        assert resolve_reference(rows.homes.get, namespace, written, sees=lambda _: True) == key
         assert written == name or owner != namespace
 
 
 def test_an_unqualified_reference_resolves_to_another_namespace_only_if_the_client_can_read_it() -> None:
     home = {"db": "default"}.get
-    assert key_referred(home, "shop", "db", sees=lambda _: True) == "db"
-    assert key_referred(home, "shop", "db", sees=lambda _: False) == "shop/db"
-    assert key_referred({"db": "default", "shop/db": "shop"}.get, "shop", "db", sees=lambda _: True) == "shop/db"
+    assert resolve_reference(home, "shop", "db", sees=lambda _: True) == "db"
+    assert resolve_reference(home, "shop", "db", sees=lambda _: False) == "shop/db"
+    assert resolve_reference({"db": "default", "shop/db": "shop"}.get, "shop", "db", sees=lambda _: True) == "shop/db"
 
 
 @given(NAMESPACES, NAMES, NAMESPACES, NAMES)

@@ -209,7 +209,7 @@ async def test_watchers_wake_when_their_index_is_applied() -> None:
     async with trio.open_nursery() as nursery:
 
         async def wait(index: int) -> None:
-            await machine.watch.reached(index)
+            await machine.watch.wait_for(index)
             reached.append(index)
 
         for index in (2, 1, 3):
@@ -220,4 +220,4 @@ async def test_watchers_wake_when_their_index_is_applied() -> None:
             await local.propose(c.DeployApp(spec(name)))
             await trio.testing.wait_all_tasks_blocked()
     assert reached == [1, 2, 3]
-    assert await machine.watch.changed(2) == 3
+    assert await machine.watch.wait_past(2) == 3

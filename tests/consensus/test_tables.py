@@ -15,7 +15,7 @@ from consensus import commands
 from consensus.commands.base import Command, CreateRow, DeleteRow, UpdateRow
 from consensus.model.event import EventType
 from consensus.state import State
-from consensus.tables import TABLES, table_of
+from consensus.tables import TABLES, find_command_table
 
 COMMANDS: tuple[type[Command], ...] = typing.get_args(commands.AnyCommand)
 
@@ -64,7 +64,7 @@ def test_every_command_can_be_in_an_entry() -> None:
 )
 def test_each_row_command_has_a_table_and_an_event_type(command: type[Command]) -> None:
     """A missing table or event type would stop the state machine at the first such command."""
-    table = table_of(command)
+    table = find_command_table(command)
     assert isinstance(getattr(State(), table.name), Map)
     assert not table.indexed, f"the draft writes {table.name} by a method of its own"
     change = {CreateRow: "created", UpdateRow: "updated", DeleteRow: "deleted"}

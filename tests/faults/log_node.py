@@ -123,7 +123,7 @@ class LogNode:
 
     async def _watch_fault(self) -> None:
         while self.machine.fault is None:
-            await self.machine.watch.changed(self.machine.watch.index)
+            await self.machine.watch.wait_past(self.machine.watch.index)
         raise RuntimeError(self.machine.fault)
 
     async def _serve(self, stream: trio.SocketStream) -> None:

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 from api.errors import InvalidRequest
 from api.helm.charts import ChartError, ChartRequest
-from api.kubernetes.manifests import wanted_of
+from api.kubernetes.manifests import translate_manifests
 from api.stacks.files import ComposeFiles
 from consensus import bounded_yaml
 from consensus.model import path_patterns
@@ -29,7 +29,7 @@ from consensus.model.path_patterns import PathPatterns
 from hivemind import go_yaml
 from hivemind.api_server.compose_files import read_project
 from hivemind.cli import apply, helm_chart, spec_file
-from hivemind.helm.chart import from_archive
+from hivemind.helm.chart import read_archive
 from hivemind.helm.child import render_apart
 from runtime.tar_headers import BoundedMember
 
@@ -73,9 +73,9 @@ def archive(files: dict[str, str | bytes]) -> bytes:
 READERS: dict[str, Callable[[Path], object]] = {
     "compose file": lambda path: compose(path.read_text()),
     "app or pipeline file": spec_file.read_body,
-    "manifest": lambda path: list(apply._documents(str(path))),
-    "values": lambda path: helm_chart._values(str(path)),
-    "chart": lambda path: from_archive(archive({"values.yaml": path.read_text()})),
+    "manifest": lambda path: list(apply._read_documents(str(path))),
+    "values": lambda path: helm_chart._load_values(str(path)),
+    "chart": lambda path: read_archive(archive({"values.yaml": path.read_text()})),
 }
 
 
@@ -219,7 +219,7 @@ MANIFESTS = {
 
 @pytest.mark.parametrize("kind", MANIFESTS)
 def test_manifests_that_grow_are_refused(kind: str) -> None:
-    assert_refused(lambda: wanted_of(MANIFESTS[kind], "default"))
+    assert_refused(lambda: translate_manifests(MANIFESTS[kind], "default"))
 
 
 def long_header(size: int) -> bytes:
@@ -245,7 +245,7 @@ ARCHIVES: dict[str, Callable[[], bytes]] = {
 @pytest.mark.parametrize("kind", ARCHIVES)
 def test_a_chart_that_unpacks_to_too_much_is_refused(kind: str) -> None:
     data = ARCHIVES[kind]()
-    assert_refused(lambda: from_archive(data))
+    assert_refused(lambda: read_archive(data))
 
 
 def test_a_long_header_is_refused_before_it_is_read() -> None:

@@ -18,7 +18,7 @@ from consensus.model.container_access import LogLine
 from hivemind import go_yaml
 from hivemind.alerting import messages
 from hivemind.alerting.notice import Notice
-from hivemind.cli.output import as_yaml
+from hivemind.cli.output import format_yaml
 from hivemind.exports import log_formats
 from hivemind.exports.log_lines import LogOrigin, LogPart, Position
 
@@ -61,7 +61,7 @@ def test_a_line_is_one_syslog_message(name, text):
 @given(st.dictionaries(TEXT, TEXT | st.lists(TEXT, max_size=2), max_size=3))
 @example({"a": "\x85😀"})
 def test_yaml_reads_back(value):
-    assert yaml.safe_load(as_yaml(value)) == value
+    assert yaml.safe_load(format_yaml(value)) == value
     # Charts put a line break after `toYaml`, which gives a final block of text its own back.
     assert go_yaml.load(go_yaml.dump({"a": value, "z": 1})) == {"a": value, "z": 1}
 

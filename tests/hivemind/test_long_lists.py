@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from consensus.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.state import State
-from hivemind.cli.readable import with_ports
+from hivemind.cli.readable import format_ports
 from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.network.dns import names
@@ -38,7 +38,7 @@ def work_on_a_node(state: State) -> None:
     assert Compiler(node.id).update(state, state.apps, {}) is not None
     names.targets(state, frozenset(), "web")
     for task in state.tasks.values():
-        app, spec = state.apps[task.app], state.spec_of(task)
+        app, spec = state.apps[task.app], state.resolve_spec(task)
         app_targets(state, app)
         container_spec(Replica(task=task, spec=spec, cluster_id="c", node_id=node.id, address="10.244.1.2"), spec)
 
@@ -117,4 +117,4 @@ def test_lists_show_a_range_of_ports_as_one() -> None:
     ports = [{"container_port": 80, "host_port": 8080, "protocol": "tcp"}]
     ports += [{"container_port": n, "host_port": n + 5, "protocol": "udp"} for n in range(40_000, 50_001)]
     ports += [{"container_port": n, "host_port": None, "protocol": "tcp"} for n in (1, 2)]
-    assert with_ports({"ports": ports})["ports"] == ["8080->80/tcp", "40005-50005->40000-50000/udp", "1/tcp", "2/tcp"]
+    assert format_ports({"ports": ports})["ports"] == ["8080->80/tcp", "40005-50005->40000-50000/udp", "1/tcp", "2/tcp"]

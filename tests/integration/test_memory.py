@@ -33,7 +33,7 @@ BOUNDED = {
     "UsageStore._containers": "runtime.history.store.MAX_OF_DELETED",
     "UsageStore._owners": "runtime.history.store.MAX_OF_DELETED",
     "BoundLoggerLazyProxy.bind": "one for each logger, at its first use",
-    "consensus.features._fields": "one entry for each type of command",
+    "consensus.features._list_fields": "one entry for each type of command",
     "Deadlines._heap": "trio prunes it at 1,000 stale entries",
 }
 """The holders that grow up to a limit, and that limit. All others must not grow at all."""

@@ -47,7 +47,7 @@ class Place:
                 tasks = list(self.cluster.machine.state.tasks.values())
                 if condition(tasks):
                     return tasks
-                await watch.changed(watch.index)
+                await watch.wait_past(watch.index)
         raise AssertionError(f"it did not come; last: {[task.status for task in tasks]}")
 
 

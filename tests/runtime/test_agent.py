@@ -125,7 +125,7 @@ async def test_starts_are_bounded_and_side_by_side(
         await cluster.deploy(AppSpec(name="many", image="i", replicas=20))
         start_s = trio.current_time()
         while len(cluster.in_state(TaskState.RUNNING)) < 20:
-            await cluster.machine.watch.changed(cluster.machine.watch.index)
+            await cluster.machine.watch.wait_past(cluster.machine.watch.index)
         assert engine.busiest == 4
         assert trio.current_time() - start_s < 0.8
 

@@ -96,7 +96,7 @@ class Engine(FakeEngine):
             if login != DOOR_LOGIN:
                 raise RegistryRefused("unauthorized")
             namespace, name = image_at(path)
-            return self.state().held_image(pinned(name, digest_in(image)), namespace).digest
+            return self.state().find_held_image(pinned(name, digest_in(image)), namespace).digest
         if host == SHOP_LOGIN.place and login != SHOP_LOGIN:
             raise RegistryRefused("unauthorized")
         if digest_in(image) not in ("", digest(tagged(image))):
@@ -210,12 +210,12 @@ class Node:
         watch = self.world.machine.watch
         with trio.move_on_after(120):
             while not all(map(is_settled, self.state.tasks.values())):
-                await watch.changed(watch.index)
+                await watch.wait_past(watch.index)
             return
         raise AssertionError([task for task in self.state.tasks.values() if not is_settled(task)])
 
     def tasks(self, *namespaces):
-        return [task for task in self.state.tasks.values() if self.state.spec_of(task).namespace in namespaces]
+        return [task for task in self.state.tasks.values() if self.state.resolve_spec(task).namespace in namespaces]
 
     async def replace_others(self):
         """Give the other namespaces new containers, which the node prepares after all that the blog has done."""

@@ -21,7 +21,7 @@ class CpuLoad:
         """The CPU counters of these tasks."""
         passed_s, self._until_s = now_s - self._until_s, now_s
         for app, cores in self.cores.items():
-            tasks = [task for task in state.tasks_of_app(app) if task.serving]
+            tasks = [task for task in state.list_app_tasks(app) if task.serving]
             for task in tasks:
                 self._used_s[task.id] += cores / len(tasks) * passed_s
         return {task_id: CpuTime(now_s, self._used_s[task_id]) for task_id in task_ids}

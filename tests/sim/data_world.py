@@ -167,9 +167,11 @@ class DataWorld(World):
         state = self.machine.state
         wrong = [f"{app.name} is being changed" for app in state.apps.values() if app.rollout or app.standby]
         for app in state.apps.values():
-            if len(state.tasks_of_app(app.name)) != app.spec.replicas:
-                wrong.append(f"{app.name} has {[task.id for task in state.tasks_of_app(app.name)]}")
+            if len(state.list_app_tasks(app.name)) != app.spec.replicas:
+                wrong.append(f"{app.name} has {[task.id for task in state.list_app_tasks(app.name)]}")
         for task in state.tasks.values():
-            if not task.ended and (not task.serving or state.outdated(task) or task.status.state != TaskState.RUNNING):
+            if not task.ended and (
+                not task.serving or state.is_outdated(task) or task.status.state != TaskState.RUNNING
+            ):
                 wrong.append(f"{task.id}: {task.status.state.word}, {task.placement_message}{task.message}")
         return wrong

@@ -18,7 +18,7 @@ from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStat
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import AnyOutcome
 from consensus.proposer import LocalProposer
-from consensus.writers import contested
+from consensus.writers import find_contested_volume
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps
 from hivemind.orchestrator.loop import Orchestrator
@@ -188,7 +188,7 @@ class Machinery:
 
     async def _work(self, nursery: trio.Nursery) -> None:
         state = self.world.machine.state
-        share = {task.id: task for task in state.tasks_on_node(self.id)}
+        share = {task.id: task for task in state.list_node_tasks(self.id)}
         for task in share.values():
             if task.wanted and not task.ended and task.id not in self.containers and task.id not in self._busy:
                 if task.run and task.status.state is TaskState.RUNNING:
@@ -234,7 +234,7 @@ class Machinery:
         task = self.world.machine.state.tasks.get(task_id)
         if task is not None and task.wanted and task.node_id == self.id:
             self.containers[task_id] = self.world.first_status(task)
-            self.writes[task_id] = frozenset(self.world.machine.state.spec_of(task).written_volumes)
+            self.writes[task_id] = frozenset(self.world.machine.state.resolve_spec(task).written_volumes)
             if task.run:
                 self.world.begun(task)
                 self.world.nursery.start_soon(self._end, task_id)
@@ -252,13 +252,13 @@ class Machinery:
         task = state.tasks.get(task_id)
         if task is None or not task.wanted or task.node_id != self.id:
             return ""
-        volumes = state.spec_of(task).written_volumes.keys()
+        volumes = state.resolve_spec(task).written_volumes.keys()
         for other_id, status in self.containers.items():
             other = state.tasks.get(other_id)
             here = other is not None and other.node_id == self.id
             if status.state.terminal or self.writes[other_id].isdisjoint(volumes):
                 continue
-            if not here or (other is not None and contested(state, task, other)):
+            if not here or (other is not None and find_contested_volume(state, task, other)):
                 return other_id
         return ""
 
@@ -308,14 +308,14 @@ class World:
 
     def begun(self, task: Task) -> None:
         """Record the start of an attempt, and whether another attempt of the same slot of its run is still running."""
-        others = (one for one in self.machine.state.tasks_of_app(task.app) if one.run == task.run)
+        others = (one for one in self.machine.state.list_app_tasks(task.app) if one.run == task.run)
         running = [one.id for one in others if one.slot == task.slot and not one.ended and one.id != task.id]
         self.duplicates += [f"{task.id} began beside {other}" for other in running]
 
     def first_status(self, task: Task) -> TaskStatus:
         """The state of a task's container after its start: it runs, unless its image is a bad one."""
         engine_id = f"e-{task.id}"
-        bad = self.bad_images.get(self.machine.state.spec_of(task).image)
+        bad = self.bad_images.get(self.machine.state.resolve_spec(task).image)
         if bad is not None:
             return replace(bad, engine_id=engine_id)
         return TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, engine_id=engine_id)
@@ -381,13 +381,13 @@ class World:
         wrong += [f"{task_id} runs on {node_id}, unwanted" for node_id, task_id in sorted(real - wanted - kept)]
         wrong += [f"{task_id} does not run on {node_id}" for node_id, task_id in sorted(wanted - real, key=str)]
         for app in state.apps.values():
-            tasks = state.tasks_of_app(app.name)
+            tasks = state.list_app_tasks(app.name)
             slots = [task.slot for task in tasks if task.wanted]
             if app.rollout or app.standby:
                 wrong.append(f"{app.name} is being changed by {app.rollout or app.standby}")
             if len(slots) != app.spec.replicas or len(set(slots)) != len(slots):
                 wrong.append(f"{app.name} has slots {slots}, wants {app.spec.replicas}")
-            wrong += [f"{task.id} is outdated" for task in tasks if task.wanted and state.outdated(task)]
+            wrong += [f"{task.id} is outdated" for task in tasks if task.wanted and state.is_outdated(task)]
             wrong += [f"{task.id} does not serve" for task in tasks if task.wanted and not task.serving]
         wrong += [f"{move.task_id} is being moved to {move.node_id}" for move in state.moves.values() if move.under_way]
         wrong += self.duplicates
@@ -404,7 +404,7 @@ class World:
         state, wrong = self.machine.state, []
         nodes = sorted(node.id for node in state.nodes.values() if node.schedulable)
         for app in state.apps.values():
-            where = sorted(str(task.node_id) for task in state.tasks_of_app(app.name) if task.wanted)
+            where = sorted(str(task.node_id) for task in state.list_app_tasks(app.name) if task.wanted)
             if app.spec.is_global and where != nodes:
                 wrong.append(f"{app.name} is on {where}, wants {nodes}")
         return wrong
@@ -413,7 +413,7 @@ class World:
         """The nodes on which tasks request more resources than overcommitment allows."""
         state, wrong = self.machine.state, []
         for node in state.nodes.values():
-            specs = [state.spec_of(task) for task in state.tasks_on_node(node.id) if not task.ended]
+            specs = [state.resolve_spec(task) for task in state.list_node_tasks(node.id) if not task.ended]
             cpu = sum(spec.resources.cpu for spec in specs)
             memory = sum(spec.resources.memory_bytes for spec in specs)
             if cpu > node.facts.cpu_cores * 1.5 + 1e-6 or memory > node.facts.memory_bytes * 1.2:

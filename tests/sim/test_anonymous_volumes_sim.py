@@ -20,7 +20,7 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.drain import drain_progress
+from consensus.drain import measure_drain_progress
 from consensus.features import ANONYMOUS_VOLUMES, LEVEL
 from consensus.model.anonymous_volume import STACK_LABEL
 from consensus.model.app_spec import AppSpec
@@ -94,7 +94,7 @@ async def update(world: DataWorld, strategy: Strategy | None = None, **change: A
 
 def home(world: DataWorld) -> Any:
     """The node of the first replica."""
-    return world.nodes[world.machine.state.tasks_of_app("db")[0].node_id or ""]
+    return world.nodes[world.machine.state.list_app_tasks("db")[0].node_id or ""]
 
 
 # -- the ways in which a replica is replaced, or starts again
@@ -168,7 +168,7 @@ async def stop_and_start(world: DataWorld) -> None:
 
 @way
 async def preempt(world: DataWorld) -> None:
-    await accept(world, c.RemoveTasks([task.id for task in world.machine.state.tasks_of_app("db")], "other"))
+    await accept(world, c.RemoveTasks([task.id for task in world.machine.state.list_app_tasks("db")], "other"))
 
 
 @way
@@ -211,7 +211,7 @@ async def rebalance(world: DataWorld) -> None:
 
 
 async def _move_first(world: DataWorld) -> None:
-    task = world.machine.state.tasks_of_app("db")[0]
+    task = world.machine.state.list_app_tasks("db")[0]
     await accept(world, c.MoveTask(task.id, min(set(world.nodes) - {"n0", task.node_id}), "to share the load"))
     await world.settle()
 
@@ -358,7 +358,7 @@ async def test_a_scale_down_keeps_the_oldest_data_in_use(
 ) -> None:
     """A released version may have left the only replica in slot 3."""
     async with running(tmp_path, RELEASED["image"], level=ANONYMOUS_VOLUMES - 1) as world:
-        first, second, _ = world.machine.state.tasks_of_app("db")
+        first, second, _ = world.machine.state.list_app_tasks("db")
         for task in (first, second):
             world.nodes[task.node_id or ""].engine.die(task.status.engine_id or "")
         while any(world.machine.state.tasks[task.id].serving for task in (first, second)):
@@ -371,7 +371,7 @@ async def test_a_scale_down_keeps_the_oldest_data_in_use(
         for replicas in (3, 1, 0, 1, 3):
             await accept(world, c.ScaleApp("db", replicas))
             await world.settle()
-            assert replicas != 1 or [task.slot for task in world.machine.state.tasks_of_app("db")] == [3]
+            assert replicas != 1 or [task.slot for task in world.machine.state.list_app_tasks("db")] == [3]
         assert not world.lost_rows()
 
 
@@ -420,7 +420,7 @@ async def test_a_drain_leaves_the_replica_with_its_data(tmp_path: Path, autojump
         await accept(world, c.SetMaintenance(home(world).id, enable=True, drain=True))
         await trio.sleep(60)
         state = world.machine.state
-        progress = drain_progress(state, state.nodes[home(world).id])
+        progress = measure_drain_progress(state, state.nodes[home(world).id])
         assert progress is not None
         (remaining,) = progress.remaining
         assert remaining.blocked
@@ -461,7 +461,7 @@ async def test_apps_without_data_are_updated_without_a_gap(
     async with running(tmp_path, AppSpec(name="db", replicas=1, **fields)) as world:
         await update(world)
         while world.machine.state.apps["db"].rollout:
-            assert any(task.serving for task in world.machine.state.tasks_of_app("db"))
+            assert any(task.serving for task in world.machine.state.list_app_tasks("db"))
             await world.newer_than(world.version)
         await world.settle()
         state = world.machine.state

@@ -50,5 +50,5 @@ async def test_the_number_of_replicas_follows_the_load_and_becomes_stable(
         world.nodes["n3"].stop(power=True)
         await trio.sleep(300)
         assert replicas() == 4
-        assert len([task for task in world.machine.state.tasks_of_app("web") if task.serving]) == 4
+        assert len([task for task in world.machine.state.list_app_tasks("web") if task.serving]) == 4
         nursery.cancel_scope.cancel()

@@ -129,7 +129,7 @@ class Watch:
                 self._compare(before, deployment)
                 self.seen[deployment.id] = deployment
         self._check_duplicates()
-        events = self.world.machine.events.after(self._position)
+        events = self.world.machine.events.read_after(self._position)
         assert isinstance(events, list)
         for event in events:
             self._position = event.position
@@ -249,6 +249,6 @@ async def test_all_rollouts_end_without_missing_or_duplicate_replicas(
         state = world.machine.state
         assert not watch.wrong, watch.wrong[:3]
         assert not watch.missing_events(), watch.missing_events()[:3]
-        images = {app: {state.spec_of(task).image for task in state.tasks_of_app(app)} for app in state.apps}
+        images = {app: {state.resolve_spec(task).image for task in state.list_app_tasks(app)} for app in state.apps}
         assert set().union(*images.values()) <= {"good"}, images
         nursery.cancel_scope.cancel()

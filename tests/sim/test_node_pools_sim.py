@@ -180,7 +180,7 @@ def machines_of(world: World) -> list[CloudMachine]:
 
 
 def serving(world: World) -> int:
-    return sum(task.serving for task in world.machine.state.tasks_of_app("web"))
+    return sum(task.serving for task in world.machine.state.list_app_tasks("web"))
 
 
 async def until(world: World, cloud: Cloud, replicas: int) -> None:

@@ -112,7 +112,7 @@ async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
         assert not overfull
         assert len(world.raft.voters) == 5
         for name in world.machine.state.apps:
-            on_node = Counter(task.node_id for task in world.machine.state.tasks_of_app(name))
+            on_node = Counter(task.node_id for task in world.machine.state.list_app_tasks(name))
             counts = [on_node[node_id] for node_id in world.nodes]
             assert max(counts) - min(counts) <= 1, (name, counts)
         nursery.cancel_scope.cancel()
@@ -146,7 +146,7 @@ def _watch_serving(world: World, app: str) -> list[int]:
 
     def note(apps: Set[str]) -> None:
         if app in apps:
-            counts.append(sum(task.serving for task in world.machine.state.tasks_of_app(app)))
+            counts.append(sum(task.serving for task in world.machine.state.list_app_tasks(app)))
 
     world.machine.on_touch(note)
     return counts
@@ -302,7 +302,7 @@ async def test_a_restarting_daemon_keeps_its_tasks_during_the_grace_period(
         world.nodes["n3"].restart()
         await trio.sleep(65)
         assert world.machine.state.nodes["n3"].status is NodeStatus.LOST
-        assert not list(world.machine.state.tasks_on_node("n3"))
+        assert not list(world.machine.state.list_node_tasks("n3"))
         nursery.cancel_scope.cancel()
 
 
@@ -320,11 +320,11 @@ async def test_a_mass_node_loss_pauses_rescheduling_until_a_majority_is_stable(
         await trio.sleep(8)
         state = world.machine.state
         assert "mass-node-loss" in state.alerts
-        assert sum(len(list(state.tasks_on_node(node.id))) for node in victims) == 12
+        assert sum(len(list(state.list_node_tasks(node.id))) for node in victims) == 12
         await victims[0].start()
         await trio.sleep(30)
         state = world.machine.state
         assert set(state.alerts) == {f"node-lost.{node.id}" for node in victims[1:]}
-        assert not any(list(state.tasks_on_node(node.id)) for node in victims[1:])
-        assert len(list(state.tasks_on_node(victims[0].id))) >= 3
+        assert not any(list(state.list_node_tasks(node.id)) for node in victims[1:])
+        assert len(list(state.list_node_tasks(victims[0].id))) >= 3
         nursery.cancel_scope.cancel()

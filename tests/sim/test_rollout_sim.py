@@ -70,7 +70,7 @@ def _of(world: World, deployment_id: str) -> Deployment:
 
 def _images(world: World, app: str = "web") -> set[str]:
     state = world.machine.state
-    return {state.spec_of(task).image for task in state.tasks_of_app(app)}
+    return {state.resolve_spec(task).image for task in state.list_app_tasks(app)}
 
 
 async def _ended(world: World, deployment_id: str, timeout_s: float = 1500.0) -> Deployment:
@@ -138,8 +138,8 @@ def _watch(world: World) -> list[tuple[int, frozenset[str]]]:
     def note(apps: Set[str]) -> None:
         state = world.machine.state
         if "web" in apps:
-            taking = [task for task in state.tasks_of_app("web") if state.takes_traffic(task)]
-            seen.append((len(taking), frozenset(state.spec_of(task).image for task in taking)))
+            taking = [task for task in state.list_app_tasks("web") if state.takes_traffic(task)]
+            seen.append((len(taking), frozenset(state.resolve_spec(task).image for task in taking)))
 
     world.machine.on_touch(note)
     return seen
@@ -270,7 +270,7 @@ async def test_a_manual_canary_advances_one_step_per_promotion(autojump_clock: t
             await trio.sleep(100)
             deployment, state = _of(world, deployment_id), world.machine.state
             assert deployment.step == step
-            new = [task for task in state.tasks_of_app("web") if state.spec_of(task).image == "new"]
+            new = [task for task in state.list_app_tasks("web") if state.resolve_spec(task).image == "new"]
             assert len(new) == expected
             if step < 3:
                 await world.propose(PromoteDeployment(deployment_id))
@@ -284,7 +284,7 @@ async def test_the_healthy_variant_wins(autojump_clock: trio.testing.MockClock) 
         deployment_id = await _deploy(world, ABTesting(variants=VARIANTS, duration="60s"))
         await trio.sleep(30)
         state = world.machine.state
-        images = [state.spec_of(task).image for task in state.tasks_of_app("web")]
+        images = [state.resolve_spec(task).image for task in state.list_app_tasks("web")]
         assert {image: images.count(image) for image in images} == {"busybox": 3, "new": 3, "new-b": 4}
         await _ended(world, deployment_id)
         await world.settle()

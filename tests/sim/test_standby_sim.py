@@ -58,7 +58,7 @@ def _command(world: World, rng: random.Random) -> c.AnyCommand:
 
 async def _let_end(world: World) -> None:
     """Decide for the deployments that wait for a user, until none goes on."""
-    while (deployment := world.machine.state.deployment_of(world.machine.state.apps["web"])) is not None:
+    while (deployment := world.machine.state.find_deployment(world.machine.state.apps["web"])) is not None:
         if deployment.status is DeploymentStatus.PAUSED:
             await world.propose(c.RollbackDeployment(deployment.id))
         elif deployment.strategy.manual:
@@ -83,7 +83,7 @@ async def test_an_app_always_serves(seed: int, autojump_clock: Any) -> None:
 
         def look(apps: Set[str]) -> None:
             state = world.machine.state
-            if "web" in apps and not any(map(state.takes_traffic, state.tasks_of_app("web"))):
+            if "web" in apps and not any(map(state.takes_traffic, state.list_app_tasks("web"))):
                 gaps.append(world.machine.index)
 
         world.machine.on_touch(look)

@@ -22,7 +22,7 @@ from consensus import commands as c
 from consensus.model.backup import Retention
 from consensus.model.namespace import short
 from consensus.model.volume_data import VolumeError, VolumeNotHere
-from consensus.volume_copies import is_away, live_copy
+from consensus.volume_copies import find_live_copy, is_away
 from runtime.volumes import cleaner
 from runtime.volumes.backups.names import backup_name, backups_of, expired
 from tests.runtime.volumes.hosts import Host, World, copies_on
@@ -99,7 +99,7 @@ class History:
         try:
             await host.write(name, row)
         except VolumeNotHere:
-            assert live_copy(self.world.state, name, host.node_id).engine_name not in host.copies()
+            assert find_live_copy(self.world.state, name, host.node_id).engine_name not in host.copies()
             assert any(alert.id.startswith("volume-missing") for alert in self.world.state.alerts.values())
             self.done["refused"] += 1
             return False
@@ -129,7 +129,7 @@ class History:
         if name not in self.world.state.volumes or not self.archives:
             return False
         host, (archive, rows) = self.home(name) or self.some_host(), self.rng.choice(self.archives)
-        if (copy := live_copy(self.world.state, name, host.node_id)) is not None:
+        if (copy := find_live_copy(self.world.state, name, host.node_id)) is not None:
             self.give_up(copy.engine_name)
         command = await host.receive(name, archive)
         if command is not None and self.rng.random() < 0.2:
@@ -147,7 +147,7 @@ class History:
             command = await target.receive(name, await source.backup(name, moving=True), moved=True)
         except VolumeError:
             return False
-        engine_name, sent = live_copy(self.world.state, name, source.node_id).engine_name, self.expected[name]
+        engine_name, sent = find_live_copy(self.world.state, name, source.node_id).engine_name, self.expected[name]
         if self.rng.random() < 0.3:
             await self.write(name)  # A job runs between the transfer and the command.
         if self.rng.random() < 0.2:
@@ -159,7 +159,7 @@ class History:
     async def delete(self, name: str) -> bool:
         if name not in self.world.state.volumes:
             return False
-        if (host := self.home(name)) and (copy := live_copy(self.world.state, name, host.node_id)):
+        if (host := self.home(name)) and (copy := find_live_copy(self.world.state, name, host.node_id)):
             self.give_up(copy.engine_name)
         self.world.feed.accepted(c.DeleteVolume(name))
         self.begin_era(name, frozenset())

@@ -13,7 +13,7 @@ from hivemind.client import Client
 
 def connect_cli(monkeypatch: pytest.MonkeyPatch, client: Callable[..., Client]) -> None:
     """Makes commands send all requests through `client(session, anonymous=…)`."""
-    monkeypatch.setattr(Session, "client", client)
+    monkeypatch.setattr(Session, "make_client", client)
     monkeypatch.setattr("hivemind.client.plain.is_plain", lambda servers, ca: False)
     # No server is asked for its CA.
     monkeypatch.setattr("hivemind.cli.session.find_link", lambda servers, token: Link(servers))

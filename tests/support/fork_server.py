@@ -135,12 +135,12 @@ _IMPORTED = (
 if __name__ == "__main__":
     for module in _IMPORTED:
         import_module(module)
-    from api.app import paths_of
+    from api.app import bind_paths
     from api.catalog import all_routes
     from api.route import RouteTable
     from hivemind.dashboard import static_files
 
-    paths_of(RouteTable(all_routes()).routes)
+    bind_paths(RouteTable(all_routes()).routes)
     static_files()
     gc.collect()
     # The garbage collector of forked processes then ignores these objects, so their memory stays shared.

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType
 from typing import Any, Self
 
-from consensus.signature import hex_signature
+from consensus.signature import sign_hex
 
 COMMIT = "1" * 40
 REPOSITORY = "https://git.example.com/team/group/web.git"
@@ -66,7 +66,7 @@ class Receiver:
     def judge(request: BaseHTTPRequestHandler, data: bytes) -> int:
         kind = request.path.split("/")[1]
         if kind == "hook":
-            return 204 if request.headers["X-Hub-Signature-256"] == f"sha256={hex_signature('key', data)}" else 401
+            return 204 if request.headers["X-Hub-Signature-256"] == f"sha256={sign_hex('key', data)}" else 401
         body, login = json.loads(data), request.headers["Authorization"]
         expected = "token t0ken" if kind == "gitea" else "Bearer t0ken"
         if login != expected or not request.headers["User-Agent"]:

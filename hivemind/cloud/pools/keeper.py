@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from consensus.commands import AnyCommand
 from consensus.errors import ConsensusError
 from consensus.machine import Machine
-from consensus.machine_order import UnreachableCluster, machine_order
+from consensus.machine_order import UnreachableCluster, make_machine_order
 from consensus.model.cloud_instance import CloudError, InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from consensus.outcomes import Refusal
@@ -38,7 +38,8 @@ THREAD_FROM_SIZE = 100
 
 
 class NodePools:
-    """
+    """Adds machines to node pools and removes them, while this node leads.
+
     Args:
         types: asks a provider what it offers. Raises CloudError.
         key: returns the cluster's secret for fingerprints.
@@ -86,7 +87,7 @@ class NodePools:
             # Without pools, there is nothing to do before there are some.
             with trio.move_on_after(LOOK_S if pools else float("inf")):
                 while self._machine.state.node_pools is pools:
-                    await self._machine.watch.changed(self._machine.watch.index)
+                    await self._machine.watch.wait_past(self._machine.watch.index)
 
     async def _plan(self, known: Known, memory: Memory) -> Plan:
         state, now_s = self._machine.state, self._now_s()
@@ -112,7 +113,7 @@ class NodePools:
                 if pool is None:
                     break
                 try:
-                    order = machine_order(
+                    order = make_machine_order(
                         state,
                         f"{name}-{operation[:8]}",
                         pool.machine_spec,

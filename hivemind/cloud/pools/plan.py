@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec import Struct
 
 from consensus.commands import AnyCommand, DeleteCloudMachine, ReportNodePool
-from consensus.machine_order import UnreachableCluster, reachable_nodes
+from consensus.machine_order import UnreachableCluster, list_reachable_nodes
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.node import Node, NodeStatus
@@ -199,7 +199,7 @@ class _Pool:
         if self.row.monthly_cost_limit is not None and self.price is None:
             return f"the price of {self.row.instance_type} is unknown{self._trouble()}"
         try:
-            reachable_nodes(self._state)
+            list_reachable_nodes(self._state)
         except UnreachableCluster as error:
             return str(error)
         return self._failures if self._now_s < self._trials.next_at_s else ""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from consensus.apply import apply_command
 from consensus.commands import PlaceTasks, RemoveNode, SetMaintenance
 from consensus.draft import Draft
-from consensus.drain import available_of, is_held
+from consensus.drain import count_available, is_held
 from consensus.entry import CommandId
 from consensus.model.node import Node, NodeStatus
 from consensus.state import State
@@ -55,7 +55,7 @@ def why_kept(state: State, node: Node, leaving: Collection[str]) -> str:
 
 def is_working(state: State, node_id: str) -> bool:
     """Whether a job or a pipeline runs there, which would have to begin again."""
-    return any(task.run and not task.ended for task in state.tasks_on_node(node_id)) or any(
+    return any(task.run and not task.ended for task in state.list_node_tasks(node_id)) or any(
         run.node_id == node_id and not run.status.ended for run in state.pipeline_runs.values()
     )
 
@@ -116,12 +116,12 @@ def _is_held(draft: Draft, node_id: str) -> bool:
     """Whether a drain would leave a task on the node, to keep enough replicas of its app available."""
     apply_command(draft, SetMaintenance(node_id=node_id, enable=True, drain=True))
     state = draft.state
-    for task in state.tasks_on_node(node_id):
+    for task in state.list_node_tasks(node_id):
         app = state.apps.get(task.app)
         if (
             app is not None
             and app.spec.min_available is not None
-            and is_held(state, app, task, available_of(state, app))
+            and is_held(state, app, task, count_available(state, app))
         ):
             return True
     return False

@@ -11,7 +11,7 @@ from msgspec import Struct
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.node import NodeStatus
 from consensus.state import State
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 
 FIRST_PAUSE_S = 60.0
 LAST_PAUSE_S = 3600.0
@@ -24,7 +24,8 @@ GIVE_UP_S = 600.0
 
 
 class Trials(Struct, frozen=True, kw_only=True):
-    """
+    """The outcome of a pool's recent attempts to create machines.
+
     Attributes:
         next_at_s: when the next machine may be created; infinity for not before some failures are forgotten.
         message: the last failure; "" without failures.
@@ -56,7 +57,7 @@ def judge(state: State, machines: list[CloudMachine], now_s: float) -> Trials:
         next_at_s, then = float("inf"), f"after {in_vain} tries, the next one is tomorrow, or when the pool is updated"
     else:
         next_at_s = last.phase_since_s + min(LAST_PAUSE_S, FIRST_PAUSE_S * 2 ** (tries - 1))
-        then = f"the next try is at {iso_utc(next_at_s)}"
+        then = f"the next try is at {format_utc(next_at_s)}"
     return Trials(
         next_at_s=next_at_s,
         message=f"machine {last.name} failed: {last.message.rstrip('.')}",

@@ -75,7 +75,9 @@ def _tasks_by_node(state: State, term: Term) -> Counter[str]:
         if _labels(app).get(term.key) in term.values:
             tasks = (state.tasks[task_id] for task_id in state.task_ids_by_app.get(app.name, ()))
             counts.update(
-                task.node_id for task in tasks if task.node_id is not None and task.wanted and not state.outdated(task)
+                task.node_id
+                for task in tasks
+                if task.node_id is not None and task.wanted and not state.is_outdated(task)
             )
     return counts
 

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from immutables import Map
 from msgspec import Struct
 
-from consensus.anonymous_volumes import mounts_of
+from consensus.anonymous_volumes import list_anonymous_mounts
 from consensus.isolation_needs import needs_isolation
 from consensus.model.affinity import affinity_labels, parse_affinity
 from consensus.model.app import App
@@ -26,7 +26,7 @@ from consensus.model.scheduling import SchedulerSettings
 from consensus.model.task import Task
 from consensus.model.workload import intolerable
 from consensus.state import State
-from consensus.writers import written_alone
+from consensus.writers import list_single_writer_volumes
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Candidate, ReservedCache, millis
 from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
@@ -176,7 +176,7 @@ class Balancer:
     def _relocations_from(self, source: Candidate) -> Iterator[tuple[float, str, Relocation]]:
         """At most one for each app: the booked share of the fuller of the two nodes after it, the task id, itself."""
         margin = self._settings.rebalance_threshold / 4
-        for name in sorted({task.app for task in self._state.tasks_on_node(source.node.id)}):
+        for name in sorted({task.app for task in self._state.list_node_tasks(source.node.id)}):
             app = self._state.apps.get(name)
             if app is None or not self._may_move(app):
                 continue
@@ -237,13 +237,13 @@ class Balancer:
         fixed = spec.is_global or spec.keep_lost or bool(spec.bound_ports)
         if not spec.rebalance or fixed or app.name in state.changing_apps:
             return False
-        if any(mount.name in self._local for mount in spec.all_volumes) or written_alone(state, app, spec):
+        if any(mount.name in self._local for mount in spec.all_volumes) or list_single_writer_volumes(state, app, spec):
             return False
         tasks = self._wanted(app)
-        if app.name in state.app_volumes and any(mounts_of(state, task) for task in tasks):
+        if app.name in state.app_volumes and any(list_anonymous_mounts(state, task) for task in tasks):
             return False
         return len(tasks) == spec.replicas and all(
-            task.serving and not state.outdated(task) and not self._failed_lately(task) for task in tasks
+            task.serving and not state.is_outdated(task) and not self._failed_lately(task) for task in tasks
         )
 
     def _failed_lately(self, task: Task) -> bool:
@@ -257,11 +257,11 @@ class Balancer:
     def _targets(self, app: App) -> list[Candidate]:
         """The nodes that fit one more replica of `app`, the best first. The spread of the app is not considered."""
         demand = Demand.of(
-            self._state.with_defaults(app.spec),
+            self._state.apply_defaults(app.spec),
             self._local,
             architecture=app.architectures.get(app.revision, ""),
             taken_ports=self._taken_ports,
-            tenant=self._state.node_tenant(app.spec.namespace),
+            tenant=self._state.find_node_tenant(app.spec.namespace),
             guard=find_guard(self._state, app.name, app.spec),
             restricted=needs_isolation(self._state, app.name, app.spec),
             confined=app.confined,

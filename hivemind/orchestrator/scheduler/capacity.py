@@ -81,7 +81,7 @@ def _count(state: State, task_ids: Map[str, None]) -> Reserved:
     cpu_millis = memory_bytes = nominal_millis = 0
     for task_id in task_ids:
         try:
-            resources = state.spec_of(state.tasks[task_id]).all_resources
+            resources = state.resolve_spec(state.tasks[task_id]).all_resources
             own_millis, own_bytes = millis(resources.cpu), resources.memory_bytes
         except Exception as error:
             # A task whose requests cannot be read counts as one without requests, or no other could be placed.

@@ -50,7 +50,7 @@ class Demand(Struct, frozen=True):
         foreign_volume: a volume that has the name of the replica's own one, but was not made for the app.
         bound_ports: the ports that the task itself takes on its node.
         process_lacks: the settings that the process engine does not have.
-        tenant: the tenant that the node belongs to, as of `State.node_tenant`.
+        tenant: the tenant that the node belongs to, as of `State.find_node_tenant`.
         guard: the guard that a node without the overlay would not enforce; None if the task may run there.
         restricted: whether networks, its tenant or a policy restrict the task, so that broken packet rules expose it.
         confined_to: the namespace that a node with the process engine must trust; "" if it need not.

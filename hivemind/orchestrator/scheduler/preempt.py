@@ -67,14 +67,14 @@ def make_room(
     """
     asking = [(task, pending) for task, pending in failed if not (pending.demand.volumes or pending.demand.bound_ports)]
     least = min((state.priority(app.spec) for app in state.apps.values()), default=0)
-    asking = [(task, pending) for task, pending in asking if state.priority(state.spec_of(task)) > least][:AT_ONCE]
+    asking = [(task, pending) for task, pending in asking if state.priority(state.resolve_spec(task)) > least][:AT_ONCE]
     if not asking:
         return []
     nodes = [_node_room(state, node, settings, cache) for _, node in sorted(state.nodes.items()) if node.schedulable]
     made: list[MadeRoom] = []
     for task, pending in asking:
         allowed = [room for room in nodes if pending.node_id in (None, room.node.id)]
-        spec = state.spec_of(task)
+        spec = state.resolve_spec(task)
         tenant = state.tenant_by_namespace.get(spec.namespace)
         choice = _make_room(allowed, pending.demand, state.priority(spec), tenant)
         if choice is not None:
@@ -86,8 +86,8 @@ def _node_room(state: State, node: Node, settings: SchedulerSettings, cache: Res
     now = Candidate(node, cache.of(state, node.id), settings)
     free_cpu, free_memory = now.cpu_millis_max - now.cpu_millis, now.memory_bytes_max - now.memory_bytes
     running = []
-    for task in state.tasks_on_node(node.id):
-        spec = state.spec_of(task)
+    for task in state.list_node_tasks(node.id):
+        spec = state.resolve_spec(task)
         resources = spec.all_resources
         cpu, memory = millis(resources.cpu), resources.memory_bytes
         if task.wanted:

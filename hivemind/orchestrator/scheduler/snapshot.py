@@ -14,7 +14,7 @@ from consensus.model.node import HostPort, Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
 from consensus.model.task import Task
-from consensus.replica_volumes import foreign_volume
+from consensus.replica_volumes import find_foreign_volume
 from consensus.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import Reserved, ReservedCache
@@ -106,11 +106,11 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
             app = state.apps.get(task.app)
             architecture = "" if app is None else app.architectures.get(task.revision, "")
             demand = demands[key] = Demand.of(
-                state.spec_of(task),
+                state.resolve_spec(task),
                 local,
                 architecture=architecture,
                 taken_ports=taken,
-                tenant=state.node_tenant(spec.namespace),
+                tenant=state.find_node_tenant(spec.namespace),
                 guard=find_guard(state, task.app, spec),
                 restricted=needs_isolation(state, task.app, spec),
                 confined=is_confined(state, task.app),
@@ -118,8 +118,8 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
             if spec.all_volumes:
                 demand = demands[key] = replace(
                     demand,
-                    foreign_volume=foreign_volume(state, spec, slot) if slot else "",
-                    volume_paths=state.volume_paths(spec),
+                    foreign_volume=find_foreign_volume(state, spec, slot) if slot else "",
+                    volume_paths=state.list_volume_paths(spec),
                 )
         revision = task.revision if task.app in state.changing_apps else None
         pending.append((task, PendingTask(task.id, task.app, demand, revision, task.bound_to or None)))
@@ -157,7 +157,7 @@ def _spread(state: State, pending: PendingTask) -> dict[str, int]:
         if pending.revision is not None and task.revision != pending.revision:
             continue
         # An outdated replica must not push its successor to another node: rollouts would undo the spread.
-        if task.node_id is not None and task.wanted and not state.outdated(task):
+        if task.node_id is not None and task.wanted and not state.is_outdated(task):
             counts[task.node_id] = counts.get(task.node_id, 0) + 1
     return counts
 
@@ -166,7 +166,7 @@ def _bound_ports(state: State) -> dict[str, frozenset[HostPort]]:
     ports: dict[str, frozenset[HostPort]] = {}
     for key, spec in state.specs.items():
         if spec.bound_ports:
-            for task in state.tasks_of_app(key[0]):
+            for task in state.list_app_tasks(key[0]):
                 if task.node_id is not None and task.revision == key[1]:
                     ports[task.node_id] = ports.get(task.node_id, spec.bound_ports) | spec.bound_ports
     return ports
@@ -185,8 +185,8 @@ def _users(state: State, volumes: Set[str]) -> dict[str, list[Task]]:
     for app in {
         app for (app, _), spec in specs if any(each.per_replica or each.name in volumes for each in spec.all_volumes)
     }:
-        for task in state.tasks_of_app(app):
-            for name in {mount.name for mount in state.spec_of(task).of_slot(task.slot).all_volumes} & volumes:
+        for task in state.list_app_tasks(app):
+            for name in {mount.name for mount in state.resolve_spec(task).of_slot(task.slot).all_volumes} & volumes:
                 users.setdefault(name, []).append(task)
     return users
 

@@ -35,7 +35,7 @@ def task_at(state: State, address: str) -> Task | None:
     parsed = ipaddress.ip_address(address)
     for node in state.nodes.values():
         if any(parsed in parsed_subnet(subnet) for subnet in (node.subnet, node.subnet6) if subnet):
-            for task in state.tasks_on_node(node.id):
+            for task in state.list_node_tasks(node.id):
                 if address in task.addresses:
                     return task
     return None

@@ -42,7 +42,7 @@ class Client(Struct, frozen=True):
     def may_reach(self, state: State, specs: Iterable[AppSpec]) -> bool:
         """Whether the client may connect to replicas of one of `specs`; true without any."""
         own = self.isolation
-        others = [state.isolation_of(spec) for spec in specs]
+        others = [state.find_isolation(spec) for spec in specs]
         return own is None or not others or any(other is None or own.may_connect(other) for other in others)
 
 
@@ -74,6 +74,6 @@ class Clients:
         if task is None:
             of_nodes = (each for node in state.nodes.values() if node.subnet for each in node_addresses(node.subnet))
             return None if in_overlay(state, address) and address not in of_nodes else EVERYBODY
-        spec = state.spec_of(task)
+        spec = state.resolve_spec(task)
         near = {namespace for network in spec.networks for namespace in self._namespaces.get(network, ())}
-        return Client(spec.namespace, state.isolation_of(spec), tuple(sorted(near - {spec.namespace})))
+        return Client(spec.namespace, state.find_isolation(spec), tuple(sorted(near - {spec.namespace})))

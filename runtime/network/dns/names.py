@@ -18,9 +18,9 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import domain, qualified
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task, TaskState
-from consensus.names import key_of
+from consensus.names import find_key
 from consensus.state import State
-from consensus.tables import namespace_of
+from consensus.tables import find_namespace
 from runtime import labels
 from runtime.network.dns.addresses import network_of, parsed_subnet
 from runtime.network.dns.clients import EVERYBODY, Client
@@ -103,7 +103,7 @@ def _look_up(state: State, dead: Set[str], name: str, client: Client, *, replica
     for candidate in (name, bare) if bare != name else (name, name + SUFFIX):
         found = _of_service(state, dead, candidate, client, replicas=replicas)
         if found is None and (app := _key(state, "apps", candidate, client)) is not None:
-            found = tuple(_overlay_targets(state.tasks_of_app(app), state, dead))
+            found = tuple(_overlay_targets(state.list_app_tasks(app), state, dead))
         if found is None:
             found = _of_task(state, dead, candidate, client)
         if found is not None:
@@ -118,7 +118,7 @@ def _key(state: State, table: str, name: str, client: Client) -> str | None:
     """The key of the app or service that `name` means to `client`; None if there is none."""
 
     def in_namespace(namespace: str, name: str) -> str | None:
-        return key_of(lambda key: namespace_of(state, table, key), namespace, name)
+        return find_key(lambda key: find_namespace(state, table, key), namespace, name)
 
     rows = getattr(state, table)
     found: list[str | None] = [qualified(client.namespace, name)]
@@ -131,7 +131,7 @@ def _key(state: State, table: str, name: str, client: Client) -> str | None:
 
 
 def _is_of_other_tenant(state: State, namespace: str, client: Client) -> bool:
-    tenant = state.tenant_of(namespace)
+    tenant = state.find_tenant(namespace)
     return tenant is not None and client.namespace not in tenant.namespaces
 
 
@@ -175,7 +175,7 @@ def pointer(state: State, dead: Set[str], address: str) -> str | None:
     for node in state.nodes.values():
         subnets = [subnet for subnet in (node.subnet, node.subnet6) if subnet]
         if any(parsed in parsed_subnet(subnet) for subnet in subnets):
-            for target in _overlay_targets(state.tasks_on_node(node.id), state, dead):
+            for target in _overlay_targets(state.list_node_tasks(node.id), state, dead):
                 if address in (target.address, target.address6):
                     return task_name(target)
     return None
@@ -195,7 +195,7 @@ def _of_service(
         if service.virtual_ip and not replicas and _has_own_ports(state, key):
             return (Target(service.virtual_ip),)
         external = tuple(Target(endpoint.ip_address) for endpoint in service.endpoints)
-        tasks = list(_taking_traffic(state.tasks_of_service(key), state, dead, key))
+        tasks = list(_taking_traffic(state.list_service_tasks(key), state, dead, key))
         found = (*_overlay_targets(tasks, state, dead, key), *external)
         # The user-space proxy behind the virtual address also reaches tasks outside of the overlay.
         return (Target(service.virtual_ip),) if tasks and not found and service.virtual_ip else found
@@ -222,16 +222,16 @@ def _of_task(state: State, dead: Set[str], name: str, client: Client) -> tuple[T
     A replica with a stable name is `web-0.SERVICE`, too.
     """
     task = state.tasks.get(name)
-    if task is not None and client.may_reach(state, [state.spec_of(task)]):
+    if task is not None and client.may_reach(state, [state.resolve_spec(task)]):
         return tuple(_overlay_targets([task], state, dead))
     head, _, app = name.partition(".")
     while app:
         if (key := _key(state, "services", app, client)) is not None:
-            peers = [task for task in state.tasks_of_service(key) if _stable_name(state, task) == head]
+            peers = [task for task in state.list_service_tasks(key) if _stable_name(state, task) == head]
             if peers:
                 return tuple(_overlay_targets(peers, state, dead, peers=True))
         if (key := _key(state, "apps", app, client)) is not None:
-            tasks = [task for task in state.tasks_of_app(key) if head in (str(task.slot), task.name, task.id)]
+            tasks = [task for task in state.list_app_tasks(key) if head in (str(task.slot), task.name, task.id)]
             if tasks:
                 return tuple(_overlay_targets(tasks, state, dead))
         label, _, app = app.partition(".")
@@ -240,7 +240,7 @@ def _of_task(state: State, dead: Set[str], name: str, client: Client) -> tuple[T
 
 
 def _stable_name(state: State, task: Task) -> str | None:
-    return state.spec_of(task).stable_name(task.slot) if task.wanted else None
+    return state.resolve_spec(task).stable_name(task.slot) if task.wanted else None
 
 
 def _of_container(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
@@ -250,7 +250,7 @@ def _of_container(state: State, dead: Set[str], name: str, client: Client) -> tu
     task = state.tasks.get(name.removeprefix(labels.container_name("")))
     if task is None and _HOST_NAME.fullmatch(name):
         task = next((task for task in state.tasks.values() if (task.status.engine_id or "").startswith(name)), None)
-    if task is None or not client.may_reach(state, [state.spec_of(task)]):
+    if task is None or not client.may_reach(state, [state.resolve_spec(task)]):
         return None
     return tuple(_overlay_targets([task], state, dead))
 
@@ -287,5 +287,5 @@ def _overlay_targets(
         assert node_id is not None
         if not any(ipaddress.IPv4Address(address) in known for known in ranges):
             continue
-        ports = _TaskPorts(state.apps.get(task.app), service, state.spec_of(task), task.status.port_map)
+        ports = _TaskPorts(state.apps.get(task.app), service, state.resolve_spec(task), task.status.port_map)
         yield Target(address, task.status.ip6_address or "", ports, task.id, task.app, node_id)

@@ -13,7 +13,8 @@ _MAX_NDOTS = 15
 
 
 class ResolvConf(Struct, frozen=True):
-    """
+    """The settings of a machine's resolver.
+
     Attributes:
         servers: addresses of resolvers, in the order in which they are asked.
         search: domains in which short names are looked up, without a trailing dot.

@@ -102,7 +102,8 @@ class StateSource(Protocol):
 
 
 class Resolver:
-    """
+    """Answers the DNS queries of containers.
+
     Args:
         filter_: a new container gets its first answer when this filter lets it connect.
         dead: returns the nodes that gossip considers dead. The resolver compares the sets by identity, so an unchanged

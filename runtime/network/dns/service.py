@@ -37,7 +37,8 @@ class PlanSource(Protocol):
 
 
 class NameService:
-    """
+    """Runs the DNS server for this node's containers.
+
     Args:
         caught_up: returns when this node's replica of the state is up to date.
 

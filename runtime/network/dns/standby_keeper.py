@@ -127,7 +127,8 @@ def name_owner(cluster_id: str, node_id: str) -> str:
 
 
 class StandbyKeeper:
-    """
+    """Keeps the process that answers DNS queries while the daemon is down.
+
     Args:
         dead: returns the nodes that gossip considers dead.
         identity: a folder that exists as long as the node belongs to its cluster.
@@ -165,13 +166,13 @@ class StandbyKeeper:
 
     async def wait_up_to_date(self, predecessor: Predecessor) -> None:
         """Returns when this node's replica is as new as the predecessor's records."""
-        await self._machine.watch.reached(predecessor.greeting.index)
+        await self._machine.watch.wait_for(predecessor.greeting.index)
 
     async def wait_counted_alive(self) -> None:
         """Returns when the cluster does not count this node as lost."""
         index = self._machine.watch.index
         while (node := self._machine.state.nodes.get(self._node_id)) is None or not node.holds_tasks:
-            index = await self._machine.watch.changed(index)
+            index = await self._machine.watch.wait_past(index)
 
     async def keep(self, sockets: ResolverSockets, pending: PendingQueries, predecessor: Predecessor | None) -> None:
         """Starts a standby once the node has a task, and keeps it up to date. It takes over when this is cancelled.
@@ -180,8 +181,8 @@ class StandbyKeeper:
             StandbyError, OSError: there is no standby any more; call this again.
         """
         index = self._machine.watch.index
-        while predecessor is None and not any(self._machine.state.tasks_on_node(self._node_id)):
-            index = await self._machine.watch.changed(index)
+        while predecessor is None and not any(self._machine.state.list_node_tasks(self._node_id)):
+            index = await self._machine.watch.wait_past(index)
         self._process = None
         own_end, other_end = socket.socketpair()
         with own_end:

@@ -14,8 +14,8 @@ import msgspec
 from immutables import Map
 from msgspec import Struct
 
-from consensus.fingerprint import row_of
-from consensus.indexes import with_indexes
+from consensus.fingerprint import find_row
+from consensus.indexes import rebuild_indexes
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import Cluster
@@ -66,7 +66,7 @@ def encode_updates(state: State, keys: Iterable[RowKey], index: int, dead: Set[s
     """Yields the messages that bring the rows `keys` of a copy to `state`."""
     remaining = iter(keys)
     while chunk := list(islice(remaining, _ROWS_PER_UPDATE)):
-        rows = ((table, key, row_of(state, table, key)) for table, key in chunk)
+        rows = ((table, key, find_row(state, table, key)) for table, key in chunk)
         encoded = [(table, key, None if row is None else msgspec.msgpack.encode(row)) for table, key, row in rows]
         yield msgspec.msgpack.encode(Update(encoded))
     yield msgspec.msgpack.encode(Update([], Commit(index, frozenset(dead))))
@@ -101,4 +101,4 @@ class StateCopy:
         for table, rows in self._tables.items():
             decoder = msgspec.msgpack.Decoder(ROW_TYPES[table])
             tables[table] = Map((key, decoder.decode(row)) for key, row in rows.items())
-        return with_indexes(State(cluster=tables.pop("cluster").get(""), **tables))
+        return rebuild_indexes(State(cluster=tables.pop("cluster").get(""), **tables))

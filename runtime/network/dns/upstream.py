@@ -33,7 +33,8 @@ class NoResolver(NoAnswer):
 
 
 class Timeouts(Struct, frozen=True):
-    """
+    """The timeouts of queries to other resolvers.
+
     Attributes:
         server_s: the wait for one resolver before the next one is asked as well.
         total_s: the wait for all resolvers. Docker's embedded resolver asks the next node's resolver after 4 s.

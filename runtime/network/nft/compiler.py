@@ -12,7 +12,7 @@ from consensus.model.network import Network, OverlayMode
 from consensus.model.published_port import PublishedPort
 from consensus.model.task import Task
 from consensus.state import State
-from consensus.steps import Steps, finished, pieces
+from consensus.steps import Steps, run_steps, split_work
 from runtime.network.frontends import PortGroup
 from runtime.network.nft import balance
 from runtime.network.nft.balance import ADDRESSES, HAIRPINS, PORTS, LocalOverlay
@@ -79,7 +79,8 @@ def _observe_tasks(state: State, unreported: Mapping[str, TaskReport]) -> dict[s
 
 
 class Compiler:
-    """
+    """Turns the replicated state into this node's packet rules.
+
     Attributes:
         ruleset: the IPv4 rules as of the last `update`; None if this node is not in the overlay.
         ruleset6: the IPv6 rules; empty if the node has no IPv6 in the overlay.
@@ -124,7 +125,7 @@ class Compiler:
         unreported: Mapping[str, TaskReport] | None = None,
     ) -> Ruleset | None:
         """Takes all steps of `update_in_steps` at once."""
-        return finished(self.update_in_steps(state, touched_apps, proxied, taken, own_networks, unreported))
+        return run_steps(self.update_in_steps(state, touched_apps, proxied, taken, own_networks, unreported))
 
     def update_in_steps(
         self,
@@ -160,7 +161,7 @@ class Compiler:
         if overlay_changed:
             self._overlay = overlay
             changed |= self._table.routes.keys()
-            touched = {task.app for task in state.tasks_on_node(overlay.node_id)} | self._local_addresses.keys()
+            touched = {task.app for task in state.list_node_tasks(overlay.node_id)} | self._local_addresses.keys()
         if self._taken != taken:
             changed |= (self._taken ^ taken) & self._table.routes.keys()
             changed |= {frontend for frontend in self._table.routes if isinstance(frontend, PortGroup)}
@@ -195,7 +196,7 @@ class Compiler:
         # Removed frontends come first: a group and its successor may have the same chain.
         routes = self._table.routes
         for exists in (False, True):
-            for piece in pieces(frontends, weight=20):
+            for piece in split_work(frontends, weight=20):
                 for frontend in piece:
                     if (frontend in routes) is exists and balance.is_redirected(frontend):
                         self._update_frontend(frontend, overlay)
@@ -253,7 +254,7 @@ class Compiler:
         """Follows the addresses of this node's containers, for the given apps only."""
         has_changed = False
         for app in apps:
-            local = {t.status.ip_address for t in state.tasks_of_app(app) if t.node_id == overlay.node_id}
+            local = {t.status.ip_address for t in state.list_app_tasks(app) if t.node_id == overlay.node_id}
             addresses = frozenset(address for address in local if address is not None)
             if addresses != self._local_addresses.get(app, frozenset()):
                 self._local_addresses[app] = addresses

@@ -45,7 +45,8 @@ _MAX_LOGGED_FRONTENDS = 20
 
 
 class PacketRulesConfig(Struct, frozen=True, kw_only=True):
-    """
+    """The timings of the packet rules.
+
     Attributes:
         table_check_s: interval of the checks whether the tables are complete.
         host_check_s: interval of the checks of the bridge's settings and of the machine's own networks.
@@ -63,7 +64,8 @@ class PacketRulesConfig(Struct, frozen=True, kw_only=True):
 
 
 class PacketRules:
-    """
+    """Keeps the kernel's packet rules in line with the replicated state.
+
     Args:
         bridge: the name of the containers' bridge.
         caught_up: returns when this node's replica of the state is up to date.
@@ -128,7 +130,7 @@ class PacketRules:
         task = state.tasks.get(task_id)
         if task is None:
             raise NetworkNotReady("the node's packet rules do not know this container yet")
-        if not needs_isolation(state, task.app, state.spec_of(task)):
+        if not needs_isolation(state, task.app, state.resolve_spec(task)):
             return
         self._is_awaited = True
         self._changed.set()
@@ -265,7 +267,7 @@ class PacketRules:
             if affects_routes(seen, self._machine.state):
                 seen = self._machine.state
                 self._changed.set()
-            index = await self._machine.watch.changed(index)
+            index = await self._machine.watch.wait_past(index)
 
     async def _follow_mesh(self, changed: Callable[[], Awaitable[None]]) -> None:
         while True:

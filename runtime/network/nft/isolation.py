@@ -89,7 +89,7 @@ _CLOSED = Isolation(frozenset(), admits=frozenset(), internal=True, confined=Tru
 
 
 def _restricts(state: State, app: App) -> bool:
-    isolation = state.isolation_of(app.spec)
+    isolation = state.find_isolation(app.spec)
     return isolation is not None and isolation.restricts
 
 
@@ -125,7 +125,7 @@ class Members:
         nodes = [node for node in state.nodes.values() if node.filters_packets]
         unfiltered = frozenset(node.id for node in nodes if node.condition(ConditionKind.NO_ISOLATION))
         listed = unfiltered | self._starting
-        tasks = (task for node_id in self._starting for task in state.tasks_on_node(node_id))
+        tasks = (task for node_id in self._starting for task in state.list_node_tasks(node_id))
         return _Surroundings(
             subnets={node.id: (node.subnet, node.subnet6) for node in nodes if node.id in listed},
             unfiltered=unfiltered,
@@ -162,7 +162,7 @@ class Members:
             with self._apps.guard(app):
                 members = list(self._members(state, app)) if self._may_matter(state, app) else []
             if app in self._apps.failed:
-                members = [self._describe(task, _CLOSED) for task in state.tasks_of_app(app)]
+                members = [self._describe(task, _CLOSED) for task in state.list_app_tasks(app)]
             if members != self._by_app.get(app, []):
                 has_changed = True
                 self._by_app[app] = members
@@ -182,11 +182,11 @@ class Members:
 
     def _members(self, state: State, app: str) -> Iterator[_Member]:
         isolations: dict[int, Isolation | None] = {}
-        for task in state.tasks_of_app(app):
+        for task in state.list_app_tasks(app):
             if task.ended and task.addresses[0] is None:
                 continue
             if task.revision not in isolations:
-                isolations[task.revision] = state.isolation_of(state.specs[task.app, task.revision])
+                isolations[task.revision] = state.find_isolation(state.specs[task.app, task.revision])
             isolation = isolations[task.revision]
             if isolation is None or not (isolation.restricts or isolation.joins & self._admitted):
                 continue

@@ -31,7 +31,8 @@ class Choice(Struct, frozen=True):
 
 
 async def choose(requested: OverlayMode, *, engine: str, docker_host: str, advertise: str, claim: Claim) -> Choice:
-    """
+    """Choose the overlay mode of this node.
+
     Args:
         requested: the configured mode.
         engine: the container engine's name.

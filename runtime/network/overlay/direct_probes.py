@@ -19,7 +19,8 @@ using the tunnel without need does no harm."""
 
 
 class DirectProbes:
-    """
+    """Tracks which nodes can be reached without a tunnel.
+
     Attributes:
         reachable: the ids of the nodes that answer on the direct path.
     """

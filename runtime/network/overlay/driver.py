@@ -39,7 +39,8 @@ _MAX_PASSES = 6
 
 
 class OverlayConfig(Struct, frozen=True, kw_only=True):
-    """
+    """The timings of the overlay.
+
     Attributes:
         check_s: interval of regular checks, which find changes without a notification of the kernel.
         settle_s: pause after a notification, because several usually follow each other.
@@ -71,7 +72,8 @@ class Probes(Protocol):
 
 
 class Overlay:
-    """
+    """Keeps this node's part of the overlay network in line with the replicated state.
+
     Args:
         labels: the labels of the engine's network. A network of the same name with other labels belongs to others.
 
@@ -190,7 +192,7 @@ class Overlay:
                 known = inputs
                 if plan(state, self._node_id) != self.plan:
                     self.reconcile_soon()
-            index = await self._machine.watch.changed(index)
+            index = await self._machine.watch.wait_past(index)
 
     def _publish(self, report: OverlayReport) -> None:
         if report != self.report:

@@ -29,7 +29,8 @@ Key = TypeVar("Key")
 
 
 class EchoSocket(Generic[Key]):
-    """
+    """Sends and answers the probes of the overlay.
+
     Args:
         address: this node's address in the overlay from which probes are sent, and on which they are answered.
         on_answer: called with the key of each probe that is answered in time.

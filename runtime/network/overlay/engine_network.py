@@ -16,7 +16,8 @@ log = structlog.get_logger()
 
 
 class EngineNetwork:
-    """
+    """The container engine's network for this node's subnet.
+
     Args:
         labels: the labels of the network. One of the same name with other labels belongs to others.
 

@@ -37,7 +37,8 @@ _MULTICAST, _MULTICAST6 = "224.0.0.0/4", "ff00::/8"
 
 
 class _Chain(Struct, frozen=True, kw_only=True):
-    """
+    """A chain of the firewall, with the rules that it should have.
+
     Attributes:
         jump: the rule that jumps to the chain; None if there should be none.
         after: the rule after which `jump` is inserted. Without such a rule `jump` comes first.

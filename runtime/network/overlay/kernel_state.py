@@ -47,7 +47,8 @@ class Link(Struct, frozen=True, kw_only=True):
 
 
 class Route(Struct, frozen=True, order=True):
-    """
+    """A route in the kernel's table.
+
     Attributes:
         via: the gateway; empty if the subnet is directly connected.
         link: the outgoing interface; empty if the kernel must reject packets to the subnet.
@@ -67,7 +68,8 @@ class Route(Struct, frozen=True, order=True):
 
 
 class KernelState(Struct, frozen=True, kw_only=True):
-    """
+    """The kernel's network configuration as it was read.
+
     Attributes:
         links: all links of the machine, by name.
         routes: the overlay's routes.

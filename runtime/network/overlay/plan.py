@@ -81,7 +81,8 @@ class Peer(Struct, frozen=True):
 
 
 class OverlayPlan(Struct, frozen=True, kw_only=True):
-    """
+    """The network configuration that this node should have for the overlay.
+
     Attributes:
         address: this node's address outside of the overlay.
         key: its WireGuard public key.

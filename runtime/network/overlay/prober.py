@@ -49,7 +49,8 @@ class LocalOverlay(container_probes.LocalOverlay, Protocol):
 
 
 class Prober:
-    """
+    """Probes the other nodes through the overlay.
+
     Args:
         should_answer: whether a node, given by its id, is up.
         containers_of: the addresses of a node's containers that every other container may reach.

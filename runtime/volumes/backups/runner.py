@@ -56,7 +56,7 @@ class BackupRunner:
                 if schedules is not seen:
                     seen = schedules
                     self._reconcile(self._own_runs(schedules.values()), nursery)
-                index = await self._machine.watch.changed(index)
+                index = await self._machine.watch.wait_past(index)
 
     def _own_runs(self, schedules: Iterable[BackupSchedule]) -> Runs:
         runs: Runs = {}

@@ -169,7 +169,7 @@ class TestApps:
     def test_a_restart_makes_the_replicas_outdated(self) -> None:
         feed = Feed()
         feed.accepted(c.DeployApp(spec("web", 2)), c.RestartApp("web"))
-        assert all(feed.state.outdated(task) for task in feed.tasks())
+        assert all(feed.state.is_outdated(task) for task in feed.tasks())
         feed.accepted(c.CreateTasks("web", [1, 1, 2]), c.CreateTasks("web", [2]))
         assert Counter(task.slot for task in feed.tasks()) == {1: 2, 2: 2}
 

@@ -25,7 +25,7 @@ from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Simple
-from consensus.namespaces import beyond_reach
+from consensus.namespaces import check_reach
 from tests.consensus.making import Feed
 
 ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
@@ -41,15 +41,15 @@ def test_a_name_means_the_newest_image_and_revisions_keep_theirs() -> None:
     feed.accepted(DeployApp(spec=AppSpec(name="web", namespace="shop", image="web:1", image_digest=ONE)))
     feed.accepted(PushImage(namespace="shop", image="web:1", version=_version(TWO)))
     state = feed.state
-    assert state.held_image("web:1", "shop") == state.cluster_images["shop/web:1"].current
+    assert state.find_held_image("web:1", "shop") == state.cluster_images["shop/web:1"].current
     assert [version.digest for version in state.cluster_images["shop/web:1"].versions] == [TWO, ONE]
-    assert state.held_image(f"web:1@{ONE}", "shop") == state.held_image(f"web@{ONE}", "shop") is not None
-    assert state.held_image("web:1", "default") is None
-    assert state.held_image("web:2", "shop") is None
+    assert state.find_held_image(f"web:1@{ONE}", "shop") == state.find_held_image(f"web@{ONE}", "shop") is not None
+    assert state.find_held_image("web:1", "default") is None
+    assert state.find_held_image("web:2", "shop") is None
     feed.accepted(ForgetImages(digests={"shop/web:1": [ONE, TWO]}))
     assert len(feed.state.cluster_images["shop/web:1"].versions) == 2
     feed.accepted(RemoveImageName(namespace="shop", image="web:1"))
-    assert feed.state.held_image("web:1", "shop") is None
+    assert feed.state.find_held_image("web:1", "shop") is None
     feed.accepted(DeleteApp(name="web" if "web" in feed.state.apps else "shop/web"))
     feed.accepted(ForgetImages(digests={"shop/web:1": [ONE, TWO]}))
     assert not feed.state.cluster_images
@@ -82,7 +82,7 @@ def test_deployments_keep_their_images_until_they_are_over() -> None:
     feed.accepted(RemoveImageName(namespace="default", image="migrate"))
     forget = ForgetImages(digests={"default/migrate:latest": [_digest(1)]})
     feed.accepted(forget)
-    assert feed.state.held_image(f"migrate@{_digest(1)}", "default") is not None
+    assert feed.state.find_held_image(f"migrate@{_digest(1)}", "default") is not None
     feed.accepted(*(RollbackDeployment(deployment_id) for deployment_id in feed.state.deployments), forget)
     assert _used(feed) == [0]
     assert not feed.state.cluster_images
@@ -125,7 +125,7 @@ def test_an_image_that_is_pushed_by_its_digest_gets_no_name() -> None:
     latest, untagged = (feed.state.cluster_images[f"shop/team/web:{tag}"] for tag in ("latest", ""))
     assert (latest.digest, len(latest.versions)) == (ONE, 1)
     assert (untagged.current, [version.digest for version in untagged.versions]) == (None, [TWO, ONE])
-    assert feed.state.held_image(f"team/web@{TWO}", "shop") == untagged.versions[0]
+    assert feed.state.find_held_image(f"team/web@{TWO}", "shop") == untagged.versions[0]
     feed.accepted(ForgetImages(digests={untagged.id: [ONE, TWO]}))
     assert list(feed.state.cluster_images) == [latest.id]
 
@@ -142,6 +142,6 @@ def test_new_holders_replace_the_old_ones() -> None:
 def test_permissions_are_those_of_the_namespace() -> None:
     reach = Reach("apps:create", ("shop",))
     pushes = {name: PushImage(namespace=name, image="web", version=_version(ONE)) for name in ("shop", "default")}
-    assert beyond_reach(Feed().state, pushes["shop"], reach) is None
-    assert beyond_reach(Feed().state, pushes["default"], reach) is not None
-    assert beyond_reach(Feed().state, RemoveImageName(namespace="default", image="web"), reach) is not None
+    assert check_reach(Feed().state, pushes["shop"], reach) is None
+    assert check_reach(Feed().state, pushes["default"], reach) is not None
+    assert check_reach(Feed().state, RemoveImageName(namespace="default", image="web"), reach) is not None

@@ -46,7 +46,7 @@ def move(feed: Feed, deployment_id: str, *moves: Move) -> None:
 
 
 def kinds(feed: Feed) -> list[str]:
-    events = feed.machine.events.after(feed.machine.events.before_oldest)
+    events = feed.machine.events.read_after(feed.machine.events.before_oldest)
     assert isinstance(events, list)
     return [event.type for event in events if event.type.startswith("deployment_")]
 
@@ -311,7 +311,7 @@ def test_settings_that_do_not_affect_containers_have_a_revision_and_survive_a_ro
         (1, None),
         (2, scaled.autoscale),
     ]
-    assert not any(feed.state.outdated(task) for task in feed.tasks())
+    assert not any(feed.state.is_outdated(task) for task in feed.tasks())
 
     bad = begin(feed, RollingUpdate(), image="bad")
     move(feed, bad, Move.PROMOTE, Move.FAIL, Move.ROLLED_BACK)
@@ -322,7 +322,7 @@ def test_settings_that_do_not_affect_containers_have_a_revision_and_survive_a_ro
     assert isinstance(outcome, Done), outcome
     app = feed.state.apps["web"]
     assert (app.revision, app.spec.autoscale) == (first, None)
-    assert not any(feed.state.outdated(task) for task in feed.tasks())
+    assert not any(feed.state.is_outdated(task) for task in feed.tasks())
 
 
 def test_a_conflict_with_a_paused_deployment_says_how_to_end_it() -> None:

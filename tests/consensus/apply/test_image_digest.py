@@ -27,7 +27,7 @@ def feed() -> Feed:
 
 def _images(state: State, app: str = "web") -> set[str]:
     """The images, with digests, that engines pull for the tasks of `app`."""
-    return {state.spec_of(task).pinned_image for task in state.tasks_of_app(app)}
+    return {state.resolve_spec(task).pinned_image for task in state.list_app_tasks(app)}
 
 
 def _finish(feed: Feed, deployment_id: str) -> None:

@@ -30,11 +30,11 @@ def feed_with(**more: Any) -> Feed:
 
 
 def run_of(feed: Feed, name: str = "backup") -> Run:
-    return feed.state.runs_of(name)[-1]
+    return feed.state.list_runs(name)[-1]
 
 
 def attempts(feed: Feed, name: str = "backup") -> list[Task]:
-    return feed.state.tasks_of_app(name)
+    return feed.state.list_app_tasks(name)
 
 
 def start(feed: Feed, node_id: str = "n1") -> list[str]:
@@ -46,7 +46,7 @@ def start(feed: Feed, node_id: str = "n1") -> list[str]:
 
 
 def kinds(feed: Feed) -> list[str]:
-    events = feed.machine.events.after(feed.machine.events.before_oldest)
+    events = feed.machine.events.read_after(feed.machine.events.before_oldest)
     assert isinstance(events, list)
     return [event.type for event in events if event.type.startswith("run_")]
 
@@ -59,7 +59,7 @@ def test_a_job_without_a_schedule_runs_once_and_keeps_its_container() -> None:
     assert (run.status, run.completed, run.reason) == (RunStatus.SUCCEEDED, (1,), "created")
     assert (task.desired_state, task.ended) == (DesiredState.RUNNING, True)
     assert "n1" not in feed.state.task_ids_by_node
-    assert [kept.id for kept in feed.state.tasks_on_node("n1")] == [task_id]
+    assert [kept.id for kept in feed.state.list_node_tasks("n1")] == [task_id]
     assert kinds(feed) == ["run_started", "run_succeeded"]
 
 
@@ -95,7 +95,7 @@ def test_each_scheduled_time_starts_at_most_one_run() -> None:
     feed = feed_with(schedule="* * * * *")
     assert not feed.state.runs
     feed.accepted(c.ScheduleRun("backup", 1080.0), c.ScheduleRun("backup", 1080.0), c.ScheduleRun("backup", 1020.0))
-    assert [run.scheduled_at_s for run in feed.state.runs_of("backup")] == [1080.0]
+    assert [run.scheduled_at_s for run in feed.state.list_runs("backup")] == [1080.0]
     feed.accepted(c.ScheduleRun("backup", 1140.0, "it was 9 s late"))
     assert len(feed.state.runs) == 1
     assert feed.state.jobs["backup"].skipped == "1970-01-01T00:19:00Z: it was 9 s late"
@@ -117,7 +117,7 @@ def test_replace_stops_the_active_run_and_keeps_its_container() -> None:
     feed.accepted(c.ScheduleRun("backup", 1080.0))
     (task_id,) = start(feed)
     feed.accepted(c.ScheduleRun("backup", 1140.0))
-    first, second = feed.state.runs_of("backup")
+    first, second = feed.state.list_runs("backup")
     assert (first.status, second.status) == (RunStatus.STOPPED, RunStatus.RUNNING)
     assert feed.state.tasks[task_id].desired_state is DesiredState.STOPPED
     feed.report(TaskStatus(state=TaskState.STOPPED, engine_id="e"), task_id)
@@ -145,7 +145,7 @@ def test_a_run_starts_only_after_the_previous_runs_containers_have_ended(policy:
     feed.report(TaskStatus(state=TaskState.STOPPED, engine_id="e"), task_id)
     feed.accepted(c.AttemptRun(run.id, [1]))
     run = feed.state.runs[run.id]
-    (second,) = feed.state.tasks_of_run(run)
+    (second,) = feed.state.list_run_tasks(run)
     assert (run.message, run.ends_by_s) == ("", second.created_at_s + 30)
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.apply.naming import as_written
 from consensus.entry import CommandId, Entry, encode
-from consensus.features import LEVEL, level_of
+from consensus.features import LEVEL, compute_level
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.dependency import Dependency
@@ -78,8 +78,8 @@ def test_rows_stored_before_the_upgrade_keep_their_keys_and_references() -> None
 
 
 def test_names_with_a_namespace_need_the_newest_feature_level() -> None:
-    assert level_of(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="dev/db")]))) == 3
-    assert level_of(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="db")]))) == 2
+    assert compute_level(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="dev/db")]))) == 3
+    assert compute_level(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="db")]))) == 2
 
 
 def test_references_are_stored_as_full_keys_and_shown_as_short_names() -> None:

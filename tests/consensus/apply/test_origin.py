@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply.origin import ONCE_TTL_S
-from consensus.digest import digest
+from consensus.digest import digest_row
 from consensus.entry import CommandId, Entry, encode
 from consensus.machine import Machine
 from consensus.model.origin import Guard, Once, Origin
@@ -52,7 +52,7 @@ def test_an_idempotency_key_acts_once_across_nodes_and_snapshots() -> None:
 def test_a_guarded_command_is_refused_if_the_row_has_changed() -> None:
     node = Node()
     node(c.DeployApp(spec("web", 1)))
-    seen = Guard("apps", "web", digest(node.machine.state.apps["web"]))
+    seen = Guard("apps", "web", digest_row(node.machine.state.apps["web"]))
     assert not isinstance(node(c.ScaleApp("web", 2), replace(ORIGIN, guard=seen)), Refusal)
     refused = node(c.ScaleApp("web", 3), replace(ORIGIN, guard=seen))
     assert isinstance(refused, Refusal)

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus import commands as c
-from consensus.indexes import with_indexes
+from consensus.indexes import rebuild_indexes
 from consensus.model.app_spec import Port
 from consensus.model.event import EventType
 from consensus.model.network import DEFAULT_SERVICE_RANGE
@@ -87,7 +87,7 @@ def test_a_host_port_belongs_to_only_one_app_or_service() -> None:
     feed.accepted(
         c.UpdateService(name="shop", ports=[ServicePort(80)]), c.DeployApp(spec("api", ports=[Port(80, 9090)]))
     )
-    assert with_indexes(feed.state) == feed.state
+    assert rebuild_indexes(feed.state) == feed.state
 
 
 @pytest.mark.parametrize(

@@ -104,7 +104,7 @@ def test_a_lowered_quota_stops_nothing_and_refuses_growth() -> None:
     feed = cluster()
     feed(shop("web", 3))
     assert feed(c.UpdateTenant("red", quotas={"max_containers": 1, "cpu_limit": 4})) == Done()
-    assert len(feed.state.tasks_of_app("shop/web")) == 3
+    assert len(feed.state.list_app_tasks("shop/web")) == 3
     assert "containers: 3 of 1 in use, 1 more needed" in refused(feed, c.ScaleApp("shop/web", 4))
     assert not isinstance(feed(c.ScaleApp("shop/web", 2)), Refusal)
     feed(c.UpdateTenant("red", quotas={"max_containers": None}))
@@ -118,7 +118,7 @@ def test_containers_and_volumes_without_numbers_get_the_defaults() -> None:
     feed(c.CreateVolume(Volume(name="data", namespace="shop", created_at_s=1.0)))
     use = use_of_tenant(feed.state, feed.state.tenants["red"])
     assert (use.cpu_millis, use.memory_bytes, use.storage_bytes) == (500, 6 << 30, 5 << 30)
-    resources = feed.state.spec_of(feed.state.tasks_of_app("shop/web")[0]).resources
+    resources = feed.state.resolve_spec(feed.state.list_app_tasks("shop/web")[0]).resources
     assert (resources.cpu, resources.memory, resources.memory_limit) == (0.25, "3G", None)
     assert feed.state.apps["shop/web"].spec.resources.cpu == 0
 
@@ -175,7 +175,7 @@ def test_a_tenant_with_content_is_not_deleted() -> None:
     feed(c.DeleteApp("shop/web"))
     assert "1 volumes" in refused(feed, c.DeleteTenant("red"))
     assert feed(c.DeleteTenant("red", kept=True)) == Done()
-    assert feed.state.tenant_of("shop") is None
+    assert feed.state.find_tenant("shop") is None
 
 
 @given(st.integers(0, 2**32), st.integers(20, 120))

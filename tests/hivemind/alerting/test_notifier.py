@@ -18,7 +18,7 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, Silence, WebhookTarget
 from consensus.outcomes import Refusal
 from consensus.proposer import Committed
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from hivemind.alerting.notice import Notice
 from hivemind.alerting.notifier import AlertNotifier, Pace
 from hivemind.exports.delivery import TargetAway
@@ -152,7 +152,7 @@ async def test_an_unrecorded_message_is_not_repeated(autojump_clock: trio.testin
 
 async def test_silenced_alerts_are_sent_when_the_silence_ends(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
-    silence = Silence(name="work", subject="n1", until=iso_utc(BEGIN_S + 300))
+    silence = Silence(name="work", subject="n1", until=format_utc(BEGIN_S + 300))
     world.feed.accepted(c.CreateAlertReceiver(OPS), c.CreateSilence(silence))
     world.feed.accepted(c.RaiseAlert(alert("n1")), c.RaiseAlert(alert("n2")))
     await world.lead(280)

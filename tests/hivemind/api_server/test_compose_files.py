@@ -12,8 +12,8 @@ from api.errors import InvalidRequest
 from api.stacks.files import ComposeFiles, LocalFile
 from hivemind.api_server.compose_files import read_project
 from hivemind.compose.loading import load
-from hivemind.compose.local_files import with_local_files
-from hivemind.compose.sources import sources
+from hivemind.compose.local_files import embed_local_files
+from hivemind.compose.sources import collect_sources
 
 
 def test_a_file_with_variables_and_a_folder() -> None:
@@ -94,8 +94,8 @@ secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
 
     shell = {"SHELL_MODE": "fast", "TAG": "$1 'a'", "TOKEN": "hush", "PATH": "/bin"}
     chosen = [tmp_path / "stack.yml", tmp_path / "prod.yml"]
-    project = with_local_files(load(chosen, read=remembered, environment=shell, name="shop"), tmp_path)
-    kept = sources(project, chosen, read, environment=shell)
+    project = embed_local_files(load(chosen, read=remembered, environment=shell, name="shop"), tmp_path)
+    kept = collect_sources(project, chosen, read, environment=shell)
     assert kept["file"] == main
     assert kept["environment"] == {"SHELL_MODE": "fast", "TAG": "$1 'a'"}
     assert "hush" not in str(kept)

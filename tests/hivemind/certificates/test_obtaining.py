@@ -97,7 +97,7 @@ class World:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(keeper.run)
                 while not done():
-                    await self.feed.machine.watch.changed(self.feed.machine.watch.index)
+                    await self.feed.machine.watch.wait_past(self.feed.machine.watch.index)
                 nursery.cancel_scope.cancel()
 
     def row(self, domain: str) -> Certificate:

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 import pytest
 
-from hivemind.cli.build_context import Context, context_of
+from hivemind.cli.build_context import Context, read_context
 
 
 def _packed(context: Context) -> dict[str, tarfile.TarInfo]:
@@ -34,46 +34,46 @@ def folder(tmp_path: Path) -> Path:
 
 def test_the_archive_has_what_the_ignore_file_leaves(folder: Path) -> None:
     (folder / ".dockerignore").write_bytes(".git\r\ndocs/*.log\r\nDockerfile\r\n".encode("utf-16"))
-    entries = _packed(context_of(folder))
+    entries = _packed(read_context(folder))
     assert set(entries) == {".", "Dockerfile", ".dockerignore", "main.py", "docs", "docs/b.txt", "link"}
     assert entries["link"].linkname == "main.py"
     assert {(entry.uid, entry.uname) for entry in entries.values()} == {(0, "")}
     (folder / "Dockerfile.dockerignore").write_text("docs\nlink")
-    assert set(_packed(context_of(folder))) >= {".git", ".git/config"}
-    assert "docs" not in _packed(context_of(folder))
+    assert set(_packed(read_context(folder))) >= {".git", ".git/config"}
+    assert "docs" not in _packed(read_context(folder))
 
 
 def test_a_dockerfile_may_be_elsewhere(folder: Path) -> None:
     other = folder.parent / "Dockerfile.prod"
     other.write_text("FROM a")
-    context = context_of(folder, str(other))
+    context = read_context(folder, str(other))
     assert _packed(context)[context.dockerfile].size == 6
-    assert context_of(folder, inline="FROM b").added == b"FROM b"
+    assert read_context(folder, inline="FROM b").added == b"FROM b"
     (folder / "Dockerfile").write_text("FROM ä", encoding="utf-16")
-    assert context_of(folder).added == "FROM ä".encode()
+    assert read_context(folder).added == "FROM ä".encode()
 
 
 def test_the_fingerprint_follows_contents_and_not_times(folder: Path) -> None:
-    before = context_of(folder).fingerprint()
+    before = read_context(folder).fingerprint()
     os.utime(folder / "main.py", (1, 1))
-    assert context_of(folder).fingerprint() == before
+    assert read_context(folder).fingerprint() == before
     seen = {before}
     (folder / "main.py").write_text("changed")
-    seen.add(context_of(folder).fingerprint())
+    seen.add(read_context(folder).fingerprint())
     (folder / "main.py").chmod(0o755)
-    seen.add(context_of(folder).fingerprint())
+    seen.add(read_context(folder).fingerprint())
     (folder / "link").unlink()
     (folder / "link").symlink_to("docs")
-    seen.add(context_of(folder).fingerprint())
-    seen.add(context_of(folder, inline="FROM x").fingerprint())
+    seen.add(read_context(folder).fingerprint())
+    seen.add(read_context(folder, inline="FROM x").fingerprint())
     assert len(seen) == 5
 
 
 def test_what_is_missing_is_named(folder: Path) -> None:
     with pytest.raises(click.UsageError, match="there is no such Dockerfile"):
-        context_of(folder, "Dockerfile.missing")
+        read_context(folder, "Dockerfile.missing")
     with pytest.raises(click.UsageError, match="expected the directory"):
-        context_of(folder / "nowhere")
+        read_context(folder / "nowhere")
     (folder / ".dockerignore").write_text("a\n!")
     with pytest.raises(click.UsageError, match=r"\.dockerignore: expected a pattern"):
-        context_of(folder)
+        read_context(folder)

@@ -36,7 +36,7 @@ async def test_a_token_for_one_machine(world: Any, hivemind: Hivemind) -> None:
 async def test_a_machine_joins_after_ssh(world: Any, hivemind: Hivemind, monkeypatch: pytest.MonkeyPatch) -> None:
     async def join() -> None:
         while not world.machine.state.join_tokens:
-            await world.machine.watch.changed(world.machine.watch.index)
+            await world.machine.watch.wait_past(world.machine.watch.index)
         (token,) = world.machine.state.join_tokens
         await world.propose(c.UseJoinToken(token, "new"))
 

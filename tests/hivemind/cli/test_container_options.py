@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from consensus.model.app_spec import AppSpec
 from hivemind.cli.app_spec import add_settings
 from hivemind.cli.container_options import CONTAINER_OPTIONS
-from hivemind.cli.short_forms import expanded
+from hivemind.cli.short_forms import expand_short_forms
 
 
 def body_of(flags: str, **before: Any) -> dict[str, Any]:
@@ -103,11 +103,11 @@ def test_short_forms_of_compose_files() -> None:
         "extra_hosts": ["db:10.0.0.9", "gateway=host-gateway", "six:::1"],
         "sysctls": ["net.core.somaxconn=99"],
     }
-    assert expanded(dict(content)) == {
+    assert expand_short_forms(dict(content)) == {
         "entrypoint": ["/init", "--fast"],
         "dns": ["1.1.1.1"],
         "dns_search": ["corp"],
         "extra_hosts": {"db": "10.0.0.9", "gateway": "host-gateway", "six": "::1"},
         "sysctls": {"net.core.somaxconn": "99"},
     }
-    assert expanded({"sysctls": {"net.core.somaxconn": 99}}) == {"sysctls": {"net.core.somaxconn": "99"}}
+    assert expand_short_forms({"sysctls": {"net.core.somaxconn": 99}}) == {"sysctls": {"net.core.somaxconn": "99"}}

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus.model.task import TaskState, TaskStatus
-from hivemind.cli.diagnosis import next_step, notes
+from hivemind.cli.diagnosis import list_notes, suggest_next_step
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -24,7 +24,7 @@ __all__ = ["bridge", "hivemind", "world"]
     ],
 )
 def test_each_reason_has_a_next_step(reason: str, command: str) -> None:
-    assert command in next_step("web", reason)
+    assert command in suggest_next_step("web", reason)
 
 
 def test_a_list_says_once_for_each_app_what_is_wrong() -> None:
@@ -38,7 +38,7 @@ def test_a_list_says_once_for_each_app_what_is_wrong() -> None:
         container("big", "pending", "unknown", "no node fits: no node has the label a=b"),
         container("done", "completed", "unknown", "exited with code 0"),
     ]
-    assert [note.partition(";")[0] for note in notes(rows)] == [
+    assert [note.partition(";")[0] for note in list_notes(rows)] == [
         "web: exited with code 3",
         "big: no node fits: no node has the label a=b",
     ]

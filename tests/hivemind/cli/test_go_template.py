@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hivemind.cli.exits import Exit
-from hivemind.cli.go_template import written
+from hivemind.cli.go_template import render_template
 from tests.hivemind.cli.test_namespaces import Bridge, Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -132,7 +132,7 @@ _DOCUMENT = {
     ],
 )
 def test_answers_of_kubectl(template: str, expected: str) -> None:
-    assert written(template, _DOCUMENT) == expected
+    assert render_template(template, _DOCUMENT) == expected
 
 
 @pytest.mark.parametrize(
@@ -167,7 +167,7 @@ def test_answers_of_kubectl(template: str, expected: str) -> None:
 )
 def test_errors_where_kubectl_has_some(template: str, message: str) -> None:
     with pytest.raises(ValueError, match=rf"^line 1, column \d+: {re.escape(message)}$"):
-        written(template, _DOCUMENT)
+        render_template(template, _DOCUMENT)
 
 
 def test_names_of_kubernetes() -> None:
@@ -183,7 +183,7 @@ def test_names_of_kubernetes() -> None:
         ("{{(index .items 0).status.podIP}} {{(index .items 0).ip_address.deeper}}", "<no value> <no value>"),
         ("{{range $name, $_ := index .items 0}}{{$name}} {{end}}", "id image ip_address name status "),
     ):
-        assert written(template, pods) == expected, template
+        assert render_template(template, pods) == expected, template
 
 
 _JSON = st.recursive(
@@ -196,7 +196,7 @@ _JSON = st.recursive(
 @given(st.dictionaries(_NAMES, _JSON, max_size=6))
 def test_any_document(document: dict[str, Any]) -> None:
     """Kubernetes' names are made of fields that some answers have in another form."""
-    assert written("{{len .}}{{range $name, $_ := .}} {{$name}}{{end}}", document).split() == [
+    assert render_template("{{len .}}{{range $name, $_ := .}} {{$name}}{{end}}", document).split() == [
         str(len(document)),
         *sorted(document),
     ]

@@ -16,15 +16,15 @@ import trio
 from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
-from hivemind.cli.compose_words import compose
+from hivemind.cli.compose_words import translate_compose
 from hivemind.cli.exits import Exit
-from hivemind.cli.habits import ANSWERS, MEANINGS, meaning
-from hivemind.cli.kubectl_words import kubectl
+from hivemind.cli.habits import ANSWERS, MEANINGS, translate_habit
+from hivemind.cli.kubectl_words import translate_kubectl
 from hivemind.cli.label_selector import selects
 from hivemind.cli.main import cli
 from hivemind.cli.rows import View
-from hivemind.cli.swarm_words import swarm
-from hivemind.cli.words import canonical
+from hivemind.cli.swarm_words import translate_swarm
+from hivemind.cli.words import canonicalise
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -53,7 +53,7 @@ __all__ = ["bridge", "hivemind", "world"]
     ],
 )
 def test_synonyms(typed: str, meant: str) -> None:
-    assert canonical(cli, typed.split()) == meant.split()
+    assert canonicalise(cli, typed.split()) == meant.split()
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_synonyms(typed: str, meant: str) -> None:
     ],
 )
 def test_commands_of_other_tools(typed: str, meant: str) -> None:
-    found = meaning(typed.split())
+    found = translate_habit(typed.split())
     assert found is not None
     assert list(found.words) == meant.split()
 
@@ -116,7 +116,7 @@ def test_commands_of_other_tools(typed: str, meant: str) -> None:
     ],
 )
 def test_docker_compose(typed: str, meant: str) -> None:
-    found = compose(typed.split(), on_terminal=True)
+    found = translate_compose(typed.split(), on_terminal=True)
     assert found is not None
     assert list(found.words) == meant.split()
 
@@ -143,7 +143,7 @@ def test_docker_compose(typed: str, meant: str) -> None:
     ],
 )
 def test_flags_of_docker_service(typed: str, meant: str | None) -> None:
-    found = swarm(["service", *shlex.split(typed)])
+    found = translate_swarm(["service", *shlex.split(typed)])
     assert (found and list(found.words)) == (meant and meant.split())
 
 
@@ -171,7 +171,7 @@ def test_flags_of_docker_service(typed: str, meant: str | None) -> None:
     ],
 )
 def test_flags_of_kubectl(typed: str, meant: str | None) -> None:
-    found = kubectl(typed.split())
+    found = translate_kubectl(typed.split())
     assert (found and list(found.words)) == (meant and meant.split())
 
 
@@ -323,7 +323,7 @@ async def test_all_apps_of_a_namespace(world: Any, hivemind: Hivemind) -> None:
     ["run --name web nginx --image-size 3", "job stop web 3f0a", "service create web", "node drain node-1", "ps -a"],
 )
 def test_own_commands_keep_their_meaning(typed: str) -> None:
-    assert meaning(typed.split()) is None
+    assert translate_habit(typed.split()) is None
 
 
 def test_every_meaning_and_answer_names_commands_that_exist() -> None:
@@ -333,7 +333,7 @@ def test_every_meaning_and_answer_names_commands_that_exist() -> None:
         named += [command.split()[1:] for command in re.findall(r"`(hivemind [^`]+)`", answer)]
     for words in named:
         command: click.Command = cli
-        for word in canonical(cli, words):
+        for word in canonicalise(cli, words):
             if not isinstance(command, click.Group) or word.startswith("-"):
                 break
             assert word in command.commands, words
@@ -382,7 +382,7 @@ def test_rows_are_sorted_by_fields_as_kubectl_names_them() -> None:
     rows = [{"name": "b", "created_at": "1", "cpu": 10}, {"name": "a", "created_at": "2", "cpu": 9}]
     for path, first in ((".metadata.name", "a"), ("{.metadata.creationTimestamp}", "b"), ("CPU", "a")):
         view = View({}, dict, quiet=False, no_headers=False, filters=(), template=None, sort_by=path)
-        assert view.filtered(rows)[0]["name"] == first
+        assert view.filter_rows(rows)[0]["name"] == first
 
 
 async def test_what_cannot_be_followed_is_refused(world: Any, hivemind: Hivemind) -> None:
@@ -411,7 +411,7 @@ def test_a_name_finds_the_containers_of_its_app() -> None:
     rows = [{"name": "web-1", "app": "web"}, {"name": "web2-1", "app": "web2"}]
     for wanted, found in (("web", 1), ("web-1", 1), ("web*", 2), ("1", 0)):
         view = View({}, lambda row: row, quiet=False, no_headers=False, filters=[f"name={wanted}"], template=None)
-        assert len(view.filtered(rows)) == found
+        assert len(view.filter_rows(rows)) == found
 
 
 def test_version_and_help() -> None:
@@ -637,8 +637,8 @@ def test_filters_and_templates_of_docker() -> None:
         ("dangling=false", False),
     ):
         view = View(columns={}, readable=dict, quiet=False, no_headers=False, filters=[text], template=None)
-        assert (view.filtered([row]) == [row]) is matches, text
-    view = View.of_template("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}} {{.State.Running}} {{.Name}}")
+        assert (view.filter_rows([row]) == [row]) is matches, text
+    view = View.from_template("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}} {{.State.Running}} {{.Name}}")
     with pytest.MonkeyPatch.context() as patch:
         printed: list[str] = []
         patch.setattr("click.echo", printed.append)
@@ -657,7 +657,7 @@ def test_a_filter_matches_items_of_lists_and_mappings() -> None:
         ("shared=true", True),
     ):
         view = View(columns={}, readable=dict, quiet=False, no_headers=False, filters=[text], template=None)
-        assert (view.filtered([row]) == [row]) is matches, text
+        assert (view.filter_rows([row]) == [row]) is matches, text
 
 
 async def test_rows_with_a_label(world: Any, hivemind: Hivemind) -> None:

@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from consensus.model.registry import LOOPBACK_HEADER
-from hivemind.cli.image_push import _registry
+from hivemind.cli.image_push import _open_registry
 from hivemind.cli.session import Session
 from hivemind.client import Basic
 
@@ -50,12 +50,12 @@ def test_the_engine_pushes_to_the_registry_of_a_node_on_this_machine(
 ) -> None:
     address = servers.rpartition("/")[2]
     monkeypatch.setattr(Node, "place", f"{address} word")
-    with _registry(Session(servers, None, "table"), LOGIN) as login:
+    with _open_registry(Session(servers, None, "table"), LOGIN) as login:
         assert (login.place, login.username) == (address, "ann")
 
 
 def test_requests_are_passed_on_to_a_node_elsewhere(servers: str) -> None:
-    with _registry(Session(servers, None, "table"), LOGIN) as login:
+    with _open_registry(Session(servers, None, "table"), LOGIN) as login:
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with direct.open(f"http://{login.place}/v2/", timeout=60) as answer:
             assert answer.read() == ANSWER

@@ -83,8 +83,8 @@ def test_an_image_has_its_other_name_while_it_is_pushed(engine: LocalEngine, mon
     lines = ({"status": "Pushed", "id": "a1"}, {"status": "Preparing"}, {"aux": {"Digest": "sha256:2"}})
     monkeypatch.setattr(Engine, "pushed", b"\r\n".join(json.dumps(line).encode() for line in lines))
     shown: list[str] = []
-    with engine.named(NAME, engine.image_id("web:1"), lasting="web:2"):
-        assert engine.image_id(NAME) == "sha256:1"
+    with engine.lend_name(NAME, engine.fetch_image_id("web:1"), lasting="web:2"):
+        assert engine.fetch_image_id(NAME) == "sha256:1"
         assert engine.push(NAME, LOGIN, shown.append) == "sha256:2"
     assert shown == ["a1: Pushed"]
     assert Engine.names == {"web:1": "sha256:1"}
@@ -100,14 +100,14 @@ def test_an_image_has_its_other_name_while_it_is_pushed(engine: LocalEngine, mon
 )
 def test_an_image_without_a_name_outlives_its_push(engine: LocalEngine, lasting: str, kept: str) -> None:
     """Also an interrupted one. ``docker build -q .`` makes such images."""
-    with pytest.raises(KeyboardInterrupt), engine.named(NAME, "sha256:2", lasting=lasting):
+    with pytest.raises(KeyboardInterrupt), engine.lend_name(NAME, "sha256:2", lasting=lasting):
         raise KeyboardInterrupt
     assert Engine.names == {"web:1": "sha256:1", kept: "sha256:2"}
 
 
 def test_errors_have_the_words_of_the_engine(engine: LocalEngine, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ImageNotFound, match="No such image: other:1"):
-        engine.image_id("other:1")
+        engine.fetch_image_id("other:1")
     with pytest.raises(ImagePullFailed, match="cannot store other:1: No such image"):
         engine.push("other:1", LOGIN, print)
     monkeypatch.setattr(Engine, "pushed", b'{"status": "Preparing"}\n{"error": "denied: the disk is full"}\n')
@@ -117,6 +117,6 @@ def test_errors_have_the_words_of_the_engine(engine: LocalEngine, monkeypatch: p
 
 def test_an_engine_that_does_not_answer(tmp_path: Path) -> None:
     with pytest.raises(EngineUnavailable, match=r"none\.sock: No such file"):
-        LocalEngine(f"unix://{tmp_path}/none.sock").image_id("web:1")
+        LocalEngine(f"unix://{tmp_path}/none.sock").fetch_image_id("web:1")
     with pytest.raises(EngineError, match="expected a Docker host such as"):
         LocalEngine("ssh://host")

@@ -71,7 +71,7 @@ def test_a_broken_copy_leaves_the_earlier_file(tmp_path: Path) -> None:
     target = tmp_path / "target"
     target.mkdir()
     (target / "dump").write_text("earlier")
-    archive, root = opened([b"".join(tar_stream.packed(tmp_path / "new", "dump"))[:30_000]])
+    archive, root = opened([b"".join(tar_stream.pack(tmp_path / "new", "dump"))[:30_000]])
     with pytest.raises(tarfile.ReadError):
         tar_stream.unpack(archive, root, "dump", target)
     assert [path.read_bytes() for path in target.iterdir()] == [b"earlier"]

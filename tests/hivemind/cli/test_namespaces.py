@@ -282,7 +282,7 @@ async def test_run_deletes_only_its_own_app(world: Any, hivemind: Hivemind, monk
         raise click.ClickException("the app is gone")
 
     await world.deploy("db", namespace="shop")
-    monkeypatch.setattr("hivemind.cli.run_once._started", removed_meanwhile)
+    monkeypatch.setattr("hivemind.cli.run_once._wait_for_start", removed_meanwhile)
     result = await hivemind("run", "--rm", "--name", "db", "x")
     assert [app.spec.namespace for app in world.machine.state.apps.values()] == ["shop"]
     assert "the app is gone" in result.output

@@ -10,7 +10,7 @@ import yaml
 
 from hivemind.cli import output
 from hivemind.cli.output import show
-from hivemind.cli.table import cell_width
+from hivemind.cli.table import measure_width
 
 COLUMNS = {"ID": "id", "NAME": "about.name", "USED BY": "used_by"}
 
@@ -36,7 +36,7 @@ def test_a_terminal_gets_the_columns_that_fit(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No ID and no word is broken."""
-    monkeypatch.setattr(output, "_width", lambda: 30)
+    monkeypatch.setattr(output, "_get_width", lambda: 30)
     rows = [{"id": "web.1.d05bb500bb", "about": {"name": "waits for a node"}, "node": "node-1", "empty": None}]
     columns = {"ID": "id", "EMPTY": "empty", "WHY": "about.name", "NODE": "node"}
     show("table", rows, columns)
@@ -61,14 +61,14 @@ def test_rows_of_several_namespaces_have_a_column_with_theirs(capsys: pytest.Cap
 def test_a_narrow_terminal_wraps_cells_without_losing_text(
     width: int, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(output, "_width", lambda: width)
+    monkeypatch.setattr(output, "_get_width", lambda: width)
     words = "one two three 漢字漢字漢字 twenty-five-letters-long\nfive"
     show("table", [{"id": "n", "about": {"name": words}, "used_by": ["db"]}], COLUMNS)
     lines = capsys.readouterr().out.splitlines()
-    assert max(map(cell_width, lines)) <= max(width, 11)
+    assert max(map(measure_width, lines)) <= max(width, 11)
     show("details", {"id": "n", "words": words, "env": {"A": "b" * 30}})
     text = capsys.readouterr().out
-    assert max(map(cell_width, text.splitlines())) <= max(width, 9)
+    assert max(map(measure_width, text.splitlines())) <= max(width, 9)
     assert "".join(words.split()) in "".join(text.replace("words", "").split())
 
 
@@ -114,7 +114,7 @@ def test_details_are_those_that_are_set(capsys: pytest.CaptureFixture[str]) -> N
 
 def test_times_on_a_terminal_are_relative(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     now_s = datetime(2026, 5, 4, 12, tzinfo=UTC).timestamp()
-    monkeypatch.setattr(output, "_width", lambda: 80)
+    monkeypatch.setattr(output, "_get_width", lambda: 80)
     monkeypatch.setattr(output.time, "time", lambda: now_s)
     for moment, text in (
         ("2026-05-04T11:59:59.5Z", "0s ago"),

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from hivemind.cli.image import pulled
-from hivemind.cli.progress import bar
+from hivemind.cli.image import sum_pulls
+from hivemind.cli.progress import show_bar
 from hivemind.cli.rollout_progress import follow
 
 _LONG = "step 1/3: Deploying new containers: 0 of 1 new replicas healthy"
 
 
 def test_a_line_for_each_change(capsys: pytest.CaptureFixture[str]) -> None:
-    with bar("starting") as progress:
+    with show_bar("starting") as progress:
         for done, text in ((0, _LONG), (0, _LONG), (1, _LONG), (1, "done")):
             progress.update(done, 2, text)
     assert capsys.readouterr().err.splitlines() == [f"{_LONG} (0 of 2)", f"{_LONG} (1 of 2)", "done (1 of 2)"]
@@ -40,7 +40,7 @@ class _Waiting:
 
 async def test_the_command_that_a_deployment_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     client: Any = _Waiting()
-    with bar("starting") as progress:
+    with show_bar("starting") as progress:
         assert (await follow(client, "d1", 60.0, progress))["status"] == "completed"
     assert "; `hivemind deployment promote d1` continues (1 of 2)" in capsys.readouterr().err
 
@@ -48,6 +48,6 @@ async def test_the_command_that_a_deployment_waits_for(capsys: pytest.CaptureFix
 def test_a_pull_that_has_ended_still_counts() -> None:
     first, second = ({"node_id": node, "image": "web:1", "current": 10, "total": 50} for node in ("n1", "n2"))
     sizes: dict[tuple[str, str], int] = {}
-    assert pulled([first, second], sizes) == (20, 100)
-    assert pulled([second], sizes) == (60, 100)
-    assert pulled([], sizes) == (100, 100)
+    assert sum_pulls([first, second], sizes) == (20, 100)
+    assert sum_pulls([second], sizes) == (60, 100)
+    assert sum_pulls([], sizes) == (100, 100)

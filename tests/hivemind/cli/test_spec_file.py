@@ -12,7 +12,7 @@ import pytest
 
 from api.routes.nouns import MODULES
 from hivemind.cli.route_forms import add_domains
-from hivemind.cli.short_forms import expanded
+from hivemind.cli.short_forms import expand_short_forms
 from hivemind.cli.spec_file import _WORD_FIELDS, read_body
 
 NUMBERS = """\
@@ -45,7 +45,7 @@ SPEC = {"name": "web", "env": ENV, "resources": {"cpu": 0.5}, "replicas": 2}
 def read(folder: Path, content: str | bytes) -> dict[str, Any]:
     file = folder / "spec.yaml"
     file.write_bytes(content if isinstance(content, bytes) else content.encode())
-    return expanded(read_body(file))
+    return expand_short_forms(read_body(file))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -11,7 +11,7 @@ import click
 import pytest
 from msgspec import Struct
 
-from hivemind.cli.compose_files import default_files
+from hivemind.cli.compose_files import find_default_files
 from hivemind.cli.stack_folders import fill_volumes
 from hivemind.compose.loading import Project
 from runtime.volumes.archive import read_archive
@@ -86,7 +86,7 @@ def test_the_files_of_a_project_are_found_as_by_docker_compose(tmp_path: Path, m
     for name in ("compose.yaml", "compose.override.yaml"):
         (tmp_path / name).write_text("services: {}")
     monkeypatch.chdir(tmp_path / "sub")
-    assert default_files({}) == [tmp_path / "compose.yaml", tmp_path / "compose.override.yaml"]
+    assert find_default_files({}) == [tmp_path / "compose.yaml", tmp_path / "compose.override.yaml"]
     (tmp_path / "sub/.env").write_text("COMPOSE_FILE=a.yaml:b.yaml")
-    assert default_files({}) == [Path("a.yaml"), Path("b.yaml")]
-    assert default_files({"COMPOSE_FILE": "c.yaml"}) == [Path("c.yaml")]
+    assert find_default_files({}) == [Path("a.yaml"), Path("b.yaml")]
+    assert find_default_files({"COMPOSE_FILE": "c.yaml"}) == [Path("c.yaml")]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 import pytest
 
-from hivemind.cli.stack_services import only, scaled
+from hivemind.cli.stack_services import scale_services, select_services
 from hivemind.compose.loading import Project
 
 SERVICES = {
@@ -18,17 +18,17 @@ PROJECT = Project(name="shop", document={"name": "shop", "services": SERVICES})
 
 
 def test_some_services_with_what_they_need() -> None:
-    assert list(only(PROJECT, ["web"], with_needed=True).document["services"]) == ["web", "api", "vpn"]
-    assert list(only(PROJECT, ["web", "db"], with_needed=False).document["services"]) == ["web", "db"]
+    assert list(select_services(PROJECT, ["web"], with_needed=True).document["services"]) == ["web", "api", "vpn"]
+    assert list(select_services(PROJECT, ["web", "db"], with_needed=False).document["services"]) == ["web", "db"]
     with pytest.raises(click.UsageError, match="no service 'ui'; there are: web, api, vpn, db"):
-        only(PROJECT, ["ui"], with_needed=True)
+        select_services(PROJECT, ["ui"], with_needed=True)
 
 
 def test_the_number_of_replicas() -> None:
-    services = scaled(PROJECT, ["api=2", "db=0"]).document["services"]
+    services = scale_services(PROJECT, ["api=2", "db=0"]).document["services"]
     assert services["api"]["deploy"] == {"labels": {"a": "b"}, "replicas": 2}
     assert services["db"]["deploy"] == {"replicas": 0}
     assert "deploy" not in SERVICES["db"]
     for wrong in ("api", "api=x", "ui=1"):
         with pytest.raises(click.UsageError):
-            scaled(PROJECT, [wrong])
+            scale_services(PROJECT, [wrong])

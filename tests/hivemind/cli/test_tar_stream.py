@@ -49,9 +49,9 @@ def test_a_directory_keeps_its_files_modes_and_links(source: Path, tmp_path: Pat
     target.mkdir()
     (target / "copy").mkdir()
     (target / "copy/link").write_text("was here before")
-    archive, root = opened(tar_stream.packed(source, "source"))
+    archive, root = opened(tar_stream.pack(source, "source"))
     # As between two containers: the archive is renamed without touching a disk.
-    archive, root = opened(tar_stream.repacked(archive, root, "between"))
+    archive, root = opened(tar_stream.repack(archive, root, "between"))
     tar_stream.unpack(archive, root, name, target)
     made = target / name
     assert {key: value for key, value in tree(made).items() if not key.startswith("copy/")} == tree(source)
@@ -63,7 +63,7 @@ def test_a_directory_keeps_its_files_modes_and_links(source: Path, tmp_path: Pat
 
 def test_a_file_and_a_followed_link(source: Path, tmp_path: Path) -> None:
     for follow, expected in ((False, "a"), (True, b"x" * 700_000)):
-        archive, root = opened(tar_stream.packed(source / "link", "c", follow=follow))
+        archive, root = opened(tar_stream.pack(source / "link", "c", follow=follow))
         tar_stream.unpack(archive, root, "c", tmp_path)
         assert tree(tmp_path)["c"] == expected
 

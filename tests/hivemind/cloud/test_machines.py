@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.features import LEVEL
-from consensus.machine_order import JOIN_WITHIN_S, machine_order
+from consensus.machine_order import JOIN_WITHIN_S, make_machine_order
 from consensus.model.cloud_instance import CloudAway, CloudError, CloudRefusal, Instance
 from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
@@ -102,7 +102,7 @@ class World:
 
     def order(self, name: str = "m1", operation: str = "op1", **more: Any) -> None:
         fields = {"operation": operation, "key": b"key", "now_s": self.now_s(), "scheme": "http", **more}
-        self.feed.accepted(machine_order(self.feed.state, name, SPEC, **fields))
+        self.feed.accepted(make_machine_order(self.feed.state, name, SPEC, **fields))
 
     def machine(self, name: str = "m1") -> CloudMachine:
         return self.feed.state.cloud_machines[name]

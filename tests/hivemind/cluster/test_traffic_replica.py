@@ -18,7 +18,7 @@ RUNNING = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY)
 def running(feed: Feed, app: str, **addresses: str) -> dict[str, str]:
     """Runs a replica of `app` on each node at its address. Returns the ids by node."""
     feed.accepted(c.DeployApp(spec(app, replicas=len(addresses))))
-    ids = dict(zip(addresses, (task.id for task in feed.state.tasks_of_app(app)), strict=True))
+    ids = dict(zip(addresses, (task.id for task in feed.state.list_app_tasks(app)), strict=True))
     feed.accepted(c.PlaceTasks([c.Placement(task_id, node) for node, task_id in ids.items()]))
     for node, task_id in ids.items():
         report = c.TaskReport(task_id, replace(RUNNING, ip_address=addresses[node]))
@@ -67,10 +67,10 @@ async def test_observations_count_until_the_leader_has_them(autojump_clock, nurs
     (feed, reports), has_leader = two_nodes(), trio.Event()
     traffic = mirrored(feed.machine, reports, has_leader)
     nursery.start_soon(traffic.run)
-    await traffic.watch.changed(traffic.watch.index)
+    await traffic.watch.wait_past(traffic.watch.index)
     assert (trio.current_time() >= 60, endpoints(traffic.state)) == (True, {"10.0.1.9", "10.0.2.3"})
     has_leader.set()
-    await traffic.watch.changed(traffic.watch.index)
+    await traffic.watch.wait_past(traffic.watch.index)
     assert endpoints(traffic.state) == {"10.0.1.9", "10.0.2.2", "10.0.2.3"}
     feed.accepted(c.ReportTasks(node_id="a", reports=list(reports.values())))
     reports.clear()

@@ -8,7 +8,7 @@ import pytest
 
 from hivemind.compose.errors import ComposeError
 from hivemind.compose.loading import load
-from hivemind.compose.local_files import with_local_files
+from hivemind.compose.local_files import embed_local_files
 
 
 def test_each_file_of_a_folder_becomes_a_config_of_its_own(tmp_path: Path) -> None:
@@ -19,7 +19,7 @@ def test_each_file_of_a_folder_becomes_a_config_of_its_own(tmp_path: Path) -> No
     for name, text in texts.items():
         (folder / name).write_text(text)
     (tmp_path / "compose.yaml").write_text("services: {web: {image: x, volumes: ['./provisioning:/etc/x:ro']}}")
-    document = with_local_files(load([tmp_path / "compose.yaml"]), tmp_path).document
+    document = embed_local_files(load([tmp_path / "compose.yaml"]), tmp_path).document
     found = {
         mount["target"].rpartition("/")[2]: document["configs"][mount["source"]]["content"]
         for mount in document["services"]["web"]["configs"]
@@ -33,7 +33,7 @@ def test_two_files_with_one_name_are_refused(tmp_path: Path) -> None:
         (tmp_path / name).write_text(name)
     (tmp_path / "compose.yaml").write_text("services: {web: {image: x, volumes: ['./a/b:/1', './a.b:/2']}}")
     with pytest.raises(ComposeError, match=r"would both be called 'a\.b'"):
-        with_local_files(load([tmp_path / "compose.yaml"]), tmp_path)
+        embed_local_files(load([tmp_path / "compose.yaml"]), tmp_path)
 
 
 def test_a_folder_that_a_service_writes_is_a_volume_for_all(tmp_path: Path) -> None:
@@ -48,7 +48,7 @@ services:
   php: {image: x, volumes: ['./src:/www', './data:/data', './new:/new']}
 volumes: {data: }"""
     (tmp_path / "compose.yaml").write_text(text)
-    project = with_local_files(load([tmp_path / "compose.yaml"]), tmp_path)
+    project = embed_local_files(load([tmp_path / "compose.yaml"]), tmp_path)
     web, php = project.document["services"]["web"], project.document["services"]["php"]
     assert [mount["target"] for mount in web["configs"]] == ["/etc/x/a"]
     assert [(mount["source"], mount.get("read_only", False)) for mount in web["volumes"]] == [
@@ -71,7 +71,7 @@ def test_files_beside_the_folder_and_variables_of_the_env_file(tmp_path: Path) -
 services: {web: {image: x, volumes: ['../web.conf:/etc/web.conf', '/srv/data:/data'], secrets: [password]}}
 secrets: {password: {environment: PASSWORD}}"""
     (folder / "compose.yaml").write_text(text)
-    document = with_local_files(load([folder / "compose.yaml"]), folder).document
+    document = embed_local_files(load([folder / "compose.yaml"]), folder).document
     assert document["configs"] == {"web.conf": {"content": "conf"}}
     assert document["secrets"] == {"password": {"content": "pw"}}
     assert [mount["source"] for mount in document["services"]["web"]["volumes"]] == ["/srv/data"]

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.compose.env_file import env_variables
+from hivemind.compose.env_file import parse_env_variables
 from hivemind.compose.errors import ComposeError
-from hivemind.compose.interpolation import interpolated
+from hivemind.compose.interpolation import interpolate
 
 SET = {"A": "1", "EMPTY": ""}
 
@@ -28,23 +28,23 @@ SET = {"A": "1", "EMPTY": ""}
     ],
 )
 def test_forms_of_variables(text: str, value: str) -> None:
-    assert interpolated(text, SET) == value
+    assert interpolate(text, SET) == value
 
 
 @pytest.mark.parametrize("text", ["${}", "${A", "${A:-x", "${A/x}", "${1}"])
 def test_malformed_variables(text: str) -> None:
     with pytest.raises(ComposeError):
-        interpolated(text, SET)
+        interpolate(text, SET)
 
 
 @given(st.text())
 def test_escaped_text_stays_as_it_is(text: str) -> None:
-    assert interpolated(text.replace("$", "$$"), SET) == text
+    assert interpolate(text.replace("$", "$$"), SET) == text
 
 
 def test_unset_variables_are_collected_unless_their_default_is_not_used() -> None:
     unset: set[str] = set()
-    interpolated("$B ${C:-$D} ${A:-$E} ${A:+$F}", SET, unset=unset)
+    interpolate("$B ${C:-$D} ${A:-$E} ${A:+$F}", SET, unset=unset)
     assert unset == {"B", "D", "F"}
 
 
@@ -67,7 +67,7 @@ line"
 K=${B}${Z:-def}
 P.q=1
 """
-    assert env_variables(text, {"HOME": "/root"}) == {
+    assert parse_env_variables(text, {"HOME": "/root"}) == {
         "A": "2",
         "B": "two words",
         "C": 'x\ny 2 $A "q"',
@@ -81,11 +81,13 @@ P.q=1
         "K": "two wordsdef",
         "P.q": "1",
     }
-    assert env_variables(text.replace("\n", "\r\n"), {"HOME": "/root"}) == env_variables(text, {"HOME": "/root"})
+    assert parse_env_variables(text.replace("\n", "\r\n"), {"HOME": "/root"}) == parse_env_variables(
+        text, {"HOME": "/root"}
+    )
 
 
 def test_the_raw_format_has_no_quotes_and_variables() -> None:
-    assert env_variables('A="x" $B # c\n', raw=True) == {"A": '"x" $B # c'}
+    assert parse_env_variables('A="x" $B # c\n', raw=True) == {"A": '"x" $B # c'}
 
 
 @pytest.mark.parametrize(
@@ -101,6 +103,6 @@ def test_the_raw_format_has_no_quotes_and_variables() -> None:
 )
 def test_malformed_lines(text: str, message: str) -> None:
     with pytest.raises(ComposeError) as error:
-        env_variables(text)
+        parse_env_variables(text)
     assert message in str(error.value)
     assert "hunter2" not in str(error.value)

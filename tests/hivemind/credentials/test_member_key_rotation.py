@@ -127,7 +127,7 @@ async def test_all_sealed_values_and_all_nodes_change_to_the_new_key(nodes: Clus
         nursery.start_soon(second.rotation.run)
         await first.rotation.rotate()
         await same_key(first, second, other_than=old)
-        values = [value for row in sealed.rows(machine.state) for value in sealed.values(row)]
+        values = [value for row in sealed.list_rows(machine.state) for value in sealed.list_values(row)]
         assert len(values) == 7
         for value in values:
             unseal(value, first.key)

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from api.helm.charts import ChartError, ChartRepository
-from hivemind.helm.chart import from_archive
+from hivemind.helm.chart import read_archive
 from hivemind.helm.dependencies import complete
-from hivemind.helm.folder import archive, files_in
+from hivemind.helm.folder import pack_folder, read_files
 
 CHART = """apiVersion: v2
 name: shop
@@ -41,14 +41,16 @@ async def test_missing_subcharts_come_from_their_repositories(tmp_path: Path) ->
 
     async def fetch(repository: ChartRepository, name: str, version: str) -> bytes:
         asked.append((repository.url, name, version))
-        return archive(written(tmp_path / name, {"Chart.yaml": chart(name, "1.0.5" if name == "cache" else "2.3.0")}))
+        return pack_folder(
+            written(tmp_path / name, {"Chart.yaml": chart(name, "1.0.5" if name == "cache" else "2.3.0")})
+        )
 
     def repository_at(place: str) -> ChartRepository | None:
         return ChartRepository(url="oci://ours.test/charts" if place == "@ours" else place)
 
-    packed = await complete(archive(folder), repository_at, fetch)
+    packed = await complete(pack_folder(folder), repository_at, fetch)
     assert asked == [("https://charts.test/stable", "cache", "1.0.5"), ("oci://ours.test/charts", "db", "2.x")]
-    assert {each.name for each in from_archive(packed).subcharts} == {"cache", "db", "local"}
+    assert {each.name for each in read_archive(packed).subcharts} == {"cache", "db", "local"}
     assert await complete(packed, repository_at, fetch) == packed
 
 
@@ -62,7 +64,7 @@ async def test_missing_subcharts_come_from_their_repositories(tmp_path: Path) ->
 )
 async def test_subcharts_without_a_repository(tmp_path: Path, place: str, message: str) -> None:
     text = f"{{apiVersion: v2, name: a, version: 1.0.0, dependencies: [{{name: db, repository: '{place}'}}]}}"
-    packed = archive(written(tmp_path / "a", {"Chart.yaml": text}))
+    packed = pack_folder(written(tmp_path / "a", {"Chart.yaml": text}))
     with pytest.raises(ChartError) as caught:
         await complete(packed, lambda _: None, None)  # type: ignore[arg-type]
     assert message in str(caught.value)
@@ -83,7 +85,7 @@ def test_ignored_files_stay_out_of_the_archive(tmp_path: Path) -> None:
     folder = written(tmp_path / "a", dict.fromkeys(names, "x"))
     (folder / ".helmignore").write_bytes(ignore.replace("\n", "\r\n").encode())
     (folder / "loop").symlink_to(folder)
-    assert sorted(files_in(folder)) == [".helmignore", "Chart.yaml", "keep.bak", "templates/a.yaml", "x/docs/b"]
+    assert sorted(read_files(folder)) == [".helmignore", "Chart.yaml", "keep.bak", "templates/a.yaml", "x/docs/b"]
     (folder / ".helmignore").write_text("a/**/b")
     with pytest.raises(ChartError, match=r"\*\* is not supported"):
-        files_in(folder)
+        read_files(folder)

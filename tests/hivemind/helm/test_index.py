@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from api.helm.charts import ChartError, ChartSearch
-from hivemind.helm.index import chosen, entries, entry, in_lines, search
+from hivemind.helm.index import choose_version, find_entries, parse_entry, search, split_json_lines
 
 INDEX = b"""apiVersion: v1
 entries:
@@ -53,21 +53,21 @@ def test_search(wanted: dict[str, Any], found: list[str]) -> None:
 def test_an_index_in_json() -> None:
     """As `helm repo index --json` writes it, in one line."""
     items: list[dict[str, Any]] = [{"name": "web", "version": "1.2.0", "urls": ["a"]}, {"version": "1.1.0"}]
-    index = in_lines(json.dumps({"apiVersion": "v1", "entries": {"web": items, "other": []}}).encode())
+    index = split_json_lines(json.dumps({"apiVersion": "v1", "entries": {"web": items, "other": []}}).encode())
     assert [each.version for each in search(index, ChartSearch(all_versions=True))] == ["1.2.0", "1.1.0"]
-    assert chosen(index, "web", "") == ("1.2.0", items[0])
-    assert in_lines(INDEX) == INDEX
+    assert choose_version(index, "web", "") == ("1.2.0", items[0])
+    assert split_json_lines(INDEX) == INDEX
     with pytest.raises(ChartError, match=r"index.yaml: Expected `object`, got `array` - at `\$.entries`"):
-        in_lines(b'{"entries": []}')
+        split_json_lines(b'{"entries": []}')
 
 
 def test_the_entry_of_a_version() -> None:
-    version, item = chosen(INDEX, "web", "") or ("", {})
+    version, item = choose_version(INDEX, "web", "") or ("", {})
     assert (version, item["dependencies"], item["appVersion"]) == ("1.2.0", [{"name": "db", "version": "9.0.0"}], 1.1)
-    assert entry(entries(INDEX, "web-extra")["3.0.0"])["deprecated"] is True
-    assert chosen(INDEX, "none", "") is None
+    assert parse_entry(find_entries(INDEX, "web-extra")["3.0.0"])["deprecated"] is True
+    assert choose_version(INDEX, "none", "") is None
     with pytest.raises(ChartError, match=r"chart 'web' has no version 9; there are: 2.0.0-rc.1, 1.2.0, 1.0.0"):
-        chosen(INDEX, "web", "9")
+        choose_version(INDEX, "web", "9")
     assert list(search(b"entries: {}\n", ChartSearch())) == []
 
 
@@ -112,6 +112,6 @@ def test_the_time_for_a_large_index_grows_with_what_is_asked_for() -> None:
     wanted = ChartSearch(keyword="number 7 ")
     assert [each.name for each in search(large, wanted)] == ["chart007"]
     whole = seconds(lambda: list(search(large, ChartSearch(all_versions=True, keyword="number 11"))))
-    assert seconds(lambda: chosen(large, "chart119", "^3")) < whole
+    assert seconds(lambda: choose_version(large, "chart119", "^3")) < whole
     assert seconds(lambda: list(search(large, wanted))) < whole
     assert [each.version for each in search(small, ChartSearch(keyword="chart003"))] == ["200.0.0"]

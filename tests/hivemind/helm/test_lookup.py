@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.helm.lookup import lookup_in
+from hivemind.helm.lookup import make_lookup
 
 SECRET = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}}
 PASSWORD = {"password": "cHc="}
@@ -25,11 +25,11 @@ PASSWORD = {"password": "cHc="}
 )
 def test_secrets_have_their_values_in_data(fields: dict[str, Any]) -> None:
     """Kubernetes stores `stringData` there."""
-    found = lookup_in([{**SECRET, **fields}])("v1", "Secret", "default", "db")
+    found = make_lookup([{**SECRET, **fields}])("v1", "Secret", "default", "db")
     assert (found["data"], "stringData" in found) == (PASSWORD, False)
 
 
 def test_a_missing_name_means_all_objects_of_the_kind() -> None:
-    lookup = lookup_in([SECRET, {**SECRET, "kind": "ConfigMap"}])
+    lookup = make_lookup([SECRET, {**SECRET, "kind": "ConfigMap"}])
     assert [each["metadata"]["name"] for each in lookup("v1", "Secret", "", "")["items"]] == ["db"]
     assert lookup("v1", "Secret", "", "other") == lookup("v1", "Pod", "", "") == {}

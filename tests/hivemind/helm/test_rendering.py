@@ -14,8 +14,8 @@ import pytest
 import yaml
 
 from api.helm.charts import ChartError
-from hivemind.helm.chart import Chart, chart_of, from_archive
-from hivemind.helm.folder import files_in
+from hivemind.helm.chart import Chart, make_chart, read_archive
+from hivemind.helm.folder import read_files
 from hivemind.helm.rendering import Release, render
 
 FOLDER = Path(__file__).parent / "shop"
@@ -29,7 +29,7 @@ def by_name(objects: Any) -> dict[tuple[str, str], Any]:
 
 def test_a_chart_is_rendered_as_by_helm() -> None:
     expected = yaml.safe_load_all((Path(__file__).parent / "expected.yaml").read_text())
-    rendered = render(chart_of(files_in(FOLDER)), VALUES, RELEASE)
+    rendered = render(make_chart(read_files(FOLDER)), VALUES, RELEASE)
     assert by_name(rendered.objects) == by_name(expected)
     assert rendered.notes == "Visit web in blog."
 
@@ -46,7 +46,7 @@ def archived(*names: str, prefix: str = "shop/") -> bytes:
 
 
 def test_an_archive_has_the_same_chart() -> None:
-    assert from_archive(archived()) == chart_of(files_in(FOLDER))
+    assert read_archive(archived()) == make_chart(read_files(FOLDER))
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_an_archive_has_the_same_chart() -> None:
 )
 def test_malformed_archives(data: bytes, message: str) -> None:
     with pytest.raises(ChartError, match=message):
-        from_archive(data)
+        read_archive(data)
 
 
 @pytest.mark.parametrize(

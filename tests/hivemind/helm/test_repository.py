@@ -13,7 +13,7 @@ import httpx2
 import pytest
 
 from api.helm.charts import ChartError, ChartRepository
-from hivemind.helm.index import entries
+from hivemind.helm.index import find_entries
 from hivemind.helm.repository import Source, fetch
 from hivemind.helm.service import HelmCharts
 from runtime.engine.registry_login import RegistryLogin
@@ -42,13 +42,13 @@ generated: now
     [("web", ["2.0.0", "1.0.0"]), ("web-extra", ["3.0.0"]), ("quoted", ["1.0.0"]), ("db", []), ("generated", [])],
 )
 def test_the_versions_in_an_index(chart: str, versions: list[str]) -> None:
-    assert list(entries(INDEX, chart)) == versions
+    assert list(find_entries(INDEX, chart)) == versions
 
 
 def test_indexes_without_charts() -> None:
-    assert entries(b"entries: {}\n", "web") == {}
+    assert find_entries(b"entries: {}\n", "web") == {}
     with pytest.raises(ChartError, match="expected `entries`"):
-        entries(b"<html>", "web")
+        find_entries(b"<html>", "web")
 
 
 def push(registry: DockerRegistry, headers: dict[str, str], version: str) -> None:
@@ -119,4 +119,4 @@ async def test_a_login_is_never_sent_in_plain_text() -> None:
     repository = ChartRepository(name="team", url="oci://registry.invalid/charts", username="ann", password="hunter2")
     async with httpx2.AsyncClient(transport=httpx2.MockTransport(refuse)) as client:
         with pytest.raises(ChartError, match=r"its login would go to .* in plain text"):
-            await Source(client, repository)._token('Bearer realm="http://tokens.invalid",service="x"')
+            await Source(client, repository)._fetch_token('Bearer realm="http://tokens.invalid",service="x"')

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus import commands as c
-from consensus.drain import drain_progress
+from consensus.drain import measure_drain_progress
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
 from consensus.model.job import JobSpec
@@ -102,7 +102,7 @@ def _drained(min_available: int | None, cpu: float = 4.0) -> Feed:
 
 def test_a_drain_without_room_elsewhere_says_what_blocks_it() -> None:
     feed = _drained(None)
-    progress = drain_progress(feed.state, feed.state.nodes["n3"])
+    progress = measure_drain_progress(feed.state, feed.state.nodes["n3"])
     assert progress is not None
     assert progress.total == 1
     (one,) = progress.remaining
@@ -113,17 +113,17 @@ def test_a_drain_without_room_elsewhere_says_what_blocks_it() -> None:
 
 def test_a_drain_stops_replicas_that_min_available_does_not_need() -> None:
     feed = _drained(2)
-    on_n3 = list(feed.state.tasks_on_node("n3"))
+    on_n3 = list(feed.state.list_node_tasks("n3"))
     assert [task.wanted for task in on_n3] == [False]
-    progress = drain_progress(feed.state, feed.state.nodes["n3"])
+    progress = measure_drain_progress(feed.state, feed.state.nodes["n3"])
     assert progress is not None
     assert [one.message for one in progress.remaining] == ["stops"]
-    assert drain_progress(feed.state, feed.state.nodes["n1"]) is None
+    assert measure_drain_progress(feed.state, feed.state.nodes["n1"]) is None
     feed.accepted(c.SetMaintenance("n2", enable=True, drain=True))
     for _ in range(4):
         feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"]))
         place_all(feed)
-    assert [task.wanted for task in feed.state.tasks_on_node("n2")] == [True]
+    assert [task.wanted for task in feed.state.list_node_tasks("n2")] == [True]
 
 
 def test_a_rollout_respects_min_available() -> None:
@@ -133,7 +133,7 @@ def test_a_rollout_respects_min_available() -> None:
     strategy = RollingUpdate(max_unavailable=4, max_surge=0)
     feed.accepted(c.CreateDeployment("web", Change(image="new"), strategy, execute=True))
     app = feed.state.apps["web"]
-    assert limits_of(feed.state, app, feed.state.deployment_of(app)).unavailable == 1
+    assert limits_of(feed.state, app, feed.state.find_deployment(app)).unavailable == 1
 
 
 @pytest.mark.parametrize("given", ["many", -1])
@@ -162,7 +162,7 @@ def test_finished_attempts_do_not_block_a_drain() -> None:
     (task,) = feed.tasks("backup")
     feed.report(TaskStatus(state=TaskState.COMPLETED, exit_code=0), task.id)
     feed.accepted(c.SetMaintenance("n1", enable=True, drain=True))
-    progress = drain_progress(feed.state, feed.state.nodes["n1"])
+    progress = measure_drain_progress(feed.state, feed.state.nodes["n1"])
     assert progress is not None
     assert (progress.total, progress.remaining) == (0, [])
-    assert list(feed.state.tasks_on_node("n1")) == [feed.state.tasks[task.id]]
+    assert list(feed.state.list_node_tasks("n1")) == [feed.state.tasks[task.id]]

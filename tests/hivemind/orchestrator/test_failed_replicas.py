@@ -30,7 +30,7 @@ def failing(level: int) -> tuple[Feed, c.AdvanceDeployment, Task]:
     feed.accepted(c.CreateDeployment("web", Change(image="bad"), RollingUpdate(max_surge=1), execute=True))
     feed.accepted(*rolling.plan(feed.state, ["web"]), *replicas.plan(feed.state, ["web"]))
     serve_all(feed)
-    (new,) = (task for task in feed.tasks() if feed.state.spec_of(task).image == "bad")
+    (new,) = (task for task in feed.tasks() if feed.state.resolve_spec(task).image == "bad")
     feed.report(replace(running(health=Health.UNHEALTHY), message="exited with 1"), new.id)
     (deployment,) = feed.state.deployments.values()
     return feed, c.AdvanceDeployment(deployment.id, deployment.version, Move.FAIL, "1 of 2 fail"), new

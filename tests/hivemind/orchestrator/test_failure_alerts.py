@@ -74,7 +74,7 @@ def test_the_message_of_a_raised_alert_is_updated() -> None:
     _plan(feed)
     (alert,) = _alerts(feed)
     assert alert == replace(seen, message="2 of 3 replicas of web fail: exited with code 1; exited with code 2")
-    assert feed.machine.events.after(before) == []
+    assert feed.machine.events.read_after(before) == []
 
 
 def test_a_replica_in_a_crash_loop_counts_as_failing_between_its_runs() -> None:

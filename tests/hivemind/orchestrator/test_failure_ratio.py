@@ -34,7 +34,7 @@ def _roll_out(feed: Feed, failing: set[int]) -> None:
             if not task.wanted:
                 feed(c.ReportTasks(task.node_id or "", [], [task.id]))
             elif task.status.state < TaskState.RUNNING and task.node_id is not None:
-                new = feed.state.spec_of(task).image == "new"
+                new = feed.state.resolve_spec(task).image == "new"
                 feed.report(ENDED if new and task.slot in failing else running(), task.id)
 
 

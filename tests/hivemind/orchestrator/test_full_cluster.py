@@ -14,7 +14,7 @@ from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, DeploymentStatus, batch_size
 from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import Health
-from consensus.timestamp import iso_utc
+from consensus.timestamp import format_utc
 from hivemind.orchestrator import replicas, rolling, rollout
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
@@ -100,7 +100,7 @@ def test_the_deployment_says_at_once_what_it_waits_for(
     place_all(feed)
     (deployment,) = feed.state.deployments.values()
     message = deployment_message(feed.state, feed.state.apps["web"], deployment, 1000.0 + feed.machine.index)
-    until = iso_utc(max(task.created_at_s for task in feed.tasks()) + 600)
+    until = format_utc(max(task.created_at_s for task in feed.tasks()) + 600)
     wanted = 4 if isinstance(strategy, BlueGreen) else batch_size(strategy, 4)
     assert message == (
         f"Deploying new containers: 0 of {wanted} new replicas healthy;"
@@ -146,4 +146,4 @@ def test_an_update_that_completes_without_room_leaves_no_old_replica() -> None:
         _walk(feed)
     (deployment,) = feed.state.deployments.values()
     assert deployment.status is DeploymentStatus.COMPLETED
-    assert {feed.state.spec_of(task).image for task in feed.tasks()} == {"new"}
+    assert {feed.state.resolve_spec(task).image for task in feed.tasks()} == {"new"}

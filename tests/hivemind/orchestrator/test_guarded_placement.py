@@ -15,7 +15,7 @@ from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.tenant import Tenant
 from consensus.model.volume import Volume
-from consensus.restoring import restored
+from consensus.restoring import restore_image
 from consensus.snapshot import Image
 from hivemind.orchestrator import global_apps, placement, replicas, unisolated
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -50,7 +50,7 @@ def settle(feed):
             or placement.plan(state, NodeMetrics())
         )
         if not commands:
-            return [task for task in state.tasks_of_app("shop/db") if task.wanted]
+            return [task for task in state.list_app_tasks("shop/db") if task.wanted]
         feed.accepted(*commands)
     raise AssertionError("the leader does not come to rest")
 
@@ -66,7 +66,7 @@ def deploy(feed, guard, **fields):
 
 
 def replace_replicas(feed):
-    feed.accepted(c.RemoveTasks([task.id for task in feed.state.tasks_of_app("shop/db")]))
+    feed.accepted(c.RemoveTasks([task.id for task in feed.state.list_app_tasks("shop/db")]))
     return settle(feed)
 
 
@@ -120,7 +120,7 @@ def test_what_ran_unguarded_in_an_older_backup_goes_on():
     deploy(feed, "internal")
     empty = {"fingerprint": Fingerprint(()), "sessions": [], "parts": [], "history": History((), None)}
     backup = Image(index=feed.machine.index, state=feed.state, **empty)
-    image = restored(backup, replace(CLUSTER, feature_level=LEVEL), admin=None, time_s=9.0)
+    image = restore_image(backup, replace(CLUSTER, feature_level=LEVEL), admin=None, time_s=9.0)
     assert image.state.cluster.unguarded.keys() == {"shop/db"}
 
 

@@ -41,7 +41,7 @@ def _deployment(feed: Feed) -> Deployment:
 
 
 def _images(feed: Feed) -> list[str]:
-    return sorted(feed.state.spec_of(task).image for task in feed.tasks())
+    return sorted(feed.state.resolve_spec(task).image for task in feed.tasks())
 
 
 def _run(feed: Feed, name: str) -> Run:
@@ -54,7 +54,7 @@ def _hook_ends(feed: Feed, name: str, *, well: bool = True) -> None:
     run = _run(feed, name)
     assert run.status is RunStatus.RUNNING
     place_all(feed)
-    (task,) = feed.state.tasks_of_run(run)
+    (task,) = feed.state.list_run_tasks(run)
     state = TaskState.COMPLETED if well else TaskState.FAILED
     feed.report(TaskStatus(state=state, message="" if well else "exited with code 1"), task.id)
 
@@ -92,8 +92,8 @@ def test_deployments_wait_for_their_pre_and_post_hooks(strategy: type) -> None:
     _hook_ends(feed, "post")
     _settle(feed)
     assert _deployment(feed).status is DeploymentStatus.COMPLETED
-    (task,) = feed.state.tasks_of_run(_run(feed, "pre"))
-    made = feed.state.spec_of(task)
+    (task,) = feed.state.list_run_tasks(_run(feed, "pre"))
+    made = feed.state.resolve_spec(task)
     assert (made.image, made.command, made.env["A"]) == ("new", ["/bin/sh", "-c", "migrate"], "1")
     assert made.env["HIVEMIND_APP"] == "web"
 
@@ -183,6 +183,6 @@ def test_a_hook_has_no_volume_of_a_replica() -> None:
     _deploy(feed, RollingUpdate(hooks=Hooks(pre=HOOK)))
     _settle(feed)
     place_all(feed)
-    (task,) = feed.state.tasks_of_run(_run(feed, "pre"))
-    assert (feed.state.spec_of(task).volumes, task.placement_message) == ([common], "")
+    (task,) = feed.state.list_run_tasks(_run(feed, "pre"))
+    assert (feed.state.resolve_spec(task).volumes, task.placement_message) == ([common], "")
     assert task.node_id is not None

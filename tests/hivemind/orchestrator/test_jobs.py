@@ -58,7 +58,7 @@ def test_the_oldest_succeeded_and_failed_runs_are_forgotten() -> None:
     for status in (DONE, BROKEN, DONE, BROKEN):
         feed.report(status, *start(feed))
         feed.accepted(c.TriggerJob("backup"))
-    first, second, *_, last = feed.state.runs_of("backup")
+    first, second, *_, last = feed.state.list_runs("backup")
     assert jobs.plan(feed.state, ["backup"], 5000.0) == [c.ForgetRuns([first.id, second.id])]
     assert last.status is RunStatus.RUNNING
 
@@ -94,7 +94,7 @@ def test_a_run_that_replaces_another_waits_only_for_its_containers() -> None:
     (old,) = start(feed)
     for _ in range(2):
         feed.accepted(c.TriggerJob("backup"))
-    *_, waiting, run = feed.state.runs_of("backup")
+    *_, waiting, run = feed.state.list_runs("backup")
     assert waiting.status is RunStatus.STOPPED
     assert plan_runs(feed, 2000.0) == []
     assert runs.due_s(feed.state, "backup") == float("inf")
@@ -108,7 +108,7 @@ def test_a_run_does_not_wait_for_containers_on_a_lost_node() -> None:
     feed = feed_with(concurrency_policy="replace")
     start(feed)
     feed.accepted(c.TriggerJob("backup"))
-    run = feed.state.runs_of("backup")[-1]
+    run = feed.state.list_runs("backup")[-1]
     node = feed.state.nodes["n1"]
     feed.accepted(c.SetNodeStatus("n1", expected=node.status, status=node.status.LOST))
     feed.accepted(*rescheduling.plan(feed.state, 2000.0))
@@ -120,7 +120,7 @@ def test_a_run_that_must_not_run_twice_waits_for_the_lost_node_of_the_replaced_r
     feed = feed_with(concurrency_policy="replace", keep_lost=True)
     (old,) = start(feed)
     feed.accepted(c.TriggerJob("backup"))
-    run = feed.state.runs_of("backup")[-1]
+    run = feed.state.list_runs("backup")[-1]
     node = feed.state.nodes["n1"]
     feed.accepted(c.SetNodeStatus("n1", expected=node.status, status=node.status.LOST))
     assert rescheduling.plan(feed.state, 2000.0) == []
@@ -135,7 +135,7 @@ def test_the_wait_ends_when_the_node_is_removed_or_the_job_is_deleted() -> None:
         feed = feed_with(concurrency_policy="replace", keep_lost=True)
         start(feed)
         feed.accepted(c.TriggerJob("backup"))
-        run = feed.state.runs_of("backup")[-1]
+        run = feed.state.list_runs("backup")[-1]
         node = feed.state.nodes["n1"]
         feed.accepted(c.SetNodeStatus("n1", expected=node.status, status=node.status.LOST), give_up)
         feed.accepted(*rescheduling.plan(feed.state, 2000.0))

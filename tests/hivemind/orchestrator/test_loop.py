@@ -278,5 +278,5 @@ async def test_a_large_batch_is_planned_in_a_thread_without_blocking_the_loop() 
         stage.feed.accepted(c.DeployApp(spec("web", 4000)))
         with trio.fail_after(20):
             while stage.unplaced():
-                await stage.feed.machine.watch.changed(stage.feed.machine.index)
+                await stage.feed.machine.watch.wait_past(stage.feed.machine.index)
         assert max(len(ids) for ids in stage.feed.state.task_ids_by_node.values()) == 80

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.drain import Remaining, drain_progress
+from consensus.drain import Remaining, measure_drain_progress
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.node import NodeStatus
 from consensus.model.strategy import Canary, RollingUpdate, Simple, Strategy
@@ -60,7 +60,7 @@ def _rounds(feed: Feed, after_s: float = 60.0, count: int = 25) -> None:
 
 
 def _images(feed: Feed) -> list[str]:
-    return [feed.state.spec_of(task).image for task in feed.tasks("db") if task.wanted]
+    return [feed.state.resolve_spec(task).image for task in feed.tasks("db") if task.wanted]
 
 
 def _deploy(feed: Feed, strategy: Strategy) -> Deployment:
@@ -82,7 +82,7 @@ def test_a_restart_and_a_drain_stop_first() -> None:
     drained = str(feed.tasks("db")[0].node_id)
     feed.accepted(c.SetMaintenance(drained, enable=True, drain=True))
     _rounds(feed)
-    assert not list(feed.state.tasks_on_node(drained))
+    assert not list(feed.state.list_node_tasks(drained))
     assert len(_images(feed)) == 2
 
 
@@ -94,7 +94,7 @@ def test_a_drain_stops_only_replicas_that_min_available_does_not_need() -> None:
     feed.accepted(c.SetMaintenance(drained, enable=True, drain=True))
     _rounds(feed)
     assert feed.tasks("db") == [task]
-    progress = drain_progress(feed.state, feed.state.nodes[drained])
+    progress = measure_drain_progress(feed.state, feed.state.nodes[drained])
     assert progress is not None
     assert progress.remaining == [
         Remaining(
@@ -108,7 +108,7 @@ def test_a_drain_stops_only_replicas_that_min_available_does_not_need() -> None:
     # A second one is enough, and the first one goes.
     feed.accepted(c.ScaleApp("db", 2))
     _rounds(feed)
-    assert not list(feed.state.tasks_on_node(drained))
+    assert not list(feed.state.list_node_tasks(drained))
     assert len(_images(feed)) == 2
 
 
@@ -117,10 +117,10 @@ def test_a_restart_unblocks_a_drain() -> None:
     drained = str(feed.tasks("db")[0].node_id)
     feed.accepted(c.SetMaintenance(drained, enable=True, drain=True))
     _rounds(feed)
-    assert list(feed.state.tasks_on_node(drained))
+    assert list(feed.state.list_node_tasks(drained))
     feed.accepted(c.RestartApp("db"))
     _rounds(feed)
-    assert not list(feed.state.tasks_on_node(drained))
+    assert not list(feed.state.list_node_tasks(drained))
     assert len(_images(feed)) == 1
 
 

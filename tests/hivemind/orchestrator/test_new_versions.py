@@ -119,7 +119,7 @@ def test_files_that_are_written_again_replace_no_replicas() -> None:
     assert deployment is not None
     assert deployment.in_place
     assert pins(feed) == {"a": 2, "b": 1}
-    assert feed.state.spec_of(feed.tasks()[0]).secrets[0].pinned == 2
+    assert feed.state.resolve_spec(feed.tasks()[0]).secrets[0].pinned == 2
     feed.accepted(c.RollbackDeployment(deployment.id))
     settle(feed)
     assert pins(feed) == {"a": 1, "b": 1}

@@ -93,7 +93,7 @@ def test_an_update_on_all_nodes_replaces_one_replica_after_the_other(mode: str) 
     assert len(feed.tasks("web")) == 3
     feed.accepted(c.CreateDeployment("web", Change(spec=replace(app, env={"NEW": "1"})), execute=True))
     assert rounds(feed, "web") == 2
-    assert {feed.state.spec_of(task).env.get("NEW") for task in feed.tasks("web")} == {"1"}
+    assert {feed.state.resolve_spec(task).env.get("NEW") for task in feed.tasks("web")} == {"1"}
     assert not feed.state.changing_apps
 
 
@@ -106,10 +106,12 @@ def test_an_app_may_publish_the_port_that_its_replicas_had() -> None:
     feed.accepted(c.CreateDeployment("web", Change(spec=published), execute=True))
     for _ in range(40):
         for name in ("n1", "n2", "n3"):
-            bound = [port for task in feed.state.tasks_on_node(name) for port in feed.state.spec_of(task).bound_ports]
+            bound = [
+                port for task in feed.state.list_node_tasks(name) for port in feed.state.resolve_spec(task).bound_ports
+            ]
             feed.accepted(c.ReportPorts(name, boot_id=f"{name}-1", taken=tuple(bound)))
         rounds(feed, "web", 1, apart=False)
-    assert [feed.state.spec_of(task).network_mode for task in feed.tasks("web")] == [None] * 3
+    assert [feed.state.resolve_spec(task).network_mode for task in feed.tasks("web")] == [None] * 3
     assert not feed.state.changing_apps
 
 

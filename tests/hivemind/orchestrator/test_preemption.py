@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL, level_of
+from consensus.features import LEVEL, compute_level
 from consensus.model.wait import AwaitsRoom
 from hivemind.orchestrator import failure_alerts, placement, replicas
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -44,7 +44,7 @@ def test_messages_name_both_sides_and_preempted_tasks_come_back(level: int) -> N
     gone = [task for task in feed.tasks("low") if not task.wanted]
     words = "preempted: it makes room for vip, which is more important"
     assert [task.placement_message for task in gone] == [words] * 2
-    events = [event.data for event in feed.machine.events.after(before) if event.type == "container_preempted"]  # type: ignore[union-attr]
+    events = [event.data for event in feed.machine.events.read_after(before) if event.type == "container_preempted"]  # type: ignore[union-attr]
     assert [(data["id"], data["message"]) for data in events] == [(task.id, words) for task in gone]
     (vip,) = feed.tasks("vip")
     assert vip.placement_message == "waits for room on n1, where less important replicas stop"
@@ -81,4 +81,4 @@ def test_the_cause_is_left_out_while_older_nodes_are_in_the_cluster() -> None:
     feed = cluster(level=1)
     feed.accepted(c.DeployApp(spec("vip", 1, cpu=2, priority_class="high-priority")))
     gone = [command for command in placement.plan(feed.state, IDLE) if isinstance(command, c.RemoveTasks)]
-    assert [(len(command.task_ids), level_of(command)) for command in gone] == [(2, 1)]
+    assert [(len(command.task_ids), compute_level(command)) for command in gone] == [(2, 1)]

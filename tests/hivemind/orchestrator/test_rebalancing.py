@@ -87,7 +87,7 @@ def unevenness(state: State) -> tuple[int, int, list[float]]:
         if task.node_id is None:
             continue
         nodes[task.app, task.node_id] += 1
-        label = state.spec_of(task).spread
+        label = state.resolve_spec(task).spread
         zones[task.app, state.nodes[task.node_id].facts.labels.get(label, "") if label else ""] += 1
     of_settings, cache = section_of(state.settings, SchedulerSettings), ReservedCache()
     booked = [Candidate(node, cache.of(state, node.id), of_settings).booked for node in state.nodes.values()]
@@ -182,7 +182,7 @@ def test_load_is_shared_beyond_the_threshold() -> None:
     serve(feed)
     join(feed, 2)
     assert rebalance(feed) == 2
-    assert sorted(len(list(feed.state.tasks_on_node(name))) for name in ("n1", "n2")) == [2, 3]
+    assert sorted(len(list(feed.state.list_node_tasks(name))) for name in ("n1", "n2")) == [2, 3]
 
 
 def test_no_replica_moves_to_a_node_that_placement_avoided_as_busy() -> None:

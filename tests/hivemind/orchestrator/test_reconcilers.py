@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL, level_of
+from consensus.features import LEVEL, compute_level
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus, Taint
@@ -449,7 +449,7 @@ class TestRolling:
         for _ in range(6):
             feed.accepted(*rolling.plan(feed.state, feed.state.apps))
             serve_all(feed)
-        assert not list(feed.state.tasks_on_node("n2"))
+        assert not list(feed.state.list_node_tasks("n2"))
         assert rolling.plan(feed.state, feed.state.apps) == []
 
     def test_a_noexecute_taint_moves_replicas_that_do_not_tolerate_it(self) -> None:
@@ -503,7 +503,7 @@ class TestAlerts:
         feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
         self.lose(feed, "n1", "n2")
         (command,) = self.plan(feed)
-        assert level_of(command) <= level
+        assert compute_level(command) <= level
         feed.accepted(command)
         assert feed.state.alerts["mass-node-loss"].kind == (AlertKind.MASS_NODE_LOSS if level == LEVEL else None)
         assert mass_loss.pauses_rescheduling(feed.state)

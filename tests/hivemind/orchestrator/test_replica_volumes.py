@@ -52,8 +52,8 @@ def homes(feed: Feed) -> dict[str, str | None]:
     for task in feed.tasks("db"):
         if task.node_id is not None:
             assert volumes[f"data-{task.slot}"] == task.node_id
-            assert [mount.name for mount in feed.state.spec_of(task).volumes] == [f"data-{task.slot}"]
-            assert feed.state.volume_users(f"data-{task.slot}") == [task]
+            assert [mount.name for mount in feed.state.resolve_spec(task).volumes] == [f"data-{task.slot}"]
+            assert feed.state.list_volume_users(f"data-{task.slot}") == [task]
     return volumes
 
 
@@ -67,7 +67,7 @@ def test_a_replica_finds_its_volume_again() -> None:
 
     feed.accepted(c.CreateDeployment("db", Change(image="db:2"), RollingUpdate(), execute=True))
     settle(feed)
-    assert [feed.state.spec_of(task).image for task in feed.tasks("db") if task.serving] == ["db:2"] * 3
+    assert [feed.state.resolve_spec(task).image for task in feed.tasks("db") if task.serving] == ["db:2"] * 3
     assert homes(feed) == before
 
     feed.accepted(c.ScaleApp("db", 1))

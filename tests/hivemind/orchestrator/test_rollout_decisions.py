@@ -92,7 +92,7 @@ def test_a_replica_on_a_lost_node_does_not_count_as_serving() -> None:
     feed = _began(RollingUpdate(max_surge=2), spec("web", 2, reschedule_after="10m"), nodes=2)
     feed.accepted(*rolling.plan(feed.state, ["web"]))
     serve_all(feed)
-    new = [task for task in feed.tasks() if feed.state.spec_of(task).image == "new"]
+    new = [task for task in feed.tasks() if feed.state.resolve_spec(task).image == "new"]
     for node_id in {str(task.node_id) for task in new}:
         feed.accepted(c.SetNodeStatus(node_id, NodeStatus.READY, NodeStatus.LOST))
     assert rolling.plan(feed.state, ["web"]) == []
@@ -118,15 +118,15 @@ def test_the_standby_set_takes_over_at_once_only_if_it_serves() -> None:
     _settle(feed)
     for _ in range(2):
         feed.accepted(*rollout.plan(feed.state, _now_s(feed) + 60))
-    old = [task for task in feed.tasks() if feed.state.on_standby(task)]
+    old = [task for task in feed.tasks() if feed.state.is_on_standby(task)]
     feed.report(running(health=Health.UNHEALTHY), *(task.id for task in old))
     feed.accepted(c.RollbackDeployment(_deployment(feed).id))
     feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"]))
-    taking = [feed.state.spec_of(task).image for task in feed.tasks() if feed.state.takes_traffic(task)]
+    taking = [feed.state.resolve_spec(task).image for task in feed.tasks() if feed.state.takes_traffic(task)]
     assert taking == ["new", "new"]
     feed.report(running(), *(task.id for task in old))
     _settle(feed)
-    assert [feed.state.spec_of(task).image for task in feed.tasks()] == ["busybox", "busybox"]
+    assert [feed.state.resolve_spec(task).image for task in feed.tasks()] == ["busybox", "busybox"]
 
 
 def test_a_variant_without_replicas_does_not_win() -> None:

@@ -45,11 +45,11 @@ def test_a_hard_tenant_has_nodes_of_its_own_and_no_others() -> None:
     for _ in range(6):
         place(feed)
         feed.accepted(*replicas.plan(feed.state, feed.state.apps))
-        outdated = [task.id for task in feed.state.tasks.values() if task.wanted and feed.state.outdated(task)]
+        outdated = [task.id for task in feed.state.tasks.values() if task.wanted and feed.state.is_outdated(task)]
         feed.accepted(c.RemoveTasks(outdated))
         feed.accepted(
             *(
-                c.ReportTasks(node, [], [t.id for t in feed.state.tasks_on_node(node) if not t.wanted])
+                c.ReportTasks(node, [], [t.id for t in feed.state.list_node_tasks(node) if not t.wanted])
                 for node in ("n1", "n2", "n3")
             )
         )

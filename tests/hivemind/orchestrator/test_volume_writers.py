@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.drain import drain_progress
+from consensus.drain import measure_drain_progress
 from consensus.features import LEVEL
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.job import JobSpec
@@ -23,7 +23,7 @@ from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import Refusal
-from consensus.writers import contested, in_the_way
+from consensus.writers import find_contested_volume, map_blockers
 from hivemind.orchestrator import global_apps, replicas, rescheduling, rolling, rollout
 from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import place_all
@@ -74,11 +74,11 @@ def _work(feed: Feed, task: Task) -> None:
     """The agent's next step. It starts a writer of a volume only after the other writer on its node has ended."""
     if not task.wanted:
         feed.accepted(c.ReportTasks(str(task.node_id), [], [task.id]))
-    elif feed.state.spec_of(task).image == "bad":
+    elif feed.state.resolve_spec(task).image == "bad":
         feed.report(TaskStatus(state=TaskState.FAILED, restart_count=2), task.id)
     elif not task.serving:
-        here = [other for other in feed.state.tasks_on_node(str(task.node_id)) if other.status.engine_id is not None]
-        other = next((other for other in here if contested(feed.state, task, other)), None)
+        here = [other for other in feed.state.list_node_tasks(str(task.node_id)) if other.status.engine_id is not None]
+        other = next((other for other in here if find_contested_volume(feed.state, task, other)), None)
         if other is None:
             feed.report(running(), task.id)
         else:
@@ -112,7 +112,7 @@ def test_an_update(strategy: Strategy | None, image: str) -> None:
     (deployment,) = feed.state.deployments.values()
     good = image == "new"
     assert deployment.status is (DeploymentStatus.COMPLETED if good else DeploymentStatus.ROLLED_BACK)
-    assert feed.state.spec_of(only(feed)).image == ("new" if good else "busybox")
+    assert feed.state.resolve_spec(only(feed)).image == ("new" if good else "busybox")
     if strategy is None:
         assert least == (0 if good else 1), "a bad image must not end the one that serves"
 
@@ -139,7 +139,7 @@ def test_a_drain_leaves_replicas_with_local_volumes() -> None:
     drained = str(task.node_id)
     feed.accepted(c.SetMaintenance(drained, enable=True, drain=True))
     assert rounds(feed) == 1
-    progress = drain_progress(feed.state, feed.state.nodes[drained])
+    progress = measure_drain_progress(feed.state, feed.state.nodes[drained])
     assert progress is not None
     (remaining,) = progress.remaining
     assert remaining.blocked
@@ -199,7 +199,7 @@ def test_a_job_after_a_delete() -> None:
     feed.accepted(c.CreateJob(JobSpec(name="dump", image="i", volumes=[VolumeMount("data", "/data")])))
     place_all(feed)
     (task,) = feed.tasks("dump")
-    assert in_the_way(feed.state, [task])[task.id].id == before.id
+    assert map_blockers(feed.state, [task])[task.id].id == before.id
     rounds(feed)
     assert only(feed, "dump").id == task.id
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 
 from consensus import apply, features, snapshot
 from consensus import commands as c
-from consensus.dropping import DROPPABLE, without_row
+from consensus.dropping import DROPPABLE, remove_row
 from consensus.entry import CommandId, Entry, encode
 from consensus.machine import Machine
 from consensus.model.namespace import short
@@ -216,7 +216,7 @@ def test_each_droppable_row_leaves_a_whole_state_with_all_volumes(table: str) ->
     image = stored.read_backup(stored.NEWEST)
     assert getattr(image.state, table)
     for key in getattr(image.state, table):
-        state = snapshot.decode(b"".join(snapshot.encode(without_row(image, table, key)))).state
+        state = snapshot.decode(b"".join(snapshot.encode(remove_row(image, table, key)))).state
         assert key not in getattr(state, table)
         assert state.volumes == image.state.volumes
         assert all((row.app, row.revision) in state.specs for row in state.tasks.values())

@@ -17,7 +17,7 @@ from consensus.model.backup import BackupResult
 from consensus.model.cluster import Cluster
 from consensus.model.node import Taint
 from consensus.raft.snapshot import SnapshotHeader, write_snapshot
-from consensus.restoring import RENEWED, restored
+from consensus.restoring import RENEWED, restore_image
 from consensus.snapshot import KEYED_TABLES
 from consensus.state import State
 from hivemind.cli.main import cli
@@ -116,7 +116,7 @@ def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
 def test_no_volume_waits_for_an_adoption_by_an_old_node() -> None:
     image = stored.read_backup(stored.NEWEST)
     state = replace(image.state, volume_adoptions=Map(data=VolumeAdoption("data", "old-1", "0123abcd", line="1")))
-    assert not restored(replace(image, state=state), CLUSTER, admin=None, time_s=1.0).state.volume_adoptions
+    assert not restore_image(replace(image, state=state), CLUSTER, admin=None, time_s=1.0).state.volume_adoptions
 
 
 def test_a_restore_lists_what_the_cluster_lacks_with_commands_that_exist(tmp_path: Path) -> None:

@@ -140,7 +140,7 @@ async def test_files_are_written_again_after_a_failure_but_not_without_reason(
     own = VolumeMount(name="data", mount_path="/data", per_replica=True)
     spec = spec_of_web(LOOP, secrets=[DataMount(name="password", on_change="write")], volumes=[own])
     (task_id,) = await cluster.deploy(spec)
-    await data.provide(task_id, cluster.machine.state.spec_of(cluster.machine.state.tasks[task_id]))
+    await data.provide(task_id, cluster.machine.state.resolve_spec(cluster.machine.state.tasks[task_id]))
     file = memory_folder.path / task_id / "_main/files/run/secrets/password"
     async with trio.open_nursery() as nursery:
         nursery.start_soon(data.follow, NODE, cluster.caught_up, lambda _: None)

@@ -257,16 +257,16 @@ class Scene:
             ):
                 seen["port", frontend] = route
         for task in state.tasks.values():
-            spec = state.spec_of(task)
+            spec = state.resolve_spec(task)
             if spec.namespace == "shop":
                 seen["container", task.id] = task, spec, data_plan(spec, Path("/files"))
-                seen["image", task.id] = state.held_image(spec.pinned_image, "shop")
+                seen["image", task.id] = state.find_held_image(spec.pinned_image, "shop")
             else:
                 used = [("volumes", spec.volumes), ("secrets", spec.secrets), ("config_files", spec.configs)]
                 for kind, mount in ((kind, mount) for kind, mounts in used for mount in mounts):
                     assert getattr(getattr(state, kind).get(mount.name), "namespace", None) != "shop", mount
-                held = state.held_image(spec.pinned_image, spec.namespace)
-                assert held is None or held != state.held_image("app:1", "shop")
+                held = state.find_held_image(spec.pinned_image, spec.namespace)
+                assert held is None or held != state.find_held_image("app:1", "shop")
         for kind in ("apps", "services", "volumes", "secrets", "config_files", "network_policies", "cluster_images"):
             for key, stored in getattr(state, kind).items():
                 if getattr(stored, "spec", stored).namespace == "shop":

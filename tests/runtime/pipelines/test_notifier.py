@@ -165,7 +165,7 @@ async def test_notices_that_wait_for_their_server_outlive_the_daemon(receiver: R
         nursery.start_soon(_notifier(feed, "n1", logs).run)
         await _until(receiver, 2)
         while feed.state.pipeline_notices:
-            await feed.machine.watch.changed(feed.machine.watch.index)
+            await feed.machine.watch.wait_past(feed.machine.watch.index)
         nursery.cancel_scope.cancel()
     assert len(receiver.taken) == 2
 

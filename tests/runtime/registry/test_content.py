@@ -58,8 +58,8 @@ async def test_a_manifest_without_a_tag_is_there_for_an_index(cluster: Registrie
     digest = await node.publish(manifest, None)
     assert await other.content.manifest("shop", digest) == manifest
     assert await other.content.manifest("blog", digest) is None
-    assert cluster.machine.state.held_image(f"web@{digest}", "shop") is not None
-    assert cluster.machine.state.held_image("web", "shop") is None, "it has no name"
+    assert cluster.machine.state.find_held_image(f"web@{digest}", "shop") is not None
+    assert cluster.machine.state.find_held_image("web", "shop") is None, "it has no name"
     assert other.content.tags("shop", "web") == []
     cluster.later_s += DAY_S / 2
     await cluster.look()

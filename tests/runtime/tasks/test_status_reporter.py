@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from consensus.commands import FoundCluster, ReportTasks
-from consensus.features import LEVEL, level_of
+from consensus.features import LEVEL, compute_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter, sentence
@@ -127,6 +127,6 @@ async def test_the_awaited_task_is_reported_as_data_when_all_nodes_know_the_fiel
         await trio.sleep(10)
         assert reporter.waiting == 0
         (command,) = cluster.proposed
-        assert level_of(command) <= level
+        assert compute_level(command) <= level
         stored = cluster.machine.state.tasks[task]
         assert (stored.waits_for, stored.status.message) == (wait if level == LEVEL else None, sentence(wait))

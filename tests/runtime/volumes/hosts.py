@@ -18,7 +18,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.outcomes import Refusal
 from consensus.proposer import Committed
-from consensus.restoring import restored
+from consensus.restoring import restore_image
 from consensus.state import State
 from runtime import labels
 from runtime.engine.process.engine import ProcessEngine
@@ -74,7 +74,7 @@ class World:
         """As `hivemind admin restore`."""
         cluster = replace(CLUSTER, id=cluster_id, epoch=cluster_id, feature_level=LEVEL)
         self.feed = Feed(session=cluster_id)
-        image = restored(snapshot.decode(backup), cluster, admin=None, time_s=1.0)
+        image = restore_image(snapshot.decode(backup), cluster, admin=None, time_s=1.0)
         self.feed.machine.restore(b"".join(snapshot.encode(image)))
 
     def place(self, volume: str, node_id: str, **more: object) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pysyncobj import FAIL_REASON
 
 from consensus.raft import ApplyFailed
-from consensus.steps import finished
+from consensus.steps import run_steps
 
 
 def commit(bench, commands):
@@ -44,7 +44,7 @@ def test_applying_is_sliced(bench):
 
     def slow(index, entry):
         bench.now_s += 0.003
-        return finished(original(index, entry))
+        return run_steps(original(index, entry))
         yield
 
     bench.machine.apply_in_steps = slow

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.features import LEVEL
-from consensus.machine_order import machine_order
+from consensus.machine_order import make_machine_order
 from consensus.model.cloud_instance import InstanceType
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cloud_provider import CloudProvider
@@ -79,7 +79,7 @@ class World:
         name = f"{pool}-{self.ordered}"
         fields: Any = {"operation": f"op{self.ordered}", "key": b"key", "now_s": self.now_s, "scheme": "http"}
         row = self.state.node_pools[pool]
-        self.do(machine_order(self.state, name, row.machine_spec, pool=pool, **fields))
+        self.do(make_machine_order(self.state, name, row.machine_spec, pool=pool, **fields))
         machine = self.state.cloud_machines[name]
         report = c.ReportCloudMachine(
             name=name, operation=machine.operation, phase=MachinePhase.CREATED, instance_id=f"i-{name}"
@@ -281,7 +281,7 @@ def test_a_pool_stays_in_its_bounds_and_comes_to_rest(least: int, more: int, loa
         world.do(c.DeployApp(spec(app, replicas, cpu=cpu)))
         if number:
             world.do(c.DeleteApp(f"app{number - 1}"))
-            for task in world.state.tasks_of_app(f"app{number - 1}"):
+            for task in world.state.list_app_tasks(f"app{number - 1}"):
                 world.do(c.ReportTasks(task.node_id, removed=[task.id]))
         for _ in range(30):
             world.settle()

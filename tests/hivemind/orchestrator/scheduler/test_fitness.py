@@ -143,7 +143,7 @@ def _rolled_out(feed: Feed, strategy: Strategy) -> Deployment:
         feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.machine.index))
         plan(feed)
         for task in feed.tasks():
-            if task.wanted and feed.state.spec_of(task).image == "new" and task.node_id is not None:
+            if task.wanted and feed.state.resolve_spec(task).image == "new" and task.node_id is not None:
                 feed.report(ARM, task.id)
         gone(feed)
     return max(feed.state.deployments.values(), key=lambda deployment: deployment.created_at_s)
@@ -158,7 +158,7 @@ def test_a_rollout_of_an_image_that_no_node_runs_fails_at_once_with_the_reason(s
         "0 of 1 new replicas serve, and the others never will: "
         "no node fits: 2 nodes of another architecture than the image's (arm64)"
     )
-    assert [feed.state.spec_of(task).image for task in wanted(feed)] == ["busybox"]
+    assert [feed.state.resolve_spec(task).image for task in wanted(feed)] == ["busybox"]
 
 
 def test_a_rollout_waits_if_another_node_can_run_the_image() -> None:

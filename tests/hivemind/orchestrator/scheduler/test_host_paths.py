@@ -15,7 +15,7 @@ from consensus.model.strategy import BlueGreen
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from consensus.writers import contested
+from consensus.writers import find_contested_volume
 from hivemind.orchestrator.dry_run import DryRun, dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
@@ -101,4 +101,4 @@ def test_a_path_has_a_single_writer_like_a_volume(feed: Feed, path: str, options
         feed.accepted(c.RestartApp("web"))
         plan(feed)
         old, new = sorted(feed.tasks(), key=lambda task: task.generation)
-        assert contested(feed.state, new, old) == path
+        assert find_contested_volume(feed.state, new, old) == path

@@ -20,7 +20,7 @@ def plan(feed: Feed) -> None:
 
 
 def node_of(feed: Feed, app: str) -> str | None:
-    (task,) = feed.state.tasks_of_app(app)
+    (task,) = feed.state.list_app_tasks(app)
     return task.node_id
 
 

@@ -27,7 +27,7 @@ class Cluster(Feed):
     ) -> list[str]:
         """Deploys an app with healthy replicas, placed on n1 and n2 in turn, and returns their task ids."""
         self.accepted(c.DeployApp(spec(name, replicas, service=service, ports=list(ports))))
-        tasks = [task.id for task in self.state.tasks_of_app(name)]
+        tasks = [task.id for task in self.state.list_app_tasks(name)]
         for number, task_id in enumerate(tasks):
             node_id = ("n1", "n2")[number % 2]
             self.accepted(c.PlaceTasks([c.Placement(task_id, node_id)]))

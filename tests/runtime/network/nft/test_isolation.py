@@ -69,7 +69,7 @@ def test_the_rules_are_those_of_the_definition(
     again = Compiler("n1").update(feed.state, feed.state.workloads, {})
     assert again == ruleset
     tasks = feed.state.tasks.values()
-    isolations = {task.status.ip_address: feed.state.isolation_of(feed.state.spec_of(task)) for task in tasks}
+    isolations = {task.status.ip_address: feed.state.find_isolation(feed.state.resolve_spec(task)) for task in tasks}
     for source, own in isolations.items():
         for target, other in isolations.items():
             assert own is not None
