@@ -12,29 +12,31 @@ from quart import Response, g, websocket
 from quart_trio import QuartTrio
 from werkzeug.routing import Map, MapAdapter, Rule
 
-from api import acme_challenges, cors, install, registry, sockets, static
-from api.answer import JSON, Reply, encode_error, make_error_reply
 from api.auth.authenticator import Authenticator
-from api.background import Background
-from api.call import Call, Services
+from api.auth.journal import Journal
+from api.auth.rate_limits import RateLimits
 from api.catalog import all_routes, all_sockets
 from api.catch_up import CatchUp
 from api.deps import Deps
-from api.dispatch import Caller, Dispatcher
-from api.errors import PermissionDenied, translate
-from api.events.closing import Closing
+from api.dispatch import sockets
+from api.dispatch.background import Background
+from api.dispatch.call import Call, Services
+from api.dispatch.dispatcher import Caller, Dispatcher
+from api.dispatch.sockets import SocketRoute
 from api.events.frames import Frames
-from api.http_connection import HttpConnection
-from api.hypercorn_fixes.websocket_messages import Websocket, WebsocketConnection
-from api.journal import Journal
-from api.limits import RateLimits
-from api.memo import Memo
-from api.proxies import find_client_address, travels_in_clear
-from api.request import Request
-from api.route import Route, RouteTable
-from api.sockets import SocketRoute
-from consensus.challenges import PREFIX, Challenges
+from api.http import cors
+from api.http.closing import Closing
+from api.http.connection import HttpConnection
+from api.http.errors import PermissionDenied, translate
+from api.http.hypercorn_fixes.websocket_messages import Websocket, WebsocketConnection
+from api.http.proxies import find_client_address, travels_in_clear
+from api.http.request import Request
+from api.http.responses import JSON, Reply, encode_error, make_error_reply
+from api.resources.memo import Memo
+from api.resources.route import Route, RouteTable
+from api.site import acme_challenges, install, registry, static
 from consensus.model.registry import RegistryAnswer, RegistryRequest
+from consensus.replica.challenges import PREFIX, Challenges
 
 REMEMBERED_ANSWERS = 64
 

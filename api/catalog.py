@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from functools import cache
 
-from api.call import Call
-from api.route import Route, check
-from api.routes import batch, docs, exec, graphql, requests, stream
+from api.dispatch.call import Call
+from api.dispatch.sockets import SocketRoute
+from api.graphql import routes as graphql
+from api.resources.route import Route, check
+from api.routes import batch, docs, exec, requests, stream
 from api.routes.nouns import MODULES
-from api.sockets import SocketRoute
 
 
 @cache
@@ -18,4 +19,5 @@ def all_routes() -> tuple[Route[Call], ...]:
 
 
 def all_sockets() -> tuple[SocketRoute, ...]:
-    return (*stream.SOCKETS, *exec.SOCKETS, *graphql.SOCKETS, *requests.SOCKETS)
+    others = (*stream.SOCKETS, *exec.SOCKETS, *graphql.SOCKETS)
+    return (*others, requests.make_socket(others))

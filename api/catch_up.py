@@ -12,8 +12,8 @@ from contextlib import suppress
 import trio
 
 from api.deps import Deps
-from consensus.errors import Unavailable
-from consensus.state import State
+from consensus.log.errors import Unavailable
+from consensus.store.state import State
 
 READ_TIMEOUT_S = 1.0
 TIMEOUT_S = 3.0

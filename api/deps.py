@@ -11,12 +11,11 @@ from typing import Protocol
 
 from msgspec import Struct, field
 
-from api.cloud_gateway import CloudGateway
-from api.export_gateway import ExportGateway
-from api.install_gateway import Installer
-from api.tracing import NoTracer, Tracer
-from api.upkeep import ClusterUpkeep
-from consensus.machine import Machine
+from api.interfaces.cloud import CloudGateway
+from api.interfaces.exports import ExportGateway
+from api.interfaces.installer import Installer
+from api.interfaces.tracing import NoTracer, Tracer
+from api.interfaces.upkeep import ClusterUpkeep
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import IssuedCertificate
 from consensus.model.image import ImageFound
@@ -24,8 +23,9 @@ from consensus.model.node_vitals import NodeVitals
 from consensus.model.registry import AnswerRegistry
 from consensus.model.secret import DataKey, SealedValue
 from consensus.outcomes import Refusal
-from consensus.proposer import UserProposer
-from consensus.state import State
+from consensus.replica.proposer import UserProposer
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from runtime.builds.gateway import BuildGateway
 from runtime.engine.registry_login import RegistryLogins
 from runtime.gateway.client import ContainerGateway

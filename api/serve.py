@@ -1,4 +1,4 @@
-"""Serves the API over HTTP with hypercorn's protocols and our own connections (api/hypercorn_fixes)."""
+"""Serves the API over HTTP with hypercorn's protocols and our own connections (api/http/hypercorn_fixes)."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from hypercorn.utils import wrap_app
 from msgspec import Struct
 
 from api.app import Api
-from api.hypercorn_fixes.connection import Connection, ConnectionLimits, Tls
-from api.proxies import unwrap_proxied
+from api.http.hypercorn_fixes.connection import Connection, ConnectionLimits, Tls
+from api.http.proxies import unwrap_proxied
 
 log = structlog.get_logger()
 BACKLOG = 512

@@ -5,8 +5,6 @@ own_packages.py      imports this project's packages where others have the same 
 config.py            the daemon's settings from flags, environment, file and defaults; settings.py: their table
 own_address.py       at which other nodes reach this machine, also while it boots
 exception_groups.py  the first error of a group
-text_files.py        decodes text files
-go_yaml.py           YAML as Helm and kubectl read it
 
 node/           puts the parts of a node together, and runs them
 machine/        the systemd unit, and the checks of `hivemind doctor`
@@ -22,6 +20,6 @@ cloud/          machines at cloud providers
 peer/           the channel between nodes, and their trust in each other
 observability/  log and metrics; exports/: to other systems; alerting/: alerts to their receivers
 
-cli/            the command line; client/: the Python client; compose/: compose files; helm/: Helm charts
+cli/            the command line; client/: the Python client
 dashboard/      the pages at ``/``; manual/: those at ``/docs``, from the Markdown in docs/
 """

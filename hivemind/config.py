@@ -18,7 +18,7 @@ import msgspec
 import yaml
 from msgspec import Struct
 
-from consensus import bounded_yaml
+from consensus.encoding import bounded_yaml
 from consensus.model.network import Encryption, OverlayMode, range_problem
 from hivemind.own_address import own_address
 from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START, MIN_SECRET_LENGTH, SETTINGS, RateLimits, Setting

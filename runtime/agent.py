@@ -1,7 +1,7 @@
 """The agent runs the containers that the cluster's state assigns to this node, and reports their status.
 
 No other node sends the agent work. It follows this node's replica of the cluster's state and the engine's events, and
-feeds both to one pure state machine per task (`runtime.tasks.machine`). At start it adopts its running containers,
+feeds both to one pure state machine per task (`runtime.tasks.lifecycle`). At start it adopts its running containers,
 which it knows by their labels. It starts containers once the replica has caught up with a leader, or after
 `offline_start_after_s` without a leader. It removes containers only after the replica has caught up.
 """
@@ -18,15 +18,15 @@ import trio
 from immutables import Map
 
 from consensus.commands import TaskReport
-from consensus.machine import Machine, Written
 from consensus.model.container_access import HealthReport
 from consensus.model.node import NodeFacts
 from consensus.model.port_names import numbered
 from consensus.model.service import Service, ServiceCheck
 from consensus.model.task import Task, TaskStatus
-from consensus.proposer import Proposer
-from consensus.state import State
-from consensus.writers import find_contested_volume, follows_when_ready
+from consensus.queries.writers import find_contested_volume, follows_when_ready
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine, Written
+from consensus.store.state import State
 from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import DataDelivery

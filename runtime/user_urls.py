@@ -21,8 +21,8 @@ import httpx2
 import psutil
 import trio
 
-from consensus.node_addresses import is_of_node
-from consensus.state import State
+from consensus.queries.node_addresses import is_of_node
+from consensus.store.state import State
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network

@@ -13,8 +13,8 @@ import hypothesis
 import pytest
 from xdist.scheduler import LoadScopeScheduling
 
-from consensus import fingerprint, snapshot
-from consensus.fingerprint import encode_row
+from consensus.replica import fingerprint, snapshot
+from consensus.replica.fingerprint import encode_row
 from tests.lab.lab import why_no_lab
 from tests.support.browser import why_no_browser
 from tests.support.cluster import Cluster

@@ -7,9 +7,9 @@ import hashlib
 import hmac
 import secrets
 
-from api.errors import AuthenticationFailed
+from api.http.errors import AuthenticationFailed
 from consensus.model.user import ApiKey
-from consensus.state import State
+from consensus.store.state import State
 
 PREFIX = "hmk_"
 

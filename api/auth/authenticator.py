@@ -10,16 +10,16 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from api.access import Access, Need
 from api.auth import api_keys, grants, tokens
+from api.auth.access import Access, Need
 from api.auth.identity import Identity
+from api.auth.journal import Journal
 from api.auth.lockout import Lockout
 from api.catch_up import CatchUp
 from api.deps import Deps
-from api.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
-from api.journal import Journal
+from api.http.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
 from consensus.model.user import User, trace_lineage
-from consensus.state import State
+from consensus.store.state import State
 
 REMEMBER_S = 60.0
 MAX_REMEMBERED = 1024

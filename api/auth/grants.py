@@ -8,12 +8,12 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.access import NAMESPACED, ROLE_ACCESS, Access, Need
+from api.auth.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from consensus.model.access import ANY, Permission
 from consensus.model.user import ApiKey, Role, User
-from consensus.namespaces import resolve_scope
-from consensus.state import State
+from consensus.queries.namespaces import resolve_scope
+from consensus.store.state import State
 
 
 class Allowed(Struct, frozen=True):

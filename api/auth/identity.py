@@ -5,14 +5,14 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.access import Access, Need
+from api.auth.access import Access, Need
 from api.auth.grants import Grant
 from api.auth.reach import EVERYWHERE, Reach
-from api.errors import PermissionDenied
-from consensus.features import BOUND_CREDENTIALS
+from api.http.errors import PermissionDenied
+from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.origin import Origin
 from consensus.model.user import ApiKey
-from consensus.state import State
+from consensus.store.state import State
 
 
 class Identity(Struct, frozen=True, kw_only=True):

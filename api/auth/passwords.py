@@ -6,7 +6,7 @@ import nacl.exceptions
 import nacl.pwhash.argon2id
 import trio
 
-from api.errors import Unavailable
+from api.http.errors import Unavailable
 
 _PASSES = 2
 _MEMORY_BYTES = 19 * 1024 * 1024

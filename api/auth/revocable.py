@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from types import TracebackType
 
-from api.answer import StreamedBody
 from api.auth.identity import Identity
-from api.errors import AuthenticationFailed
-from consensus.machine import Machine
+from api.http.errors import AuthenticationFailed
+from api.http.responses import StreamedBody
+from consensus.replica.state_machine import Machine
 
 
 class RevocablePieces(AsyncIterator[bytes]):

@@ -15,9 +15,9 @@ import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec import Struct
 
-from api.errors import AuthenticationFailed
+from api.http.errors import AuthenticationFailed
 from consensus.model.user import User
-from consensus.state import State
+from consensus.store.state import State
 
 _ALGORITHM = "EdDSA"
 _REQUIRED = ["sub", "jti", "iat", "exp", "ver"]

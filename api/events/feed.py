@@ -9,16 +9,16 @@ import trio
 from msgspec import Struct
 
 from api.auth.reach import Reach
-from api.errors import InvalidRequest
-from api.names import Selector
-from consensus.events import Gap
-from consensus.follow import format_event_id, resume_position
-from consensus.machine import Machine
+from api.http.errors import InvalidRequest
+from api.resources.names import Selector
 from consensus.model.event import Event, EventType
 from consensus.model.namespace import short
-from consensus.namespaces import NAMED_TABLES, WORKLOADS
-from consensus.state import State
-from consensus.tables import TABLES
+from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS
+from consensus.replica.events import Gap
+from consensus.replica.follow import format_event_id, resume_position
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
+from consensus.store.tables import TABLES
 
 GAP = "gap"
 _SSE_NAMES = {kind: kind.value.replace("_", ".", 1) for kind in EventType}

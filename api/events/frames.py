@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from api.answer import encode
 from api.events.feed import EventItem
+from api.http.responses import encode
 from consensus.model.event import Event, EventPosition
 
 REMEMBERED_BYTES = 4 * 1024 * 1024

@@ -10,9 +10,9 @@ from types import TracebackType
 
 import trio
 
-from api.answer import encode
-from api.events.closing import Closing
 from api.events.feed import GAP, EventItem, Feed
+from api.http.closing import Closing
+from api.http.responses import encode
 
 
 class EventBody:

@@ -2,7 +2,7 @@
 
 There is no queue for each client: the next events are read from the history when the client has accepted the previous
 ones. The socket closes with 1013 if a client is so slow that the node dropped its next events. A client that accepts
-nothing at all runs into the connection's send timeout (api/hypercorn_fixes).
+nothing at all runs into the connection's send timeout (api/http/hypercorn_fixes).
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from typing import Protocol
 import trio
 from msgspec import Struct
 
-from api.answer import encode
-from api.events.closing import Closing
 from api.events.feed import EventItem, Feed
 from api.events.frames import Frames, writes
+from api.http.closing import Closing
+from api.http.responses import encode
 from consensus.model.event import Event
 
 

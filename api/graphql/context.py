@@ -11,9 +11,9 @@ from msgspec import Struct
 
 from api.auth.identity import Identity
 from api.deps import Deps, MemberView
-from api.errors import ApiError, InvalidRequest, NotFound
 from api.events.feed import EventItem
-from api.noun import ReadContext
+from api.http.errors import ApiError, InvalidRequest, NotFound
+from api.resources.noun import ReadContext
 from api.routes.cluster import ClusterAnswer, cluster_answer
 from api.routes.images import ImageItem
 from consensus.model.container_access import ContainerStats

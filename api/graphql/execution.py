@@ -22,12 +22,12 @@ from msgspec import Struct, field
 
 from api.auth.identity import Identity
 from api.deps import Deps
-from api.errors import InvalidRequest, translate
 from api.events.feed import Filter, remembered
 from api.graphql import limits
 from api.graphql.context import QueryContext
 from api.graphql.schema import schema
 from api.graphql.singletons import SEE_EVENTS
+from api.http.errors import InvalidRequest, translate
 from api.routes.images import images_on
 from consensus.model.container_access import GatewayError
 

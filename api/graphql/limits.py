@@ -25,7 +25,7 @@ from graphql import (
     is_leaf_type,
 )
 
-from api.listing import DEFAULT_LIMIT, MAX_LIMIT
+from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
 from api.routes.nouns import NOUNS
 from consensus.model.expansion import MAX_ANSWER_BYTES, MAX_VALUES, Allowance, TooLarge
 

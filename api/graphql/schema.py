@@ -17,15 +17,15 @@ from graphql import (
     GraphQLString,
 )
 
-from api import listing as lists
 from api.graphql import singletons
 from api.graphql.context import Info, QueryContext, api_errors, context_of
 from api.graphql.types import Json, Long, Types
-from api.listing import map_fields
-from api.names import Names, Selector
-from api.noun import Noun
-from api.parameter import NAMESPACE
-from api.query import Query
+from api.http.parameter import NAMESPACE
+from api.http.query import Query
+from api.resources import listing as lists
+from api.resources.listing import map_fields
+from api.resources.names import Names, Selector
+from api.resources.noun import Noun
 from api.routes.apps import APP
 from api.routes.backup_schedules import BACKUP_SCHEDULE
 from api.routes.config_files import CONFIG_FILE, ContentAnswer, content_of
@@ -39,9 +39,9 @@ from api.routes.services import SERVICE
 from api.routes.volumes import VOLUME
 from api.views.deployment import DeploymentProgress, RevisionItem, deployment_progress, revision_item
 from api.views.versions import VersionItem, version_items
-from consensus.namespaces import NAMED_TABLES
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.encoding.timestamp import format_utc
+from consensus.queries.namespaces import NAMED_TABLES
+from consensus.store.state import State
 
 LIST_ARGUMENTS = ("limit", "offset", "sort", "order")
 _STATS = {

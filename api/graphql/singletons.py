@@ -14,12 +14,12 @@ from graphql import (
     GraphQLString,
 )
 
-from api.access import Access, Need
-from api.errors import ApiError, InvalidRequest
+from api.auth.access import Access, Need
 from api.events.feed import EventItem
 from api.graphql.context import EventQuery, Info, api_errors, context_of
 from api.graphql.types import Json, Types
-from api.listing import DEFAULT_LIMIT, MAX_LIMIT
+from api.http.errors import ApiError, InvalidRequest
+from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
 from api.routes.cluster import ClusterAnswer
 from api.routes.health import COUNTED, HealthAnswer, health_answer
 from api.routes.images import ImageItem

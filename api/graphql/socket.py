@@ -14,16 +14,16 @@ from graphql import ExecutionResult, FieldNode, GraphQLError
 from graphql.execution.values import get_argument_values, get_variable_values
 from msgspec import Struct
 
-from api.answer import encode
 from api.auth.identity import Identity
 from api.deps import Deps
-from api.errors import ApiError
-from api.events.closing import Closing
 from api.events.feed import GAP, Feed, Filter
 from api.events.websocket import GOING_AWAY, TOO_SLOW, UNAUTHENTICATED, CloseReason
 from api.graphql.execution import Prepared, Rejected, Request, execute, execute_event, prepare
 from api.graphql.schema import schema
 from api.graphql.singletons import SEE_EVENTS
+from api.http.closing import Closing
+from api.http.errors import ApiError
+from api.http.responses import encode
 
 PROTOCOL = "graphql-transport-ws"
 INIT_TIMEOUT_S = 10.0

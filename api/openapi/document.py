@@ -10,14 +10,14 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.access import Access
-from api.answer import JSON
-from api.errors import ErrorEnvelope
-from api.listing import DEFAULT_LIMIT, MAX_LIMIT, Listing, Pagination, map_fields
+from api.auth.access import Access
+from api.http.errors import ErrorEnvelope
+from api.http.parameter import NAMESPACE, Kind, Parameter
+from api.http.query import COMMON
+from api.http.responses import JSON
 from api.openapi.examples import example_of
-from api.parameter import NAMESPACE, Kind, Parameter
-from api.query import COMMON
-from api.route import Route
+from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Listing, Pagination, map_fields
+from api.resources.route import Route
 
 _REF = "#/components/schemas/{name}"
 _TYPES: Mapping[Kind, dict[str, Any]] = {

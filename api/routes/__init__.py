@@ -1,6 +1,11 @@
 """The routes, a file per noun.
 
 nouns.py             the modules in the order of the OpenAPI document, and their nouns
+delegation.py        the limits of what a client may hand out
+lock_out.py          replaces the keys and tokens that a removed machine knows
+tenant_bodies.py     what clients send to create and change tenants
+tenant_contents.py   the operations that delete everything in a tenant's namespaces
+top_level_domains.py  tells which names of namespaces would hide public or local domains from containers
 
 apps.py              apps; deployments.py: their changes and history; app_requests.py: the requests to their domains
 stacks.py            compose projects; manifests.py: Kubernetes manifests

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from api.access import Access
-from api.answer import Answer
-from api.call import Call
-from api.plain_noun import declare_plain_noun, make_plain_routes
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.http.responses import Answer
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.routes.observability import ExportTest
-from api.subject import Subject
 from consensus.commands import CreateAlertReceiver, DeleteAlertReceiver, UpdateAlertReceiver
 from consensus.model.alert_receiver import AlertReceiver
 

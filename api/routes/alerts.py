@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.views.container import time_or_none
 from consensus.commands import AcknowledgeAlert
+from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Alert
-from consensus.state import State
-from consensus.tables import find_resource_namespace
-from consensus.timestamp import format_utc
+from consensus.store.state import State
+from consensus.store.tables import find_resource_namespace
 
 
 class AlertItem(Struct, frozen=True, kw_only=True):

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer
-from api.call import Call
-from api.each_node import NodeProblem, call_nodes
-from api.errors import InvalidRequest, NotFound
-from api.parameter import Kind, Parameter
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import Access
+from api.containers.each_node import NodeProblem, call_nodes
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest, NotFound
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer
+from api.resources.route import Route
+from api.resources.subject import Subject
+from consensus.encoding.timestamp import format_utc
 from consensus.model.handled_request import HandledRequest, RequestQuery
 from consensus.model.namespace import short
-from consensus.timestamp import format_utc
 from runtime.proxy.access_log import READ_REQUESTS
 
 USUAL_LIMIT, MAX_LIMIT = 100, 10_000

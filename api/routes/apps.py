@@ -6,30 +6,31 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api import image_checks, image_pins
-from api.access import SEE_ENV, Access, Need
-from api.anonymous_data import warn_of_loss
-from api.answer import Answer, Message
-from api.app_updates import update
-from api.call import Call
-from api.data_access import authorise_data_access
+from api.admission import image_checks
+from api.admission.host_access.admission import authorise_spec
+from api.admission.host_access.quota import refuse_replica_volumes
+from api.auth.access import SEE_ENV, Access, Need
 from api.deps import PlannedReplica
-from api.engine_warnings import list_engine_warnings
-from api.errors import InternalError, translate_refusal
-from api.host_access.admission import authorise_spec
-from api.host_access.quota import refuse_replica_volumes
-from api.listing import Listing
-from api.noun import Noun
-from api.parameter import Kind, Parameter
-from api.route import Route
-from api.subject import Subject
+from api.dispatch.call import Call
+from api.http.errors import InternalError, translate_refusal
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.specs import image_pins
+from api.specs.anonymous_data import warn_of_loss
+from api.specs.app_updates import update
+from api.specs.data_access import authorise_data_access
+from api.specs.engine_warnings import list_engine_warnings
 from api.views.app import AppDetail, AppItem, app_detail, app_item
 from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp
 from consensus.model.app_spec import MAX_REPLICAS, AppSpec
 from consensus.model.image import known_digest
 from consensus.model.namespace import qualified, short
 from consensus.outcomes import Deployed, Refusal, Scaled
-from consensus.tables import find_namespace
+from consensus.store.tables import find_namespace
 
 
 class DeployAnswer(Struct, frozen=True, omit_defaults=True):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer
-from api.call import Call
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.responses import Answer
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from consensus.encoding.timestamp import format_utc
 from consensus.model.audit import AuditRecord
 from consensus.model.quantity import is_count
-from consensus.timestamp import format_utc
 
 
 class AuditItem(Struct, frozen=True, kw_only=True):

@@ -9,24 +9,24 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api import delegation
-from api.access import NAMESPACED, ROLE_ACCESS, Access, Need
-from api.answer import Answer, Message
 from api.auth import api_keys, grants, tokens
-from api.call import Call
-from api.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
-from api.listing import Listing
-from api.noun import Noun, ReadContext
-from api.route import Route
-from api.times import parse_time
+from api.auth.access import NAMESPACED, ROLE_ACCESS, Access, Need
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
+from api.http.responses import Answer, Message
+from api.http.times import parse_time
+from api.resources.listing import Listing
+from api.resources.noun import Noun, ReadContext
+from api.resources.route import Route
+from api.routes import delegation
 from api.views.container import time_or_none
 from api.views.fields import same_fields
 from consensus.apply.user import find_with_descendants
 from consensus.commands import CreateApiKey, DeleteApiKey, RevokeToken, RotateTokenKey
-from consensus.features import BOUND_CREDENTIALS
+from consensus.encoding.timestamp import format_utc
+from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.user import ApiKey, Role, trace_lineage
-from consensus.timestamp import format_utc
 
 MAX_GENERATIONS = 16
 """The longest chain of keys that created each other. Each of them is checked in every request of the last one."""

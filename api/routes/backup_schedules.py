@@ -7,16 +7,16 @@ from collections.abc import Callable
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call, refuse_problems
-from api.errors import InternalError, InvalidRequest
-from api.listing import Listing
-from api.noun import Noun
-from api.parameter import Parameter
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import InternalError, InvalidRequest
+from api.http.parameter import Parameter
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.routes.volume_data import reader_of
-from api.subject import Subject
 from api.views.backup import (
     BackupScheduleDetail,
     BackupScheduleItem,
@@ -27,7 +27,7 @@ from api.views.backup import (
 )
 from api.views.fields import same_fields
 from consensus.commands import CreateBackupSchedule, DeleteBackupSchedule, TriggerBackup, UpdateBackupSchedule
-from consensus.features import GUARDED_SERVERS
+from consensus.log.features import GUARDED_SERVERS
 from consensus.model.backup import (
     BackupSchedule,
     BackupSpec,

@@ -6,12 +6,12 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.access import Access
-from api.answer import Answer
-from api.batch import Operation, Result, run, run_atomically
-from api.call import Call
-from api.limits import enforce
-from api.route import Route
+from api.auth.access import Access
+from api.auth.rate_limits import enforce
+from api.dispatch.batch import Operation, Result, run, run_atomically
+from api.dispatch.call import Call
+from api.http.responses import Answer
+from api.resources.route import Route
 
 MAX_OPERATIONS = 100
 

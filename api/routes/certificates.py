@@ -6,21 +6,21 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.access import Access, Need
-from api.answer import Answer, Message
-from api.call import Call
+from api.auth.access import Access, Need
 from api.deps import CertificateRefused
-from api.errors import InvalidRequest, PermissionDenied
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
-from api.subject import Subject
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest, PermissionDenied
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.views.certificate import CertificateDetail, CertificateItem, certificate_detail, certificate_item
 from consensus.commands import CreateCertificate, DeleteCertificate, RenewCertificate, ReplaceCertificate
-from consensus.domains import get_api_domain
 from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import DataKey
+from consensus.queries.domains import get_api_domain
 
 Pem = Annotated[str, Meta(max_length=256 * 1024)]
 _CHANGE_SETTINGS = Need(Access.ADMIN, "cluster:update")

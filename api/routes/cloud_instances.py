@@ -9,22 +9,22 @@ import trio
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.cloud_gateway import PowerChange
-from api.errors import Conflict, InvalidRequest, NotFound
-from api.listing import Listing
-from api.parameter import Kind, Parameter
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest, NotFound
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Message
+from api.interfaces.cloud import PowerChange
+from api.resources.listing import Listing
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.views.cloud_instance import CloudInstanceItem, instance_item, instance_items, own_item
 from consensus.commands import DeleteCloudMachine
-from consensus.machine_order import UnreachableCluster, make_machine_order
 from consensus.model.cloud_instance import CloudRefusal, FoundInstances
 from consensus.model.cloud_machine import CloudMachine, MachineName, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import Place, Word
 from consensus.model.namespace import Name
+from consensus.queries.machine_order import UnreachableCluster, make_machine_order
 
 CREATED_WITHIN_S = 25.0
 """How long a request waits for the provider. Then the machine is answered as pending."""

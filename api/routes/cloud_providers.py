@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.access import Access
-from api.answer import Answer
-from api.call import Call
-from api.errors import InvalidRequest, NotFound
-from api.listing import Listing
-from api.plain_noun import declare_plain_noun, make_plain_routes
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.http.errors import InvalidRequest, NotFound
+from api.http.responses import Answer
+from api.resources.listing import Listing
+from api.resources.route import Route
 from consensus.commands import CreateCloudProvider, DeleteCloudProvider, UpdateCloudProvider
 from consensus.model.cloud_instance import CloudNetwork, CloudRefusal, InstanceType, ProviderTrouble, SshKey
 from consensus.model.cloud_provider import CloudProvider

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer, Raw
-from api.call import Call
+from api.auth.access import Access
 from api.deps import Deps
-from api.errors import NotFound
-from api.route import Route
+from api.dispatch.call import Call
+from api.http.errors import NotFound
+from api.http.responses import Answer, Raw
+from api.resources.route import Route
+from consensus.encoding.timestamp import format_utc
 from consensus.model.node import NodeStatus
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 
 class ClusterAnswer(Struct, frozen=True, kw_only=True):

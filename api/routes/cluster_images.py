@@ -7,26 +7,26 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from api.access import Access, Need
-from api.answer import Answer, Message, Stream, encode
-from api.body import explain
-from api.byte_body import LongBody
-from api.call import Call
-from api.errors import InvalidRequest
-from api.host_access.admission import authorise_values
-from api.host_access.programs import Author
-from api.listing import Listing
-from api.noun import Noun
-from api.parameter import Parameter
-from api.route import Route
+from api.admission.host_access.admission import authorise_values
+from api.admission.host_access.programs import Author
+from api.auth.access import Access, Need
+from api.dispatch.call import Call
+from api.http.body import explain
+from api.http.byte_body import LongBody
+from api.http.errors import InvalidRequest
+from api.http.parameter import Parameter
+from api.http.responses import Answer, Message, Stream, encode
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
 from consensus.commands import RemoveImageName
+from consensus.encoding.timestamp import format_utc
 from consensus.model.cluster_image import ClusterImage, tagged
 from consensus.model.container_values import host_address, host_name
 from consensus.model.image_build import BuildEvent, BuildOptions, BuildRequest, ImageName
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 EVENTS = "application/x-ndjson"
 

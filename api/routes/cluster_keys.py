@@ -7,13 +7,13 @@ import secrets
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer
-from api.call import Call
+from api.auth.access import Access
 from api.deps import KeyRound
-from api.errors import InvalidRequest
-from api.listing import Listing
-from api.route import Route
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest
+from api.http.responses import Answer
+from api.resources.listing import Listing
+from api.resources.route import Route
 
 KEY_BYTES = 32
 

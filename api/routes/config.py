@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.errors import InvalidRequest, NotFound, translate_refusal
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest, NotFound, translate_refusal
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
 from consensus.commands import SetSetting, UnsetSetting
+from consensus.encoding.timestamp import format_utc
 from consensus.model.setting import SettingKind, Value, kinds
 from consensus.outcomes import refuse_level
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 
 class SettingItem(Struct, frozen=True):

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
-from api import data_body
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.errors import NotFound
-from api.listing import Listing
-from api.noun import Noun
-from api.parameter import Kind, Parameter
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import NotFound
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.routes.secrets import NewestVersionAnswer
-from api.subject import Subject
+from api.specs import data_body
 from api.views.versions import (
     ConfigFileDetail,
     ConfigFileItem,
@@ -27,7 +27,7 @@ from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigF
 from consensus.model.config_file import ConfigFile
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.versions import Encoding, version_id, written
-from consensus.state import State
+from consensus.store.state import State
 
 
 class ConfigFileBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from api.access import Access
-from api.answer import Answer, Message, Stream
-from api.byte_body import Archive
-from api.call import Call
-from api.errors import InvalidRequest
-from api.host_access.programs import authorise_entry
-from api.parameter import Parameter
-from api.replica_containers import CONTAINER, choose_container
-from api.route import Route
+from api.admission.host_access.programs import authorise_entry
+from api.auth.access import Access
+from api.containers.replica_containers import CONTAINER, choose_container
+from api.dispatch.call import Call
+from api.http.byte_body import Archive
+from api.http.errors import InvalidRequest
+from api.http.parameter import Parameter
+from api.http.responses import Answer, Message, Stream
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.routes.containers import find_placed
-from api.subject import Subject
 from consensus.model.task import Task
 
 _TAR = "application/x-tar"

@@ -10,14 +10,10 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api import former_containers
-from api.access import Access, Need
-from api.answer import Answer, Raw, Stream
-from api.app_logs import LogQuery, LogSource, make_app_source, merge_logs
-from api.call import Call
-from api.errors import InvalidRequest, NotFound
-from api.listing import Listing
-from api.log_stream import (
+from api.auth.access import Access, Need
+from api.containers import former_containers
+from api.containers.app_logs import LogQuery, LogSource, make_app_source, merge_logs
+from api.containers.log_stream import (
     EVENTS,
     FRAMES,
     MULTIPLEXED,
@@ -29,12 +25,16 @@ from api.log_stream import (
     format_text,
     prefix_times,
 )
-from api.noun import Noun
-from api.parameter import Kind, Parameter
-from api.replica_containers import CONTAINER as CONTAINER_NAME
-from api.replica_containers import choose_container
-from api.route import Route
-from api.subject import Subject
+from api.containers.replica_containers import CONTAINER as CONTAINER_NAME
+from api.containers.replica_containers import choose_container
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest, NotFound
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Raw, Stream
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.views.container import (
     ContainerDetail,
     ContainerItem,
@@ -44,11 +44,11 @@ from api.views.container import (
     out_of_sight,
     revision_number,
 )
+from consensus.encoding.timestamp import format_utc
 from consensus.model.container_access import GatewayError, LogLine, LogSearch
 from consensus.model.namespace import short, split
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import WorkloadSpec
-from consensus.timestamp import format_utc
 
 MAX_LOG_BYTES = 8 * 1024 * 1024
 LAST_CHECK_WAIT_S = 1.0

@@ -8,18 +8,18 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api import image_pins
-from api.access import SEE_ENV, Access
-from api.answer import Answer, Message
-from api.app_updates import list_update_warnings, record, update
-from api.call import Call, refuse_problems
-from api.data_access import authorise_data_access
-from api.errors import InvalidRequest, NotFound
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
+from api.auth.access import SEE_ENV, Access
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import InvalidRequest, NotFound
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.routes.apps import APP
-from api.subject import Subject
+from api.specs import image_pins
+from api.specs.app_updates import list_update_warnings, record, update
+from api.specs.data_access import authorise_data_access
 from api.views.deployment import (
     DeploymentDetail,
     DeploymentItem,

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from api.access import Access
-from api.answer import Answer
-from api.call import Call
-from api.errors import NotFound
-from api.listing import Listing
-from api.noun import Noun, ReadContext
-from api.parameter import NAMESPACE
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import NotFound
+from api.http.parameter import NAMESPACE
+from api.http.responses import Answer
+from api.resources.listing import Listing
+from api.resources.noun import Noun, ReadContext
+from api.resources.route import Route
 from api.views.domain import DomainDetail, DomainItem, domain_detail, domain_item
-from consensus.domains import get_api_domain
 from consensus.model.http_route import ascii_domain
 from consensus.model.namespace import DEFAULT
+from consensus.queries.domains import get_api_domain
 
 
 def _item(context: ReadContext, key: str) -> DomainItem:

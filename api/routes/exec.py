@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import msgspec
 
-from api import exec_socket
-from api.access import Access
-from api.errors import InvalidRequest, NotFound, translate_refusal
-from api.host_access.programs import Author, authorise_entry
-from api.parameter import Kind, Parameter
-from api.replica_containers import CONTAINER, choose_container
-from api.sockets import SocketCall, SocketRoute
-from api.subject import Subject
+from api.admission.host_access.programs import Author, authorise_entry
+from api.auth.access import Access
+from api.containers import exec_socket
+from api.containers.replica_containers import CONTAINER, choose_container
+from api.dispatch.sockets import SocketCall, SocketRoute
+from api.http.errors import InvalidRequest, NotFound, translate_refusal
+from api.http.parameter import Kind, Parameter
+from api.resources.subject import Subject
 from consensus.model.container_access import ExecStream
 from consensus.model.task import Task
 from consensus.outcomes import refuse_level

@@ -6,20 +6,20 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
-from api import delegation
-from api.access import Access
-from api.answer import Answer, Message
 from api.auth import grants
-from api.call import Call
-from api.errors import InvalidRequest
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes import delegation
 from api.routes.roles import RoleName
-from api.subject import Subject
 from consensus.commands import CreateGroup, DeleteGroup, UpdateGroup
+from consensus.encoding.timestamp import format_utc
 from consensus.model.access import Group
-from consensus.timestamp import format_utc
 
 Names = Annotated[list[str], Meta(max_length=1000)]
 

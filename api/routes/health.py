@@ -11,26 +11,26 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.access import Access, Need
-from api.answer import Answer
+from api.auth.access import Access, Need
 from api.auth.reach import EVERYWHERE, NOWHERE, Reach
-from api.call import Call
+from api.containers.replica_containers import CONTAINER, choose_container
 from api.deps import ClusterView
-from api.errors import ApiError
-from api.replica_containers import CONTAINER, choose_container
-from api.route import Route
+from api.dispatch.call import Call
+from api.http.errors import ApiError
+from api.http.responses import Answer
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.routes.containers import find as find_container
 from api.routes.nodes import find as find_node
-from api.subject import Subject
 from api.views.container import out_of_sight, time_or_none
 from consensus.apply.node import health_word
+from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Severity
 from consensus.model.container_access import ContainerGone, HealthReport
 from consensus.model.part_alerts import list_failing_parts
 from consensus.model.task import Health, Task, TaskState, TaskStatus
-from consensus.state import State
-from consensus.tables import find_namespace
-from consensus.timestamp import format_utc
+from consensus.store.state import State
+from consensus.store.tables import find_namespace
 from runtime.gateway.local import NODE_HISTORY
 
 

@@ -9,16 +9,16 @@ import trio
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.access import SEE_ENV, Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.errors import Conflict, InvalidRequest, NotFound, Timeout
-from api.helm import hiding
-from api.helm.changes import Change, Options
-from api.helm.charts import RenderedChart, overlay_values
-from api.helm.hooks import Hook, list_hooks
-from api.helm.keeping import find_leftover_secrets
-from api.helm.releases import (
+from api.auth.access import SEE_ENV, Access
+from api.dispatch.call import Call
+from api.formats.apply.deploying import DeployedObject
+from api.formats.apply.wanted import OWNER
+from api.formats.helm import hiding
+from api.formats.helm.changes import Change, Options
+from api.formats.helm.charts.model import RenderedChart, overlay_values
+from api.formats.helm.hooks import Hook, list_hooks
+from api.formats.helm.keeping import find_leftover_secrets
+from api.formats.helm.releases import (
     SEE_VALUES,
     Revision,
     find_deployed_number,
@@ -31,25 +31,26 @@ from api.helm.releases import (
     read_progress,
     read_status,
 )
-from api.helm.secrets import KIND
-from api.helm.sources import ChartSource, render_chart
-from api.listing import Listing
-from api.names import get_read_need
-from api.noun import Noun, ReadContext
-from api.parameter import Kind, Parameter
-from api.route import Route
+from api.formats.helm.secrets import HELM_KIND
+from api.formats.helm.sources import ChartSource, render_chart
+from api.http.errors import Conflict, InvalidRequest, NotFound, Timeout
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.names import get_read_need
+from api.resources.noun import Noun, ReadContext
+from api.resources.route import Route
 from api.routes.helm_charts import NAMESPACE
-from api.stacks.deploying import DeployedObject
-from api.stacks.wanted import OWNER
+from api.views.versions import HELM_KIND
+from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.secret import Secret
 from consensus.model.urls import without_login
 from consensus.model.versions import version_id
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
 
 _ANSWER_S = 25.0
 """After this time, a change whose hooks still run is answered. Proxies often cut connections after 30 or 60 s."""
@@ -225,7 +226,7 @@ HELM_RELEASE = Noun(
     plural="helm_releases",
     permission="",
     access=Access.SELF,
-    has=lambda state, key: key in state.secrets and state.secrets[key].labels.get(KIND) == "release",
+    has=lambda state, key: key in state.secrets and state.secrets[key].labels.get(HELM_KIND) == "release",
     order=lambda state: [secret.name for secret in list_release_secrets(state)],
     item=lambda context, key: _make_item(context.state, context.state.secrets[key]),
     visible=_is_visible,

@@ -8,19 +8,19 @@ from typing import Any
 import trio
 from msgspec import Struct, field
 
-from api.access import SEE_ENV, Access
-from api.answer import Answer
-from api.call import Call
-from api.errors import ApiError
-from api.helm import hiding
-from api.helm.charts import ChartRepository, ChartSearch, ChartVersion
-from api.helm.releases import SEE_VALUES, find_deployed_number, find_release_secret, load_revision
-from api.helm.repositories import load_repositories, load_repository
-from api.helm.sources import ChartSource, attempt, fetch_archive, render_chart
-from api.parameter import Kind, Parameter
-from api.route import Route
+from api.auth.access import SEE_ENV, Access
+from api.dispatch.call import Call
+from api.formats.helm import hiding
+from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
+from api.formats.helm.charts.service import HelmCharts
+from api.formats.helm.releases import SEE_VALUES, find_deployed_number, find_release_secret, load_revision
+from api.formats.helm.repositories import load_repositories, load_repository
+from api.formats.helm.sources import ChartSource, attempt, fetch_archive, render_chart
+from api.http.errors import ApiError
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer
+from api.resources.route import Route
 from consensus.model.namespace import DEFAULT, Name
-from hivemind.helm.service import HelmCharts
 
 NAMESPACE = Parameter("namespace", description="the namespace of the release; by default `default`")
 

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.batch import run_atomically
-from api.call import Call
-from api.errors import NotFound
-from api.helm.charts import ChartRepository
-from api.helm.repositories import find_repository_secret, list_repository_names, plan_repository_write
-from api.helm.secrets import plan_deletion
-from api.helm.sources import check_url
-from api.listing import Listing
-from api.names import get_read_need
-from api.noun import Noun
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.batch import run_atomically
+from api.dispatch.call import Call
+from api.formats.helm.charts.model import ChartRepository
+from api.formats.helm.repositories import find_repository_secret, list_repository_names, plan_repository_write
+from api.formats.helm.secrets import plan_deletion
+from api.formats.helm.sources import check_url
+from api.http.errors import NotFound
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.names import get_read_need
+from api.resources.noun import Noun
+from api.resources.route import Route
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.urls import without_login
-from consensus.state import State
+from consensus.store.state import State
 
 
 class HelmRepositoryItem(Struct, frozen=True, kw_only=True):

@@ -6,20 +6,20 @@ from typing import get_args
 
 from msgspec import Struct
 
-from api.access import Access, Need
-from api.answer import Answer
-from api.call import Call
-from api.each_node import NodeProblem, call_nodes
-from api.errors import InvalidRequest, NotFound
-from api.parameter import Kind, Parameter
-from api.route import Route
-from api.usage_sums import UsageSum, sum_usage
+from api.auth.access import Access, Need
+from api.containers.each_node import NodeProblem, call_nodes
+from api.containers.usage_sums import UsageSum, sum_usage
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest, NotFound
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer
+from api.resources.route import Route
+from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
 from consensus.model.quantity import duration_s
 from consensus.model.usage import Grouping, UsageQuery
-from consensus.timestamp import format_utc
 from runtime.history.sampler import READ_USAGE
 
 SHORTEST_STEP_S = 15

@@ -6,16 +6,16 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.access import Access
-from api.answer import Answer
-from api.call import Call, refuse_problems
+from api.auth.access import Access
 from api.deps import ImageUnresolved
-from api.route import Route
+from api.dispatch.call import Call, refuse_problems
+from api.http.responses import Answer
+from api.resources.route import Route
 from api.views.image_scan import SeveritiesView, VulnerabilityItem, objections, severities, vulnerability_item
+from consensus.encoding.timestamp import format_utc
 from consensus.model.container import image_problems
 from consensus.model.image import digest_in, pinned
 from consensus.model.namespace import Name
-from consensus.timestamp import format_utc
 
 
 class ScanBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -7,17 +7,17 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
 
-from api.access import Access, Need
-from api.answer import Answer, Message
-from api.call import Call
-from api.each_node import NodeProblem, call_nodes
-from api.listing import Listing
-from api.route import Route
+from api.auth.access import Access, Need
+from api.containers.each_node import NodeProblem, call_nodes
+from api.dispatch.call import Call
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.route import Route
+from consensus.encoding.timestamp import format_utc
 from consensus.model.container_access import NodeUnreachable
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node_images import PullUnderWay
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 from runtime.images.node import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest
 from runtime.peers.nodes import Nodes, Service
 

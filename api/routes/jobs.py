@@ -6,19 +6,19 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from api import image_pins
-from api.access import Access, Need
-from api.answer import Answer, Message, Raw, Stream
-from api.app_logs import make_run_source
-from api.call import Call, refuse_problems
-from api.data_access import authorise_data_access
-from api.engine_warnings import list_engine_warnings
-from api.errors import Conflict, InternalError, NotFound
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
+from api.auth.access import Access, Need
+from api.containers.app_logs import make_run_source
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import Conflict, InternalError, NotFound
+from api.http.responses import Answer, Message, Raw, Stream
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, answer_logs
-from api.subject import Subject
+from api.specs import image_pins
+from api.specs.data_access import authorise_data_access
+from api.specs.engine_warnings import list_engine_warnings
 from api.views.job import JobDetail, JobItem, RunDetail, RunItem, job_detail, job_item, run_detail, run_item
 from consensus.commands import CreateJob, DeleteJob, EndRun, ForgetRuns, SuspendJob, TriggerJob, UpdateJob
 from consensus.model.job import Job, JobSpec

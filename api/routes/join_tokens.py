@@ -8,23 +8,23 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api import delegation
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.errors import Conflict, InvalidRequest
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes import delegation
 from api.routes.auth import repeatable_seed
-from api.subject import Subject
 from api.views.container import time_or_none
 from api.views.fields import same_fields
 from consensus.commands import CreateJoinToken, DeleteJoinToken, RotateJoinSecret
-from consensus.features import BOUND_CREDENTIALS
+from consensus.encoding.timestamp import format_utc
+from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
 from consensus.model.quantity import Duration, duration_s
-from consensus.timestamp import format_utc
 
 _SECRET_BYTES = 20
 

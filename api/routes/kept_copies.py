@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer, Message, Stream
-from api.byte_body import Archive
-from api.call import Call
-from api.errors import Conflict
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.byte_body import Archive
+from api.http.errors import Conflict
+from api.http.responses import Answer, Message, Stream
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, read_compression
-from api.subject import Subject
 from api.views.volume import KeptCopyItem, kept_copy_item
 from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
 from consensus.model.namespace import Name, short
 from consensus.model.volume_copy import KeptCopy
-from consensus.volume_copies import is_away
+from consensus.queries.volume_copies import is_away
 
 
 class RestoreCopyBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -8,16 +8,16 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer
-from api.batch import Operation
-from api.call import Call
-from api.errors import InvalidRequest
-from api.kubernetes.contents import list_existing_contents
-from api.kubernetes.earlier import drop_contributions, list_earlier_apps
-from api.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
-from api.route import Route
-from api.stacks.deploying import DeployedObject, delete, deploy
+from api.auth.access import Access
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.apply.deploying import DeployedObject, delete, deploy
+from api.formats.kubernetes.contents import list_existing_contents
+from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
+from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
+from api.http.errors import InvalidRequest
+from api.http.responses import Answer
+from api.resources.route import Route
 from consensus.model.namespace import DEFAULT, Name
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from api.access import Access
-from api.answer import Answer
-from api.call import Call
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.responses import Answer
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
 from api.views.namespace import NamespaceItem, rows_by_namespace
 
 NAMESPACE = Noun(

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from api.listing import Listing
-from api.plain_noun import declare_plain_noun, make_plain_routes
+from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.resources.listing import Listing
 from api.views.network_policy import NetworkPolicyItem, network_policy_item
 from consensus.commands import CreateNetworkPolicy, DeleteNetworkPolicy, UpdateNetworkPolicy
 from consensus.model.network_policy import NetworkPolicy

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.access import Access
-from api.call import Call
-from api.errors import InvalidRequest, NotFound
-from api.listing import Listing
-from api.plain_noun import declare_plain_noun, make_plain_routes
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.http.errors import InvalidRequest, NotFound
+from api.resources.listing import Listing
 from api.views.node_pool import NodePoolItem, node_pool_item
 from consensus.commands import CreateNodePool, DeleteNodePool, UpdateNodePool
 from consensus.model.cloud_instance import CloudRefusal, InstanceType

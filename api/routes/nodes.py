@@ -6,16 +6,16 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct, field
 
-from api.access import Access, Need
-from api.answer import Answer, Message
-from api.call import Call, refuse_problems
-from api.errors import Conflict, InvalidRequest
-from api.listing import Listing
-from api.lock_out import lock_out
-from api.noun import Noun
-from api.parameter import Kind, Parameter
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import Access, Need
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import Conflict, InvalidRequest
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes.lock_out import lock_out
 from api.views.node import SEE_CONTAINERS, NodeDetail, NodeItem, node_detail, node_item
 from consensus.commands import ChangeNodeLabels, LabelNode, RemoveNode, SetMaintenance
 from consensus.model.node import Node, Taint

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.noun import Noun
+from api.resources.noun import Noun
 from api.routes import (
     alert_receivers,
     alerts,

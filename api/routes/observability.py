@@ -7,13 +7,12 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.each_node import NodeProblem, ask_nodes
-from api.errors import Conflict, InvalidRequest
-from api.route import Route
-from consensus import data_uses
+from api.auth.access import Access
+from api.containers.each_node import NodeProblem, ask_nodes
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest
+from api.http.responses import Answer, Message
+from api.resources.route import Route
 from consensus.commands import ChangeSettings
 from consensus.model.export import ExportName, ExportState
 from consensus.model.observability_settings import (
@@ -25,7 +24,8 @@ from consensus.model.observability_settings import (
     TracingSettings,
 )
 from consensus.model.setting import Value, kinds, section_of
-from consensus.state import State
+from consensus.queries import data_uses
+from consensus.store.state import State
 
 
 class MetricsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

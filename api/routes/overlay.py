@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.errors import InvalidRequest
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest
+from api.http.responses import Answer, Message
+from api.resources.route import Route
 from api.views.overlay import OverlayView, overlay_view
 from consensus.commands import EncryptOverlay, ExtendOverlay
 from consensus.model.network import Encryption, in_ranges
-from consensus.state import State
+from consensus.store.state import State
 
 
 class RangeBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -10,17 +10,18 @@ from typing import Annotated
 import trio
 from msgspec import Meta, Struct
 
-from api import delegation, push_hooks
-from api.access import SEE_ENV, Access
-from api.answer import Answer, Message
-from api.call import Call, refuse_problems
-from api.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, translate_refusal
-from api.listing import Listing
-from api.names import get_read_need
-from api.noun import Noun
-from api.parameter import Kind, Parameter
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import SEE_ENV, Access
+from api.dispatch.call import Call, refuse_problems
+from api.formats import push_hooks
+from api.http.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, translate_refusal
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.names import get_read_need
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes import delegation
 from api.views.fields import same_fields
 from api.views.pipeline import (
     PipelineDetail,
@@ -41,7 +42,7 @@ from consensus.commands import (
     TriggerPipeline,
     UpdatePipeline,
 )
-from consensus.features import CONFINED_WORKLOADS
+from consensus.log.features import CONFINED_WORKLOADS
 from consensus.model.container_access import NodeUnreachable
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec, is_ref

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from consensus.commands import CreatePriorityClass, DeletePriorityClass
 from consensus.model.priority import BUILT_IN, PriorityClass
-from consensus.state import State
+from consensus.store.state import State
 
 
 class PriorityClassItem(Struct, frozen=True):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import msgspec
 
-from api import scraping
-from api.access import Access
-from api.answer import Raw
-from api.call import Call
-from api.discovery import find_targets, locate_metrics, wants_scraping
-from api.errors import InvalidRequest, NotFound
-from api.route import Route
+from api.auth.access import Access
+from api.containers import scraping
+from api.containers.discovery import find_targets, locate_metrics, wants_scraping
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest, NotFound
+from api.http.responses import Raw
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.routes.containers import find_placed
-from api.subject import Subject
 
 
 async def list_targets(call: Call) -> Raw:

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from api.access import Access
-from api.dispatch import Dispatcher
-from api.request_socket import Conversation
-from api.routes import exec, graphql, stream
-from api.sockets import TOKEN, SocketCall, SocketRoute
+from collections.abc import Sequence
+from functools import partial
+
+from api.auth.access import Access
+from api.dispatch.dispatcher import Dispatcher
+from api.dispatch.request_socket import Conversation
+from api.dispatch.sockets import TOKEN, SocketCall, SocketRoute
 
 
-async def answer_requests(call: SocketCall) -> None:
+async def _serve_requests(others: Sequence[SocketRoute], call: SocketCall) -> None:
     token = call.query.text(TOKEN.name)
     authorization = call.headers.get("authorization", "") if token is None else f"Bearer {token}"
     await call.socket.accept()
     conversation = Conversation(
         call.socket,
         Dispatcher(call.services),
-        (*stream.SOCKETS, *exec.SOCKETS, *graphql.SOCKETS),
+        others,
         scope=call.socket.scope,
         authorization=authorization,
         address=call.address,
@@ -24,4 +26,6 @@ async def answer_requests(call: SocketCall) -> None:
     await conversation.run()
 
 
-SOCKETS = (SocketRoute(path="/requests", access=Access.SELF, permission="", handler=answer_requests),)
+def make_socket(others: Sequence[SocketRoute]) -> SocketRoute:
+    """Return the route of the WebSocket for requests. Its greeting names the `others` that the client may open."""
+    return SocketRoute(path="/requests", access=Access.SELF, permission="", handler=partial(_serve_requests, others))

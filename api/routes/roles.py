@@ -6,22 +6,22 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api import delegation
-from api.access import RESOURCES, VERBS, Access
-from api.answer import Answer, Message
+from api.admission.host_access.programs import explain_engines
 from api.auth import grants
-from api.call import Call, refuse_problems
-from api.host_access.programs import explain_engines
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import RESOURCES, VERBS, Access
+from api.dispatch.call import Call, refuse_problems
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes import delegation
 from consensus.commands import CreateRole, DeleteRole, UpdateRole
+from consensus.encoding.timestamp import format_utc
 from consensus.model.access import ANY, OwnRole, Permission
 from consensus.model.user import Role
-from consensus.namespaces import resolve_scope
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.queries.namespaces import resolve_scope
+from consensus.store.state import State
 
 RoleName = Annotated[str, Meta(pattern=r"^[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?$", max_length=63)]
 Permissions = Annotated[list[Permission], Meta(max_length=200)]

@@ -12,16 +12,16 @@ import trio
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
-from api import data_body
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call
-from api.errors import InvalidRequest, translate_refusal
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
-from api.secret_values import has_value
-from api.subject import Subject
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest, translate_refusal
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.specs import data_body
+from api.specs.secret_values import has_value
 from api.views.versions import SecretDetail, SecretItem, VersionItem, secret_detail, secret_item, version_items
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.namespace import DEFAULT, Name, Reference, short

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.listing import Listing
-from api.plain_noun import declare_plain_noun, make_plain_routes
+from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.resources.listing import Listing
 from api.views.security_policy import SecurityPolicyItem, security_policy_item
 from consensus.commands import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.model.security_policy import BUILT_IN, DEFAULT, SecurityPolicy
-from consensus.state import State
+from consensus.store.state import State
 
 
 def _known(state: State) -> dict[str, SecurityPolicy]:

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call, refuse_problems
-from api.errors import InvalidRequest
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import Access
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import InvalidRequest
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.views.service import ServiceDetail, ServiceItem, service_detail, service_item
 from consensus.commands import CreateService, DeleteService, UpdateService
 from consensus.model.namespace import DEFAULT, Name, Reference, short

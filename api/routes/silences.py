@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.plain_noun import declare_plain_noun, make_plain_routes
+from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
 from consensus.commands import CreateSilence, DeleteSilence, UpdateSilence
 from consensus.model.alert_receiver import Silence
 

@@ -10,33 +10,33 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.access import SEE_ENV, Access, Need
-from api.answer import Answer, Message, Raw, Stream
-from api.app_logs import LogSource
-from api.batch import Operation, run_atomically
-from api.call import Call
-from api.errors import InvalidRequest, NotFound
-from api.listing import Listing
-from api.names import get_read_need
-from api.noun import Noun, ReadContext
-from api.parameter import Kind, Parameter
-from api.route import Route
+from api.auth.access import SEE_ENV, Access, Need
+from api.containers.app_logs import LogSource
+from api.dispatch.batch import Operation, run_atomically
+from api.dispatch.call import Call
+from api.formats.apply.deploying import DeployedObject, deploy, refuse_other_users
+from api.formats.apply.wanted import Owner, Wanted
+from api.formats.compose import traefik_static
+from api.formats.compose.files import ComposeAnswer, ComposeFiles
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.networks import check_isolation
+from api.formats.compose.project import translate_project
+from api.formats.compose.reading import read_project
+from api.formats.compose.stored_files import list_own_volumes, load_files, plan_storage
+from api.http.errors import InvalidRequest, NotFound
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Message, Raw, Stream
+from api.resources.listing import Listing
+from api.resources.names import get_read_need
+from api.resources.noun import Noun, ReadContext
+from api.resources.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, answer_logs
-from api.stacks import traefik_static
-from api.stacks.compose import ComposeProject
-from api.stacks.deploying import DeployedObject, deploy, refuse_other_users
-from api.stacks.files import ComposeAnswer, ComposeFiles
-from api.stacks.networks import check_isolation
-from api.stacks.project import translate_project
-from api.stacks.stored_files import list_own_volumes, load_files, plan_storage
-from api.stacks.wanted import Owner, Wanted
 from api.views.stack import LABEL, StackDetail, StackItem, apps_by_stack, stack_detail, stack_item
 from consensus.model.app import App
 from consensus.model.namespace import Name, short
 from consensus.model.published_port import PublishedPort
 from consensus.model.task import Task
-from consensus.state import State
-from hivemind.api_server.compose_files import read_project
+from consensus.store.state import State
 
 
 class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

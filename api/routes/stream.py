@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer, Stream
-from api.call import Call
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.dispatch.sockets import SocketCall, SocketRoute
 from api.events import websocket as event_socket
 from api.events.feed import EventItem, Feed, Filter, all_remembered
 from api.events.sse import EventBody
-from api.listing import DEFAULT_LIMIT, MAX_LIMIT, Pagination
-from api.parameter import Kind, Parameter
-from api.route import Route
-from api.sockets import SocketCall, SocketRoute
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Stream
+from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Pagination
+from api.resources.route import Route
 
 PARAMETERS = (
     Parameter("types", description="event types, separated by commas"),

@@ -8,22 +8,22 @@ from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType, structs
 
-from api import delegation
-from api.access import Access, Need
-from api.answer import Answer, Message
 from api.auth import grants
-from api.batch import Operation, run_atomically
-from api.call import Call, refuse_problems
-from api.errors import Conflict, NotFound, PermissionDenied
-from api.listing import Listing
-from api.noun import Noun, ReadContext
-from api.parameter import Kind, Parameter
-from api.route import Route
+from api.auth.access import Access, Need
+from api.dispatch.batch import Operation, run_atomically
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import Conflict, NotFound, PermissionDenied
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun, ReadContext
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes import delegation
+from api.routes.tenant_bodies import MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
+from api.routes.tenant_contents import deletions
+from api.routes.top_level_domains import is_top_level_domain
 from api.routes.users import make_user
-from api.subject import Subject
-from api.tenants.bodies import MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
-from api.tenants.contents import deletions
-from api.tenants.top_level_domains import is_top_level_domain
 from api.views.tenant import (
     TenantDetail,
     TenantItem,
@@ -46,12 +46,12 @@ from consensus.commands import (
     SuspendTenant,
     UpdateTenant,
 )
+from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, name_from
 from consensus.model.tenant import Tenant
 from consensus.model.user import Role
-from consensus.state import State
-from consensus.tables import NAMESPACED_TABLES, find_namespace
-from consensus.timestamp import format_utc
+from consensus.store.state import State
+from consensus.store.tables import NAMESPACED_TABLES, find_namespace
 
 _READ = Need(Access.VIEW, "tenants:read")
 _UPDATE = Need(Access.ADMIN, "tenants:update")

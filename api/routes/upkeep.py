@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.access import Access
-from api.answer import Answer, Stream
-from api.byte_body import ByteBody
-from api.call import Call
-from api.errors import NotFound
-from api.route import Route
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.byte_body import ByteBody
+from api.http.errors import NotFound
+from api.http.responses import Answer, Stream
+from api.resources.route import Route
 
 BACKUP_TYPE = "application/octet-stream"
 

@@ -7,22 +7,22 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api import delegation
-from api.access import Access, Need
-from api.answer import Answer, Message
 from api.auth import grants
+from api.auth.access import Access, Need
 from api.auth.weak_passwords import find_weakness
-from api.call import Call
-from api.errors import AuthenticationFailed, InvalidRequest, PermissionDenied
-from api.listing import Listing
-from api.noun import Noun
-from api.route import Route
-from api.subject import Subject
+from api.dispatch.call import Call
+from api.http.errors import AuthenticationFailed, InvalidRequest, PermissionDenied
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes import delegation
 from consensus.apply.user import find_keys, plan_password_change
 from consensus.commands import CreateUser, DeleteUser, UpdateUser
+from consensus.encoding.timestamp import format_utc
 from consensus.model.user import Role, User
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 _UPDATE = Need(Access.ADMIN, "users:update")
 Username = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$")]

@@ -13,25 +13,25 @@ from functools import partial
 import structlog
 from msgspec import Struct, field
 
-from api.access import Access
-from api.answer import Answer, Message, Stream
-from api.byte_body import Archive
-from api.call import Call
-from api.errors import Conflict, InvalidRequest
-from api.listing import Listing
-from api.parameter import Parameter
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.byte_body import Archive
+from api.http.errors import Conflict, InvalidRequest
+from api.http.parameter import Parameter
+from api.http.responses import Answer, Message, Stream
+from api.resources.listing import Listing
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.views.volume import VolumeItem, users_by_volume, volume_item
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
+from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_data import ArrivedData, Compression, VolumeContents, VolumeUnreachable
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
-from consensus.timestamp import format_utc
-from consensus.volume_copies import describe_absent, find_live_copy, list_blocking_users
+from consensus.queries.namespaces import map_homes
+from consensus.queries.volume_copies import describe_absent, find_live_copy, list_blocking_users
+from consensus.store.names import find_or_make_key
 from runtime.volumes.gateway import (
     ARRIVED,
     COPY,

@@ -7,21 +7,21 @@ from typing import Literal
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.access import Access
-from api.answer import Answer, Message
-from api.call import Call, refuse_problems
-from api.listing import Listing
-from api.noun import Noun
-from api.parameter import Kind, Parameter
-from api.route import Route
-from api.subject import Subject
+from api.auth.access import Access
+from api.dispatch.call import Call, refuse_problems
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
 from api.views.volume import VolumeItem, volume_item
 from consensus.commands import CreateVolume, DeleteVolume
-from consensus.features import FIELDS_SINCE, GUARDED_SERVERS
+from consensus.log.features import FIELDS_SINCE, GUARDED_SERVERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.quantity import Memory
 from consensus.model.volume import ServerAccess, Volume
-from consensus.volume_copies import describe_absent
+from consensus.queries.volume_copies import describe_absent
 
 
 class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -21,4 +21,5 @@ volume.py          volumes
 domain.py          domains, with their routes and certificates
 env.py             hides the values of environment variables
 fields.py          copies the fields that two Structs have in common
+guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce
 """

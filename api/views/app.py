@@ -7,7 +7,6 @@ from typing import Literal, TypeVar
 
 from msgspec import Struct, field
 
-from api.guard_warnings import warn_of_replicas
 from api.views.container import (
     MountView,
     PortView,
@@ -24,10 +23,10 @@ from api.views.container import (
 )
 from api.views.deployment import deployment_message
 from api.views.fields import same_fields
+from api.views.guard_warnings import warn_of_replicas
 from api.views.image_scan import ImageScanView, scans_of_app
-from consensus.anonymous_volumes import describe_loss
 from consensus.apply.naming import as_written
-from consensus.followed_apps import awaits_restart
+from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import LogRotation, ReplicaFact, Ulimit
@@ -41,8 +40,9 @@ from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Amount, Strategy
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import Toleration
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.queries.followed_apps import awaits_restart
+from consensus.store.anonymous_volumes import describe_loss
+from consensus.store.state import State
 
 V = TypeVar("V", bound=Struct)
 

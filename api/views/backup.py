@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from api.views.container import time_or_none
 from api.views.fields import same_fields
+from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import (
     BackupResult,
     BackupSchedule,
@@ -17,8 +18,7 @@ from consensus.model.backup import (
 )
 from consensus.model.namespace import short
 from consensus.model.schedule import next_due_s
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 
 class S3Body(S3Place, frozen=True, kw_only=True, omit_defaults=True, tag_field="type", tag="s3"):

@@ -7,9 +7,9 @@ from typing import Literal
 from msgspec import Struct
 
 from api.views.container import time_or_none
+from consensus.encoding.timestamp import format_utc
 from consensus.model.certificate import Certificate, Source
 from consensus.model.namespace import short
-from consensus.timestamp import format_utc
 
 Status = Literal["valid", "expired", "pending"]
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
+from consensus.encoding.timestamp import format_utc
 from consensus.model.cloud_instance import FoundInstances, Instance
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 
 class CloudInstanceItem(Struct, frozen=True, kw_only=True):

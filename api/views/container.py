@@ -6,6 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.views.fields import same_fields
+from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
@@ -14,8 +15,7 @@ from consensus.model.quantity import Memory
 from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task, TaskState, TaskStatus
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 
 class PortView(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -9,14 +9,14 @@ from msgspec import Struct
 
 from api.views.container import time_or_none
 from consensus.apply.naming import as_written
+from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App, Revision
 from consensus.model.deployment import Deployment, DeploymentStatus, HookRun, steps_of
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
-from consensus.progress import Progress, describe_failures, describe_hindrance, measure_progress
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.queries.progress import Progress, describe_failures, describe_hindrance, measure_progress
+from consensus.store.state import State
 
 
 class DeploymentItem(Struct, frozen=True, kw_only=True):

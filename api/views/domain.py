@@ -9,14 +9,14 @@ from msgspec import Struct
 
 from api.auth.reach import Reach
 from api.views.certificate import certificate_item
-from consensus.certificates import CertificateChoice
-from consensus.domains import find_domain_problem, get_api_domain
 from consensus.model.app import App
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.http_route import OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.setting import section_of
-from consensus.state import State
+from consensus.queries.certificates import CertificateChoice
+from consensus.queries.domains import find_domain_problem, get_api_domain
+from consensus.store.state import State
 
 Routed = Sequence[tuple[App, HttpRoute]]
 """The routes of a domain. Only the domain of the dashboard and the API has none."""

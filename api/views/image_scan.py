@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.image_policy import describe_objection, judge_images, list_images
+from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.image_scan import ImageScan, Severity, Vulnerability, scan_key, severity_counts
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.queries.image_policy import describe_objection, judge_images, list_images
+from consensus.store.state import State
 
 
 class SeveritiesView(Struct, frozen=True, kw_only=True):

@@ -7,14 +7,14 @@ from msgspec import Struct
 from api.views.container import status_word, time_or_none, why
 from api.views.fields import same_fields
 from consensus.apply.naming import as_written
+from consensus.encoding.timestamp import format_utc
 from consensus.model.image import known_digest
 from consensus.model.job import Job, JobSpec
 from consensus.model.namespace import short
 from consensus.model.run import Run
 from consensus.model.schedule import next_due_s
 from consensus.model.task import Task
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 
 class JobItem(Struct, frozen=True, kw_only=True):

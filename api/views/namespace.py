@@ -9,9 +9,9 @@ from msgspec import Struct
 
 from api.auth.reach import Reach
 from consensus.model.namespace import DEFAULT
-from consensus.namespaces import NAMED_TABLES
-from consensus.state import State
-from consensus.tables import find_namespace
+from consensus.queries.namespaces import NAMED_TABLES
+from consensus.store.state import State
+from consensus.store.tables import find_namespace
 
 
 class NamespaceItem(Struct, frozen=True):

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from consensus.model.network_policy import EgressRule, IngressRule, NetworkPolicy, Selector
 from consensus.model.node import ConditionKind
-from consensus.state import State
+from consensus.store.state import State
 
 
 class NetworkPolicyItem(Struct, frozen=True, kw_only=True):

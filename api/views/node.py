@@ -6,17 +6,17 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from api.access import Access, Need
+from api.auth.access import Access, Need
 from api.auth.reach import Reach
 from api.deps import ClusterView, MemberView
 from api.views.container import status_word
 from api.views.fields import same_fields
-from consensus.drain import measure_drain_progress
+from consensus.encoding.timestamp import format_utc
 from consensus.model.network import OverlayMode, OverlayStatus
 from consensus.model.node import Node, NodeStatus
-from consensus.state import State
-from consensus.tables import find_namespace
-from consensus.timestamp import format_utc
+from consensus.queries.drain import measure_drain_progress
+from consensus.store.state import State
+from consensus.store.tables import find_namespace
 
 
 class NodeResources(Struct, frozen=True, kw_only=True):

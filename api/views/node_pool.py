@@ -9,7 +9,7 @@ from consensus.model.cloud_machine import MachinePhase
 from consensus.model.node import NodeStatus
 from consensus.model.node_pool import HOURS_A_MONTH, NodePool, NodePoolReport
 from consensus.model.quantity import Duration
-from consensus.state import State
+from consensus.store.state import State
 
 
 class NodePoolItem(Struct, frozen=True, kw_only=True):

@@ -9,7 +9,7 @@ from msgspec import Struct
 from api.views.fields import same_fields
 from api.views.node import CapabilityView, Members, node_network
 from consensus.model.network import SUBNET_BITS, Network
-from consensus.state import State
+from consensus.store.state import State
 
 
 class OverlayNode(Struct, frozen=True):

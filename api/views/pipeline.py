@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.views.fields import same_fields
+from consensus.encoding.timestamp import format_utc
 from consensus.model.commit_status import CommitStatus
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineDeployment, PipelineRuns, PipelineTests
@@ -13,8 +14,7 @@ from consensus.model.pipeline_run import PipelineRun
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.quantity import Duration
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 
 class PipelineItem(Struct, frozen=True, kw_only=True):

@@ -5,12 +5,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.apply.pipeline_run import obstacle, runs_of
+from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.pipeline_run import DEPLOY, CaseCounts, Commit, Deployed, PipelineRun, RunState
-from consensus.pipeline_turns import Turns
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.queries.pipeline_turns import Turns
+from consensus.store.state import State
 
 
 class RunStepItem(Struct, frozen=True):

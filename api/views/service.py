@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
+from consensus.encoding.timestamp import format_utc
 from consensus.model.health_check import HealthCheck
 from consensus.model.namespace import domain, short
 from consensus.model.quantity import Duration
 from consensus.model.service import Protocol, Service, ServiceCheck, ServicePort
 from consensus.model.task import Health, Task, TaskState
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 
 class Endpoint(Struct, frozen=True):

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from api.views.app import AppItem, app_item
+from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 LABEL = "hivemind.stack"
 """Label of the apps of a stack; its value is the stack's name."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct, structs
 
+from consensus.encoding.timestamp import format_utc
 from consensus.model.tenant import Defaults, Quotas, Tenant
-from consensus.state import State
-from consensus.tenancy import use_of_tenant
-from consensus.timestamp import format_utc
+from consensus.store.state import State
+from consensus.store.tenancy import use_of_tenant
 
 
 class TenantItem(Struct, frozen=True, kw_only=True):

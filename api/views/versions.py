@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.helm.secrets import KIND
 from api.views.container import time_or_none
-from consensus import data_uses
+from consensus.encoding.timestamp import format_utc
 from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.namespace import short
 from consensus.model.secret import Secret, SecretVersion
 from consensus.model.urls import without_login
 from consensus.model.versions import Versioned, version_id
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.queries import data_uses
+from consensus.store.state import State
+
+HELM_KIND = "hivemind.helm"
+"""Label of the secrets that Helm stores; its value is `release` or `repository`."""
 
 
 class SecretItem(Struct, frozen=True, kw_only=True):
@@ -106,7 +108,7 @@ def _common(row: Versioned) -> dict[str, object]:
         "namespace": row.namespace,
         "description": row.description,
         # Earlier versions stored the URLs of charts with their logins.
-        "labels": {k: without_login(v) for k, v in row.labels.items()} if KIND in row.labels else row.labels,
+        "labels": {k: without_login(v) for k, v in row.labels.items()} if HELM_KIND in row.labels else row.labels,
         "version": row.version,
         "created_at": format_utc(row.created_at_s),
         "created_by": row.created_by,

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind
 from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import REASONS, KeptCopy
-from consensus.state import State
-from consensus.timestamp import format_utc
-from consensus.volume_copies import describe_absent, describe_missing, find_live_copy, is_away
+from consensus.queries.volume_copies import describe_absent, describe_missing, find_live_copy, is_away
+from consensus.store.state import State
 
 
 class VolumeItem(Struct, frozen=True, kw_only=True):

@@ -3,6 +3,7 @@
 A function refuses a command by returning a Refusal, and the draft is then discarded. Messages of refusals, alerts,
 deployments and runs are part of the replicated state, so nodes of all versions must produce the same text: wording.py
 has the released words of refusals that were reworded.
+draft.py  a draft: the next State in the making while one command is applied
 
 rows.py            nouns without rules of their own
 access.py          roles, groups, and notes for the audit log
@@ -89,8 +90,8 @@ from consensus.apply import (
     volume_copy,
     volume_data,
 )
+from consensus.apply.draft import Draft
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
-from consensus.draft import Draft
 from consensus.outcomes import AnyOutcome, Refusal
 
 _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
 from consensus.commands import (
     CreateGroup,
     CreateRole,
@@ -15,11 +16,10 @@ from consensus.commands import (
     UpdateGroup,
     UpdateRole,
 )
-from consensus.draft import Draft
 from consensus.model.access import Group, OwnRole
 from consensus.model.user import Role
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.state import State
+from consensus.store.state import State
 
 BUILT_IN = frozenset(role.value for role in Role)
 

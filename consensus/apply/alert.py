@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
 from consensus.commands import AcknowledgeAlert, RaiseAlert, ResolveAlert
-from consensus.draft import Draft
 from consensus.model.alert import Alert
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, not_found

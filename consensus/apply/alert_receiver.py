@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from consensus import data_uses
 from consensus.apply import rows
+from consensus.apply.draft import Draft
 from consensus.commands import (
     CreateAlertReceiver,
     CreateSilence,
@@ -11,10 +11,10 @@ from consensus.commands import (
     RecordSentAlerts,
     UpdateAlertReceiver,
 )
-from consensus.draft import Draft
+from consensus.encoding.timestamp import parse_deadline
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence, sent_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, invalid, not_found
-from consensus.timestamp import parse_deadline
+from consensus.queries import data_uses
 
 
 def create(draft: Draft, command: CreateAlertReceiver) -> AnyOutcome:

@@ -7,12 +7,11 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from consensus.anonymous_volumes import find_slot_volumes, is_left_behind, list_anonymous_mounts
+from consensus.apply.draft import Draft
 from consensus.apply.task import retire
 from consensus.apply.volume import bind_empty
 from consensus.apply.volume import create as create_volume
 from consensus.commands import AdoptAnonymousVolumes, ClaimAnonymousVolumes, CreateVolume, EndVolumeAdoption
-from consensus.draft import Draft
 from consensus.model.anonymous_volume import (
     APP_LABEL,
     PATH_LABEL,
@@ -27,11 +26,12 @@ from consensus.model.anonymous_volume import (
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.names import make_key
-from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.volume_copies import find_live_copy
-from consensus.writers import is_of_app
+from consensus.queries.namespaces import map_homes
+from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.writers import is_of_app
+from consensus.store.anonymous_volumes import find_slot_volumes, is_left_behind, list_anonymous_mounts
+from consensus.store.names import make_key
 
 _LONGEST_PREFIX = 44
 """With the slot and the random part, the name of a volume stays within 63 characters."""

@@ -6,8 +6,8 @@ from heapq import nsmallest
 
 from msgspec.structs import replace
 
-from consensus.anonymous_volumes import list_slots_with_data
 from consensus.apply.data_pins import newest_versions, pinned, unknown_data
+from consensus.apply.draft import Draft
 from consensus.apply.http_route import domain_port_conflict, route_conflict
 from consensus.apply.namespace import foreign
 from consensus.apply.rollout import end_with_app, scale_deployment
@@ -17,10 +17,7 @@ from consensus.apply.slots import free_slots, surplus, wanted_by_slot
 from consensus.apply.task import mint_task, retire
 from consensus.apply.volume import provide_volumes, volume_taken
 from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp
-from consensus.confinement import confines
-from consensus.draft import Draft
-from consensus.features import APP_EVENTS, TENANTS
-from consensus.followed_apps import record_followed
+from consensus.log.features import APP_EVENTS, TENANTS
 from consensus.model.anonymous_volume import AppVolumes
 from consensus.model.app import App, Revision
 from consensus.model.app_spec import AppSpec
@@ -33,6 +30,9 @@ from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Deployed, Done, Refusal, RefusalCode, Scaled, conflict, invalid, not_found
+from consensus.queries.confinement import confines
+from consensus.queries.followed_apps import record_followed
+from consensus.store.anonymous_volumes import list_slots_with_data
 
 TASKS_AT_ONCE = 500
 """How many replicas one command creates or removes, because applying it must not block the loop for more than 20 ms.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import alert
+from consensus.apply.draft import Draft
 from consensus.commands import (
     BeginBackup,
     CreateBackupSchedule,
@@ -15,16 +16,15 @@ from consensus.commands import (
     TriggerBackup,
     UpdateBackupSchedule,
 )
-from consensus.draft import Draft
-from consensus.features import FIELDS_SINCE
+from consensus.encoding.timestamp import format_utc
+from consensus.log.features import FIELDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec
 from consensus.model.event import EventType
 from consensus.model.namespace import in_url
 from consensus.model.node import NodeStatus
 from consensus.outcomes import AnyOutcome, BackupStarted, Done, Refusal, conflict, invalid, not_found
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 
 def create(draft: Draft, command: CreateBackupSchedule) -> AnyOutcome:

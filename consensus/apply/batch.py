@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
 from consensus.commands import Batch
-from consensus.draft import Draft
 from consensus.outcomes import AnyOutcome, Batched, Refusal, invalid
 from consensus.steps import Steps, run_steps
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.certificates import list_dependents
+from consensus.apply.draft import Draft
 from consensus.commands import (
     CreateCertificate,
     DeleteCertificate,
@@ -15,14 +15,14 @@ from consensus.commands import (
     ReportOrder,
     RequestCertificate,
 )
-from consensus.draft import Draft
 from consensus.model.certificate import Certificate, FailedOrder, IssuedCertificate
 from consensus.model.event import EventType
 from consensus.model.namespace import in_url, short
 from consensus.model.secret import DataKey
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
+from consensus.queries.certificates import list_dependents
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
 
 
 def create(draft: Draft, command: CreateCertificate) -> AnyOutcome:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import rows
+from consensus.apply.draft import Draft
 from consensus.commands import (
     CreateCloudMachine,
     CreateCloudProvider,
@@ -14,15 +15,14 @@ from consensus.commands import (
     ReportCloudMachine,
     UpdateCloudProvider,
 )
-from consensus.draft import Draft
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.event import EventType
 from consensus.model.join_token import JoinToken
 from consensus.model.namespace import DEFAULT, split
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
 
 
 def create_provider(draft: Draft, command: CreateCloudProvider) -> AnyOutcome:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import msgspec
 
-from consensus import sealed
+from consensus.apply.draft import Draft
 from consensus.commands import FoundCluster, RaiseFeatureLevel, RotateJoinSecret, RotateMemberKey, RotateTokenKey
-from consensus.draft import Draft
-from consensus.features import GUARDED_PLACEMENT
-from consensus.isolation_needs import find_unguarded
+from consensus.log.features import GUARDED_PLACEMENT
 from consensus.model.cluster import Cluster
 from consensus.model.secret import DataKey
 from consensus.outcomes import AnyOutcome, Done, conflict
+from consensus.queries import sealed
+from consensus.queries.isolation_needs import find_unguarded
 
 
 def found(draft: Draft, command: FoundCluster) -> AnyOutcome:

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
 from consensus.commands import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
-from consensus.draft import Draft
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import ClusterImage, ImageVersion, image_id, tagged
 from consensus.model.deployment import Deployment, DeploymentStatus
@@ -15,7 +15,7 @@ from consensus.model.image import digest_in, pinned
 from consensus.model.image_pin import images_of, named_images
 from consensus.model.job import JobSpec
 from consensus.outcomes import AnyOutcome, Done, not_found
-from consensus.state import State
+from consensus.store.state import State
 
 
 def push(draft: Draft, command: PushImage) -> AnyOutcome:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import versions
+from consensus.apply.draft import Draft
 from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
-from consensus.draft import Draft
 from consensus.model.config_file import ConfigVersion
 from consensus.model.event import EventType
 from consensus.model.namespace import in_url

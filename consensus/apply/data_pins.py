@@ -11,13 +11,13 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from consensus import data_uses
-from consensus.draft import Draft
+from consensus.apply.draft import Draft
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, invalid
-from consensus.state import State
+from consensus.queries import data_uses
+from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)
 _NOUNS: Mapping[str, str] = {"secrets": "secret", "config_files": "config file"}

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from consensus.apply import rollout
 from consensus.apply.app import dependency_cycle, not_scalable, out_of_bounds, port_conflict, unknown_priority
 from consensus.apply.data_pins import newest_versions, unknown_data
+from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook
 from consensus.apply.http_route import domain_port_conflict, route_conflict
 from consensus.apply.namespace import foreign, moved
@@ -20,9 +21,7 @@ from consensus.commands import (
     PromoteDeployment,
     RollbackDeployment,
 )
-from consensus.confinement import confines
-from consensus.draft import Draft
-from consensus.features import FIELDS_SINCE, REPEATED_ROLLBACKS
+from consensus.log.features import FIELDS_SINCE, REPEATED_ROLLBACKS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
@@ -30,7 +29,8 @@ from consensus.model.event import EventType
 from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
-from consensus.writers import list_single_writer_volumes
+from consensus.queries.confinement import confines
+from consensus.queries.writers import list_single_writer_volumes
 
 WAITING = 20
 """The most pending deployments of one app. The oldest are cancelled when there are more."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
 from consensus.commands import EncryptOverlay
-from consensus.draft import Draft
 from consensus.model.network import Encryption, OverlayMode
 from consensus.model.node import Node, NodeStatus
 from consensus.outcomes import AnyOutcome, Done, conflict

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
 from consensus.apply.rollout import scale_deployment
 from consensus.apply.slots import free_slots, wanted_by_slot
 from consensus.apply.task import mint_task, retire
 from consensus.commands import PlaceGlobalApp
-from consensus.draft import Draft
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 
 

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
-from consensus.certificates import exists
-from consensus.domains import (
+from consensus.apply.draft import Draft
+from consensus.log.features import DOMAINS_OF_NAMESPACES
+from consensus.model.app_spec import AppSpec
+from consensus.model.http_route import AUTO, OFF, HttpRoute
+from consensus.model.namespace import short
+from consensus.outcomes import Refusal, conflict, invalid
+from consensus.queries.certificates import exists
+from consensus.queries.domains import (
     find_route_owner,
     get_api_domain,
     get_domain_ports,
@@ -12,12 +18,6 @@ from consensus.domains import (
     list_domain_specs,
     takes_from_others,
 )
-from consensus.draft import Draft
-from consensus.features import DOMAINS_OF_NAMESPACES
-from consensus.model.app_spec import AppSpec
-from consensus.model.http_route import AUTO, OFF, HttpRoute
-from consensus.model.namespace import short
-from consensus.outcomes import Refusal, conflict, invalid
 
 
 def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:

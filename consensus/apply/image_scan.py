@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
 from consensus.commands import RecordImageScan
-from consensus.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.image_scan import ImageScan, severity_counts
 from consensus.outcomes import AnyOutcome, Done

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from consensus.apply import run as runs
 from consensus.apply.app import unknown_priority
 from consensus.apply.data_pins import newest_versions, pinned, unknown_data
+from consensus.apply.draft import Draft
 from consensus.apply.namespace import foreign, moved
 from consensus.apply.security_policy import refused_images
 from consensus.apply.task import retire
@@ -22,15 +23,14 @@ from consensus.commands import (
     TriggerJob,
     UpdateJob,
 )
-from consensus.confinement import confines
-from consensus.draft import Draft
+from consensus.encoding.timestamp import format_utc
 from consensus.model.event import EventType
 from consensus.model.job import Job
 from consensus.model.namespace import in_url
 from consensus.model.run import Run, RunStatus
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
-from consensus.tenancy import compute_run_use, count_active_runs, describe_overdraft
-from consensus.timestamp import format_utc
+from consensus.queries.confinement import confines
+from consensus.store.tenancy import compute_run_use, count_active_runs, describe_overdraft
 
 
 def create(draft: Draft, command: CreateJob) -> AnyOutcome:

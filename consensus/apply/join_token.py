@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import rows
+from consensus.apply.draft import Draft
 from consensus.commands import CreateJoinToken, UseJoinToken
-from consensus.draft import Draft
 from consensus.model.join_token import JoinToken
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 

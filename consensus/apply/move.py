@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.anonymous_volumes import list_anonymous_mounts
+from consensus.apply.draft import Draft
 from consensus.apply.task import mint_task, retire
 from consensus.commands import CancelMove, MoveTask
-from consensus.draft import Draft
 from consensus.model.move import Move
 from consensus.model.task import TaskState
 from consensus.outcomes import AnyOutcome, Done
+from consensus.store.anonymous_volumes import list_anonymous_mounts
 
 
 def begin(draft: Draft, command: MoveTask) -> AnyOutcome:

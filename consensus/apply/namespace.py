@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.draft import Draft
+from consensus.apply.draft import Draft
 from consensus.model.app_spec import AppSpec
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, conflict

@@ -1,4 +1,4 @@
-"""Turns the names in a command into keys of rows (see `consensus.names`).
+"""Turns the names in a command into keys of rows (see `consensus.store.names`).
 
 This happens when the command is applied, from the state at that moment, so two creations at once cannot get one key.
 
@@ -14,20 +14,21 @@ from typing import Any, TypeVar, cast
 
 from msgspec.structs import replace
 
-from consensus import commands, data_uses
+from consensus import commands
+from consensus.apply.draft import Draft
 from consensus.commands.base import CreateRow
-from consensus.draft import Draft
-from consensus.features import NAMES_PER_NAMESPACE
+from consensus.log.features import NAMES_PER_NAMESPACE
 from consensus.model.affinity import with_values
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.workload import WorkloadSpec
-from consensus.names import find_or_make_key, make_reference, resolve_reference
-from consensus.namespaces import NAMED_TABLES, WORKLOADS, map_homes
 from consensus.outcomes import Refusal, invalid
-from consensus.state import State
-from consensus.tables import TABLE_OF, find_command_table
+from consensus.queries import data_uses
+from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_homes
+from consensus.store.names import find_or_make_key, make_reference, resolve_reference
+from consensus.store.state import State
+from consensus.store.tables import TABLE_OF, find_command_table
 
 W = TypeVar("W", bound=WorkloadSpec)
 Change = Callable[[str], str]

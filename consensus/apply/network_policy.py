@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from consensus.apply import rows
+from consensus.apply.draft import Draft
 from consensus.commands import CreateNetworkPolicy, UpdateNetworkPolicy
-from consensus.draft import Draft
 from consensus.model.network import Encryption
 from consensus.model.network_policy import NetworkPolicy
 from consensus.outcomes import AnyOutcome, Refusal, conflict, invalid

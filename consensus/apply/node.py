@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import subnets
+from consensus.apply.draft import Draft
 from consensus.apply.task import forget
 from consensus.commands import (
     AddNode,
@@ -20,7 +21,6 @@ from consensus.commands import (
     SetNodeStatus,
     StartNode,
 )
-from consensus.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.node import Node, NodeFacts, NodeStatus
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from consensus.apply import cloud, rows
+from consensus.apply.draft import Draft
 from consensus.commands import CreateNodePool, DeleteCloudMachine, DeleteNodePool, ReportNodePool, UpdateNodePool
-from consensus.draft import Draft
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.event import EventType
 from consensus.model.node_pool import NodePool, NodePoolReport

@@ -11,19 +11,19 @@ from collections.abc import Sequence
 from immutables import Map
 
 from consensus.apply import apply_command, apply_resolved, batch, naming
+from consensus.apply.draft import Draft
 from consensus.apply.tenant import overdraft, trespass
 from consensus.apply.wording import reworded
 from consensus.commands import AnyCommand, Batch, DeployPipelineRun, PushImage, ScaleApp
-from consensus.digest import digest_row
-from consensus.draft import Draft
-from consensus.entry import Entry
+from consensus.encoding.digest import digest_row
+from consensus.log.entry import Entry
 from consensus.model.audit import AuditNote
 from consensus.model.namespace import Reach
 from consensus.model.origin import Guard, OnceRecord, Origin
-from consensus.namespaces import check_reach
 from consensus.outcomes import AnyOutcome, Refusal, RefusalCode, conflict, not_found
-from consensus.state import State
+from consensus.queries.namespaces import check_reach
 from consensus.steps import Steps
+from consensus.store.state import State
 
 ONCE_TTL_S = 24 * 3600.0
 

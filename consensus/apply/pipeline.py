@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import rows
+from consensus.apply.draft import Draft
 from consensus.apply.pipeline_run import begin, end_as, resolve_alert, runs_of
 from consensus.commands import (
     CreatePipeline,
@@ -15,14 +16,13 @@ from consensus.commands import (
     TriggerPipeline,
     UpdatePipeline,
 )
-from consensus.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, RunState
-from consensus.names import find_key
-from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, invalid, not_found
-from consensus.state import State
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_key
+from consensus.store.state import State
 
 DELIVERIES = 50
 """How many ids of requests to a webhook are remembered."""

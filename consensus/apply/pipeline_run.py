@@ -7,6 +7,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from consensus.apply import alert, app, deployment, naming
+from consensus.apply.draft import Draft
 from consensus.commands import (
     AdvancePipelineRun,
     AssignPipelineRun,
@@ -20,7 +21,6 @@ from consensus.commands import (
     RerunPipeline,
     ResolveAlert,
 )
-from consensus.draft import Draft
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
@@ -40,10 +40,10 @@ from consensus.model.pipeline_run import (
     RunState,
 )
 from consensus.model.secret import SecretAccess
-from consensus.names import find_key, find_or_make_key
-from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
-from consensus.state import State
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_key, find_or_make_key
+from consensus.store.state import State
 
 MOST_WAITING = 20
 BY_USERS = ("manual", "rerun")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from consensus.apply.draft import Draft
 from consensus.commands import CreatePriorityClass, DeletePriorityClass
-from consensus.draft import Draft
 from consensus.model.priority import BUILT_IN, PriorityClass
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.state import State
+from consensus.store.state import State
 
 
 def create(draft: Draft, command: CreatePriorityClass) -> AnyOutcome:

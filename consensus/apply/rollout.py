@@ -10,22 +10,22 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.anonymous_volumes import list_inherited_mounts
 from consensus.apply.data_pins import pinned, without_live_pins
+from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import end_unused, serve_app
 from consensus.apply.task import retire
 from consensus.apply.volume import provide_volumes
-from consensus.draft import Draft
-from consensus.features import RETURNS_TO_STANDBY
-from consensus.followed_apps import record_followed
+from consensus.log.features import RETURNS_TO_STANDBY
 from consensus.model.app import App, Revision, Standby
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, steps_of
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Strategy
-from consensus.state import State
+from consensus.queries.followed_apps import record_followed
+from consensus.store.anonymous_volumes import list_inherited_mounts
+from consensus.store.state import State
 
 HISTORY = 20
 """The most revisions in the history of an app. Their specs are kept, too."""

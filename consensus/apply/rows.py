@@ -8,12 +8,12 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from consensus.apply.draft import Draft
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
-from consensus.draft import Draft
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.table import Table
-from consensus.tables import find_command_table
+from consensus.store.declaration import Table
+from consensus.store.tables import find_command_table
 
 
 def create(draft: Draft, command: CreateRow[Any]) -> AnyOutcome:

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.draft import Draft
+from consensus.apply.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.run import Run, RunPolicy, RunStatus

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import versions
+from consensus.apply.draft import Draft
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
-from consensus.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.namespace import in_url
 from consensus.model.secret import SealedValue, Secret, SecretAccess, SecretVersion

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from consensus import image_policy
 from consensus.apply import rows
+from consensus.apply.draft import Draft
 from consensus.commands import DeleteSecurityPolicy, UpdateSecurityPolicy
-from consensus.draft import Draft
 from consensus.model.security_policy import DEFAULT
 from consensus.model.strategy import Strategy
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Refusal, conflict
+from consensus.queries import image_policy
 
 
 def update(draft: Draft, command: UpdateSecurityPolicy) -> AnyOutcome:

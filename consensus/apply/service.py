@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
 from consensus.commands import CreateService, DeleteService, UpdateService
-from consensus.draft import Draft
-from consensus.features import NAMES_PER_NAMESPACE
+from consensus.log.features import NAMES_PER_NAMESPACE
 from consensus.model.app import App
 from consensus.model.event import EventType
 from consensus.model.namespace import in_url
@@ -16,7 +16,7 @@ from consensus.model.network import Network
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import Service, free_address
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.tables import find_namespace
+from consensus.store.tables import find_namespace
 
 
 def create(draft: Draft, command: CreateService) -> AnyOutcome:

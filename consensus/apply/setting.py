@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from consensus.apply.draft import Draft
 from consensus.commands import ChangeSettings, SetSetting, UnsetSetting
-from consensus.domains import list_domain_specs
-from consensus.draft import Draft
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.setting import Setting, SettingKind, Value, kinds, section_of
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
+from consensus.queries.domains import list_domain_specs
 
 
 def set_setting(draft: Draft, command: SetSetting) -> AnyOutcome:

@@ -6,9 +6,9 @@ import heapq
 from collections import Counter
 from collections.abc import Iterable
 
-from consensus.anonymous_volumes import list_slots_with_data
 from consensus.model.task import Task, TaskState
-from consensus.state import State
+from consensus.store.anonymous_volumes import list_slots_with_data
+from consensus.store.state import State
 
 
 def wanted_by_slot(tasks: Iterable[Task]) -> dict[int, list[Task]]:

@@ -10,9 +10,9 @@ import ipaddress
 from msgspec.structs import replace
 
 from consensus.apply import alert
+from consensus.apply.draft import Draft
 from consensus.commands import ExtendOverlay, RaiseAlert, ReportOverlay, ResolveAlert
-from consensus.draft import Draft
-from consensus.features import FIELDS_SINCE
+from consensus.log.features import FIELDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.network import Network, OverlayMode, range_problem, subnets
 from consensus.model.node import Node

@@ -7,17 +7,17 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.apply import run, versions
+from consensus.apply.draft import Draft
 from consensus.apply.volume import bind_first
 from consensus.commands import CreateTasks, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
-from consensus.draft import Draft
-from consensus.features import NAMES_PER_NAMESPACE
+from consensus.log.features import NAMES_PER_NAMESPACE
 from consensus.model.app import App
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.writers import waits_for_node
+from consensus.queries.writers import waits_for_node
 
 
 def mint_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from consensus.apply import run as runs
 from consensus.apply import user as users
+from consensus.apply.draft import Draft
 from consensus.commands import (
     AssignNamespace,
     CreateTenant,
@@ -24,8 +25,7 @@ from consensus.commands import (
     SuspendTenant,
     UpdateTenant,
 )
-from consensus.draft import Draft
-from consensus.features import BOUND_CREDENTIALS, CONFINED_WORKLOADS
+from consensus.log.features import BOUND_CREDENTIALS, CONFINED_WORKLOADS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.event import EventType
@@ -35,11 +35,11 @@ from consensus.model.run import RunStatus
 from consensus.model.tenant import Quotas, Tenant, excess
 from consensus.model.user import User
 from consensus.model.volume import Volume
-from consensus.namespaces import NAMED_TABLES
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.state import State
-from consensus.tables import find_namespace
-from consensus.tenancy import use_of_tenant
+from consensus.queries.namespaces import NAMED_TABLES
+from consensus.store.state import State
+from consensus.store.tables import find_namespace
+from consensus.store.tenancy import use_of_tenant
 
 
 def create(draft: Draft, command: CreateTenant) -> AnyOutcome:

@@ -7,13 +7,13 @@ from collections.abc import Set
 from msgspec.structs import replace
 
 from consensus.apply.access import unknown_role
+from consensus.apply.draft import Draft
 from consensus.commands import Batch, CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
-from consensus.draft import Draft
-from consensus.features import BOUND_CREDENTIALS
+from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
 from consensus.model.user import ApiKey, RevokedToken, Role, User, trace_lineage
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.state import State
+from consensus.store.state import State
 
 
 def create(draft: Draft, command: CreateUser) -> AnyOutcome:

@@ -6,14 +6,14 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from consensus import data_uses
-from consensus.draft import Draft
+from consensus.apply.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.secret import SecretAccess
 from consensus.model.task import Task
 from consensus.model.versions import KEPT_VERSIONS, Versioned, version_id
 from consensus.outcomes import Refusal, conflict
-from consensus.tables import TABLE_OF
+from consensus.queries import data_uses
+from consensus.store.tables import TABLE_OF
 
 V = TypeVar("V", bound=Versioned)
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import backup, volume_copy
+from consensus.apply.draft import Draft
 from consensus.commands import CreateVolume, DeleteVolume, SealMountOptions
-from consensus.draft import Draft
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.replica_volumes import OWNER, explain_taken_volume
-from consensus.volume_copies import find_live_copy
+from consensus.queries.replica_volumes import OWNER, explain_taken_volume
+from consensus.queries.volume_copies import find_live_copy
 
 
 def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:

@@ -10,8 +10,8 @@ from typing import Literal
 from msgspec.structs import replace
 
 from consensus.apply import alert
+from consensus.apply.draft import Draft
 from consensus.commands import DeleteKeptCopy, RaiseAlert, RenewCopy, ReportCopies, ResolveAlert
-from consensus.draft import Draft
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.event import EventType
 from consensus.model.namespace import short
@@ -29,7 +29,7 @@ from consensus.model.volume_copy import (
     unique_name,
 )
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.volume_copies import (
+from consensus.queries.volume_copies import (
     describe_kept,
     describe_missing,
     find_live_copy,

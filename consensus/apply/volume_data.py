@@ -5,19 +5,19 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import volume_copy
+from consensus.apply.draft import Draft
 from consensus.apply.task import forget
 from consensus.apply.volume import bind_first, provide_volumes, used_by
 from consensus.commands import BindVolume, ClaimCopy, ResetVolume, RestoreKeptCopy
-from consensus.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import copy_id
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
-from consensus.replica_volumes import make_owner_labels
-from consensus.volume_copies import find_live_copy, is_away, is_member, list_blocking_users, list_live_copies
+from consensus.queries.namespaces import map_homes
+from consensus.queries.replica_volumes import make_owner_labels
+from consensus.queries.volume_copies import find_live_copy, is_away, is_member, list_blocking_users, list_live_copies
+from consensus.store.names import find_or_make_key
 
 
 def bind(draft: Draft, command: BindVolume) -> AnyOutcome:

@@ -8,11 +8,11 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
+from consensus.encoding.timestamp import parse_deadline
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.namespace import Name
 from consensus.model.observability_settings import URL_PATTERN, SecretName
 from consensus.model.urls import server_problems, url_problems
-from consensus.timestamp import parse_deadline
 
 _RANKS = (Severity.INFO, Severity.WARNING, Severity.CRITICAL)
 _KINDS = ("webhook", "slack", "email", "alertmanager")

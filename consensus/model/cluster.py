@@ -17,10 +17,10 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         epoch: changes when the cluster is restored from a backup, so that event ids from before are recognised.
         previous_token_key_sealed: still verifies tokens until `previous_token_key_until_s`.
         token_key_since_s: when the present token key was introduced; 0 if the cluster was founded with it.
-        feature_level: the level that all nodes support (consensus/features.py).
+        feature_level: the level that all nodes support (consensus/log/features.py).
         earlier_ids: the clusters from whose backups this one was restored. Machines may still have their volumes.
         unguarded: by name, the creation time of the apps and jobs that an older version may have run without their
-            guards, and that may go on so (consensus/isolation_needs.py).
+            guards, and that may go on so (consensus/queries/isolation_needs.py).
 
     No field may be added: see `TaskStatus`.
     """

@@ -3,7 +3,7 @@
 Each app, job, volume, service and backup schedule is in one namespace, and so are the containers, runs and deployments
 that belong to them. A namespace exists while it contains an object. Names are unique within it.
 
-``shop/web`` refers to `web` in namespace `shop`; `consensus.names` says what a bare name means.
+``shop/web`` refers to `web` in namespace `shop`; `consensus.store.names` says what a bare name means.
 """
 
 from __future__ import annotations

@@ -84,7 +84,7 @@ class NodeFacts(Struct, frozen=True, kw_only=True, omit_defaults=True):
     disk_bytes: int = 0
     labels: dict[str, str] = field(default_factory=dict)
     feature_level: int = 1
-    """The newest level that the daemon knows (consensus/features.py)."""
+    """The newest level that the daemon knows (consensus/log/features.py)."""
     overlay: OverlayMode = OverlayMode.OFF
     overlay_reason: str = ""
     overlay_key: str = ""

@@ -16,7 +16,7 @@ class Once(Struct, frozen=True):
 
 
 class Guard(Struct, frozen=True):
-    """A client's If-Match header: the command is refused unless the row has this digest (consensus/digest.py).
+    """A client's If-Match header: the command is refused unless the row has this digest (consensus/encoding/digest.py).
 
     `*` matches any row, but the row must exist.
     """

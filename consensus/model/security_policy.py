@@ -8,9 +8,9 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
+from consensus.encoding.timestamp import parse_deadline
 from consensus.model.image_scan import LOCAL, Severity, SeverityWord
 from consensus.model.namespace import Name
-from consensus.timestamp import parse_deadline
 
 DEFAULT = "default"
 _HOST = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]{1,5})?|\[[0-9A-Fa-f:]+\](:[0-9]{1,5})?")

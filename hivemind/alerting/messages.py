@@ -7,9 +7,9 @@ from email.message import EmailMessage
 from email.utils import formatdate, make_msgid
 from typing import Any
 
+from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Alert
 from consensus.model.alert_receiver import EmailTarget
-from consensus.timestamp import format_utc
 from hivemind.alerting.notice import Notice
 
 SLACK_LINES = 20

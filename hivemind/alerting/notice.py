@@ -6,11 +6,11 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
+from consensus.encoding.timestamp import parse_deadline
 from consensus.model.alert import Alert
 from consensus.model.alert_receiver import AlertReceiver
-from consensus.state import State
-from consensus.tables import find_resource_namespace
-from consensus.timestamp import parse_deadline
+from consensus.store.state import State
+from consensus.store.tables import find_resource_namespace
 
 MOST_ALERTS = 200
 """In one message. The next one has the others."""

@@ -11,11 +11,11 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import RecordSentAlerts
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.export import ExportStatus
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from hivemind.alerting.notice import Notice, next_end_of_silence_s, notice_for
 from hivemind.alerting.senders import Senders
 from hivemind.exports.delivery import TargetAway, TargetRefuses

@@ -10,7 +10,7 @@ import trio
 
 from api.deps import ImageUnresolved
 from consensus.model.image import ImageFound
-from consensus.state import State
+from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, RegistryRefused
 from runtime.engine.registry_login import RegistryLogins, host_of, refusal

@@ -18,11 +18,11 @@ from typing import IO
 
 import trio
 
-from api.install_gateway import Program
-from consensus.errors import Unavailable
-from consensus.machine import Machine
+from api.interfaces.installer import Program
+from consensus.log.errors import Unavailable
 from consensus.model.node import NodeFacts
-from consensus.state import State
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from hivemind.installation import unpack
 from hivemind.installation.script import script
 from runtime import oom_scores

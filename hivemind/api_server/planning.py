@@ -8,9 +8,9 @@ from functools import partial
 import trio
 
 from api.deps import DeployPlan, PlannedReplica, ScoreParts
-from consensus.machine import Machine
 from consensus.model.app_spec import AppSpec
 from consensus.outcomes import Refusal
+from consensus.replica.state_machine import Machine
 from hivemind.cluster.orchestrator_deps import node_metrics_of
 from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.scheduler.place import Explained

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api import deps as api_deps
 from api.app import create_app
-from api.hypercorn_fixes.connection import Tls
+from api.http.hypercorn_fixes.connection import Tls
 from api.serve import ServeConfig, serve
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.config import DaemonConfig

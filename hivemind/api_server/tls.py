@@ -9,7 +9,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from consensus.machine import Machine
+from consensus.replica.state_machine import Machine
 from hivemind.api_server import certificate
 from hivemind.api_server.certificate import CertificateFiles
 from hivemind.client.pinning import API_NAME

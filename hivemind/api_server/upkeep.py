@@ -14,8 +14,8 @@ from typing import Any
 
 import trio
 
-from api.upkeep import LeadershipKept, LeaveRefused
-from consensus.errors import StorageFull, Unavailable
+from api.interfaces.upkeep import LeadershipKept, LeaveRefused
+from consensus.log.errors import StorageFull, Unavailable
 from consensus.model.container_access import NodeUnreachable
 from consensus.raft import NotLeader, RaftError, RaftNode
 from hivemind.lifecycle import leaving

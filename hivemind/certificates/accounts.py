@@ -17,9 +17,9 @@ from msgspec import Struct
 from nacl.exceptions import CryptoError
 
 from consensus.commands import RecordAcmeAccount
-from consensus.machine import Machine
 from consensus.model.certificate import AcmeAccount
 from consensus.model.domain_settings import LETS_ENCRYPT, DomainSettings
+from consensus.replica.state_machine import Machine
 from hivemind.certificates import pem
 from hivemind.certificates.acme import AcmeClient, AcmeError, ExternalAccount
 from hivemind.credentials.data_keys import DataKeys

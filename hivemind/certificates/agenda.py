@@ -8,13 +8,13 @@ from immutables import Map
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.certificates import CertificateChoice, map_wanted_domains
 from consensus.commands import DeleteCertificate, RaiseAlert, RequestCertificate, ResolveAlert
 from consensus.model.certificate import Certificate, Source
 from consensus.model.domain_settings import OWN_CA, DomainSettings
 from consensus.model.namespace import short
 from consensus.model.setting import section_of
-from consensus.state import State
+from consensus.queries.certificates import CertificateChoice, map_wanted_domains
+from consensus.store.state import State
 from hivemind.certificates import alerts
 from hivemind.certificates.public_names import is_public
 from runtime.supervision.containment import leave_out_failing

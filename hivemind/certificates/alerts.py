@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from consensus.certificates import CertificateChoice, list_used_keys
 from consensus.commands import RaiseAlert, ResolveAlert
+from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import short
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.queries.certificates import CertificateChoice, list_used_keys
+from consensus.store.state import State
 from hivemind.orchestrator.failure_alerts import Problem, update
 
 UPLOADED_S = 14 * 86_400.0

@@ -20,14 +20,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.commands import AnyCommand, IssueCertificate, RenewCertificate, ReportOrder
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.model.certificate import Certificate, CertificateOrder, Source
 from consensus.model.domain_settings import OWN_CA, DomainSettings
 from consensus.model.namespace import short
 from consensus.model.setting import section_of
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from hivemind.certificates import pem
 from hivemind.certificates.accounts import Accounts, Sources
 from hivemind.certificates.acme import AcmeAway, AcmeClient, AcmeError, AcmeUnreachable, renewal_name

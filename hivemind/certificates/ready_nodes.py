@@ -9,7 +9,7 @@ import httpx2
 import trio
 
 from consensus.model.node import NodeStatus
-from consensus.state import State
+from consensus.store.state import State
 from runtime.request_errors import REQUEST_ERRORS
 
 Answering = Callable[[str, Mapping[str, str], int], Awaitable[None]]

@@ -7,8 +7,8 @@ from functools import partial
 
 import trio
 
-from consensus.challenges import Challenges
 from consensus.model.registry import RegistryAnswer, RegistryRequest
+from consensus.replica.challenges import Challenges
 from runtime.registry.http import serve_connection
 
 

@@ -12,9 +12,9 @@ from cryptography.hazmat.primitives import serialization
 from immutables import Map
 from nacl.exceptions import CryptoError
 
-from consensus.machine import Machine
 from consensus.model.certificate import Certificate, CertificateUnavailable, IssuedCertificate, PemBundle
-from consensus.state import State
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from hivemind.credentials.data_keys import DataKeys
 
 log = structlog.get_logger()
@@ -39,7 +39,7 @@ def opened(keys: DataKeys, state: State, issued: IssuedCertificate) -> PemBundle
 
 
 class ServedCertificates:
-    """What the proxy serves. `consensus.certificates` says which certificate a route uses."""
+    """What the proxy serves. `consensus.queries.certificates` says which certificate a route uses."""
 
     def __init__(self, machine: Machine, keys: DataKeys) -> None:
         self._machine = machine

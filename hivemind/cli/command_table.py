@@ -19,15 +19,15 @@ MORE = "More"
 
 PLACES: Mapping[str, Mapping[str, str]] = {
     EVERYDAY: {
-        "run": "run:run",
+        "run": "commands.apps.run:run",
         "ps": "container ls",
-        "logs": "shortcuts:logs",
+        "logs": "commands.monitoring.shortcuts:logs",
         "exec": "container exec",
-        "cp": "cp:cp",
-        "port-forward": "port_forward:port_forward",
-        "inspect": "shortcuts:inspect",
-        "stats": "shortcuts:stats",
-        "usage": "usage:usage",
+        "cp": "commands.containers.cp:cp",
+        "port-forward": "commands.containers.port_forward:port_forward",
+        "inspect": "commands.monitoring.shortcuts:inspect",
+        "stats": "commands.monitoring.shortcuts:stats",
+        "usage": "commands.monitoring.usage:usage",
         "scale": "app scale",
         "restart": "app restart",
         "stop": "app stop",
@@ -36,61 +36,61 @@ PLACES: Mapping[str, Mapping[str, str]] = {
     },
     FILES: {
         "deploy": "app deploy",
-        "stack": "stack:stack",
-        "apply": "apply:apply",
-        "delete": "apply:delete",
-        "helm": "helm:helm",
+        "stack": "commands.stacks.stack:stack",
+        "apply": "commands.stacks.apply:apply",
+        "delete": "commands.stacks.apply:delete",
+        "helm": "commands.helm.releases:helm",
     },
     NOUNS: {
-        "app": "app:app",
-        "job": "job:job",
-        "container": "container:container",
-        "deployment": "deployment:deployment",
-        "pipeline": "pipeline:pipeline",
-        "service": "service:service",
-        "volume": "volume:volume",
-        "secret": "secret:secret",
-        "config-file": "config_file:config_file",
-        "domain": "domain:domain",
-        "certificate": "certificate:certificate",
-        "image": "image:image",
-        "registry": "registry:registry",
-        "namespace": "namespace:namespace",
-        "tenant": "tenant:tenant",
-        "priority-class": "priority_class:priority_class",
-        "alert": "alert:alert",
+        "app": "commands.apps.app:app",
+        "job": "commands.apps.job:job",
+        "container": "commands.containers.container:container",
+        "deployment": "commands.apps.deployment:deployment",
+        "pipeline": "commands.apps.pipeline:pipeline",
+        "service": "commands.network.service:service",
+        "volume": "commands.volumes.volume:volume",
+        "secret": "commands.config.secret:secret",
+        "config-file": "commands.config.config_file:config_file",
+        "domain": "commands.network.domain:domain",
+        "certificate": "commands.network.certificate:certificate",
+        "image": "commands.images.image:image",
+        "registry": "commands.images.registry:registry",
+        "namespace": "commands.access.namespace:namespace",
+        "tenant": "commands.access.tenant:tenant",
+        "priority-class": "commands.apps.priority_class:priority_class",
+        "alert": "commands.monitoring.alert:alert",
     },
     CLUSTER: {
-        "status": "status:status",
-        "events": "events:events",
-        "wait": "status:wait",
-        "node": "node:node",
-        "cloud": "cloud:cloud",
-        "pool": "pool:pool",
-        "overlay": "overlay:overlay",
-        "cluster": "cluster:cluster",
-        "observability": "observability:observability",
-        "admin": "admin:admin",
-        "daemon": "daemon:daemon",
-        "doctor": "doctor:doctor",
-        "leave": "cluster:leave",
+        "status": "commands.monitoring.status:status",
+        "events": "commands.monitoring.events:events",
+        "wait": "commands.monitoring.status:wait",
+        "node": "commands.cluster.node:node",
+        "cloud": "commands.cluster.cloud:cloud",
+        "pool": "commands.cluster.pool:pool",
+        "overlay": "commands.network.overlay:overlay",
+        "cluster": "commands.cluster.cluster:cluster",
+        "observability": "commands.monitoring.observability:observability",
+        "admin": "commands.admin.admin:admin",
+        "daemon": "commands.admin.daemon:daemon",
+        "doctor": "commands.admin.doctor:doctor",
+        "leave": "commands.cluster.cluster:leave",
     },
     ACCESS: {
-        "login": "auth:login",
-        "logout": "auth:logout",
-        "context": "context:context",
-        "user": "user:user",
-        "group": "group:group",
-        "role": "role:role",
-        "api-key": "api_key:api_key",
-        "audit": "audit:audit",
+        "login": "commands.access.login:login",
+        "logout": "commands.access.login:logout",
+        "context": "commands.access.context:context",
+        "user": "commands.access.user:user",
+        "group": "commands.access.group:group",
+        "role": "commands.access.role:role",
+        "api-key": "commands.access.api_key:api_key",
+        "audit": "commands.monitoring.audit:audit",
     },
     MORE: {
-        "help": "manual:help_command",
-        "completion": "completion:completion",
-        "api": "api_call:api_call",
+        "help": "help:help_command",
+        "completion": "commands.completion:completion",
+        "api": "commands.api_call:api_call",
         "top": "stats",
-        "version": "status:version",
+        "version": "commands.monitoring.status:version",
     },
 }
 """Heading of the help → command → its place as in `LazyCommands`, or the command that it is short for.
@@ -129,7 +129,7 @@ class CommandTable(LazyCommands):
     """All commands. `prepare` is as in `LazyCommands`."""
 
     def __init__(self, prepare: Callable[[str, click.Command], None]) -> None:
-        from hivemind.cli.plain_nouns import PLAIN_NOUNS
+        from hivemind.cli.generated_nouns import PLAIN_NOUNS
 
         self._plain = {noun.command: noun for noun in PLAIN_NOUNS}
         places = {name: place for section in PLACES.values() for name, place in section.items()}
@@ -145,7 +145,7 @@ class CommandTable(LazyCommands):
         if ":" not in (full := self._places[name]) and full:
             return self._make_alias(name, full)
         if name in self._plain:
-            from hivemind.cli.plain_noun import make_group
+            from hivemind.cli.templates.generated_groups import make_group
 
             return make_group(self._plain[name])
         return super().load(name)

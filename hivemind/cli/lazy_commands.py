@@ -13,7 +13,7 @@ class LazyCommands(dict[str, click.Command]):
     """The commands of a group by name.
 
     Args:
-        places: name → module below `hivemind.cli`, and the command's name there, as in ``app:app``.
+        places: name → module below `hivemind.cli`, and the command's name there, as in ``help:help_command``.
 
     Attributes:
         prepare: is called with each command's name and the command, before it is used first.

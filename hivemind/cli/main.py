@@ -5,10 +5,10 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.command_table import CommandTable
-from hivemind.cli.completed_names import complete_names
-from hivemind.cli.session import add_outer_options
-from hivemind.cli.terminal_text import protect_terminal
-from hivemind.cli.words import Words
+from hivemind.cli.connection.completed_names import complete_names
+from hivemind.cli.connection.session import add_outer_options
+from hivemind.cli.output.terminal_text import protect_terminal
+from hivemind.cli.synonyms import Words
 
 
 def _prepare(name: str, command: click.Command) -> None:

@@ -1,6 +1,6 @@
 """Runs a command in a container, or connects to one of its ports, over a WebSocket; trio only.
 
-The first byte of a binary message is the channel. Text messages are JSON. See api/exec_socket.py.
+The first byte of a binary message is the channel. Text messages are JSON. See api/containers/exec_socket.py.
 """
 
 from __future__ import annotations

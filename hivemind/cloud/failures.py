@@ -8,7 +8,7 @@ from __future__ import annotations
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_machine import MachinePhase
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.failure_alerts import Problem, update
 
 PATIENCE_S = 30.0

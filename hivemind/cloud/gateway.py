@@ -10,7 +10,6 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from consensus.machine import Machine
 from consensus.model.cloud_instance import (
     CloudAway,
     CloudError,
@@ -26,6 +25,7 @@ from consensus.model.cloud_instance import (
 from consensus.model.cloud_machine import CloudMachine, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.container_access import NodeUnreachable
+from consensus.replica.state_machine import Machine
 from hivemind.cloud.drivers import Drivers
 from hivemind.cloud.machines import order_of
 from hivemind.cloud.prices import LONG_PATIENCE_S, PATIENCE_S

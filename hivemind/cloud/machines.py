@@ -26,16 +26,16 @@ from consensus.commands import (
     ReportCloudMachine,
     SetMaintenance,
 )
-from consensus.drain import measure_drain_progress
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.model.cloud_instance import CloudAway, CloudMissing, CloudRefusal, Instance
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import Node
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
-from consensus.state import State
+from consensus.queries.drain import measure_drain_progress
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from hivemind.cloud import failures
 from hivemind.cloud.driver import Driver, Order
 from hivemind.cloud.pools.spare import data_on, volumes_on

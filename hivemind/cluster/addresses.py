@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from consensus.machine import Machine
+from consensus.replica.state_machine import Machine
 from hivemind.cluster.known_peers import KnownPeer
 from membership import Address, Member
 

@@ -1,4 +1,4 @@
-"""Proposals from any node to the leader: the `Submit` of `consensus.proposer`, over the peer channel."""
+"""Proposals from any node to the leader: the `Submit` of `consensus.replica.proposer`, over the peer channel."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from consensus.entry import MAX_ENTRY_BYTES
-from consensus.proposer import NotAccepted
+from consensus.log.entry import MAX_ENTRY_BYTES
 from consensus.raft import Leadership, NotLeader, OutcomeUnknown, RaftError, RaftNode, StorageFull
+from consensus.replica.proposer import NotAccepted
 from runtime.peers.errors import PeerError, PeerRefusal
 
 SERVICE = "raft.propose"

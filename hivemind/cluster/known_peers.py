@@ -15,7 +15,7 @@ import structlog
 import trio
 
 from consensus import durable
-from consensus.machine import Machine
+from consensus.replica.state_machine import Machine
 
 log = structlog.get_logger()
 

@@ -1,12 +1,12 @@
 """Compares the replicas of all nodes, and replaces a replica that differs.
 
-About every hundred entries, each replica stores a fingerprint of its state (consensus/machine.py). The leader asks all
-live nodes for their newest one. The fingerprint of most voters is right, and in a tie that of the leader. A node that
-differs answers the API with 503 until it has installed the state of another node, first on its disk, then in memory. A
-leader that differs hands over the leadership first.
+About every hundred entries, each replica stores a fingerprint of its state (consensus/replica/state_machine.py). The
+leader asks all live nodes for their newest one. The fingerprint of most voters is right, and in a tie that of the
+leader. A node that differs answers the API with 503 until it has installed the state of another node, first on its
+disk, then in memory. A leader that differs hands over the leadership first.
 
 A node also replaces its state when it writes a snapshot and finds that its rows do not match the fingerprint of the
-entries that made them (consensus/snapshot.py).
+entries that made them (consensus/replica/snapshot.py).
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.machine import Machine
 from consensus.raft import RaftError, RaftNode
+from consensus.replica.state_machine import Machine
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.stream import PeerStream
 from runtime.peers.errors import PeerError, PeerRefusal

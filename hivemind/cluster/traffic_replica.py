@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable, Mapping, Set
 import trio
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
 from consensus.commands import TaskReport
-from consensus.draft import Draft
-from consensus.entry import CommandId
-from consensus.machine import Machine, Written
+from consensus.log.entry import CommandId
 from consensus.model.task import Health
-from consensus.state import State
+from consensus.replica.state_machine import Machine, Written
+from consensus.store.state import State
 
 LOOK_S = 0.25
 

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping
 import trio
 
 from api.deps import MemberView
-from consensus.errors import Unavailable
-from consensus.machine import Machine
+from consensus.log.errors import Unavailable
 from consensus.model.cluster import Cluster
 from consensus.raft import RaftError, RaftNode
+from consensus.replica.state_machine import Machine
 from hivemind.peer.channel import PeerChannel
 from membership import Membership, MemberState
 from runtime.node.vitals import unpack

@@ -12,7 +12,7 @@ from nacl.exceptions import CryptoError
 from nacl.secret import Aead
 
 from consensus.model.secret import DataKey, SealedValue
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
 
 _ID_BYTES = 8

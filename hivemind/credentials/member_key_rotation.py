@@ -19,13 +19,13 @@ from nacl.exceptions import CryptoError
 from nacl.secret import Aead, SecretBox
 
 from api.deps import KeyRoundRefused
-from consensus import sealed
 from consensus.commands import RotateMemberKey
-from consensus.features import COMMANDS_SINCE
-from consensus.machine import Machine, Written
+from consensus.log.features import COMMANDS_SINCE
 from consensus.model.node import NodeStatus
 from consensus.outcomes import Refusal, refuse_level
-from consensus.proposer import UserProposer
+from consensus.queries import sealed
+from consensus.replica.proposer import UserProposer
+from consensus.replica.state_machine import Machine, Written
 from hivemind.credentials.data_keys import new_data_key
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.credentials.sealing import MemberKeys, fingerprint, seal, unseal

@@ -8,11 +8,11 @@ import structlog
 import trio
 
 from consensus.commands import SealMountOptions
-from consensus.errors import ConsensusError
-from consensus.features import COMMANDS_SINCE
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
+from consensus.log.features import COMMANDS_SINCE
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 
 log = structlog.get_logger()
 

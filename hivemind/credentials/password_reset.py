@@ -16,12 +16,12 @@ import msgspec
 from msgspec import Struct
 
 from consensus.apply.user import plan_password_change
-from consensus.errors import ConsensusError, Unavailable
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError, Unavailable
 from consensus.model.origin import Origin
 from consensus.model.user import Role
 from consensus.outcomes import Refusal
-from consensus.proposer import UserProposer
+from consensus.replica.proposer import UserProposer
+from consensus.replica.state_machine import Machine
 from hivemind.cluster import known_peers
 from hivemind.peer.client import call_once
 from hivemind.peer.identity import Identity

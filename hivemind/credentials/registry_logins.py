@@ -14,7 +14,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.secret import Secret, SecretUnavailable
-from consensus.state import State
+from consensus.store.state import State
 from runtime import oom_scores
 from runtime.engine.errors import LoginUnavailable
 from runtime.engine.registry_login import RegistryLogin, best_place, place_of, usual_username

@@ -11,8 +11,8 @@ from collections.abc import Callable
 import structlog
 import trio
 
-from consensus.machine import Machine
 from consensus.model.cluster import Cluster
+from consensus.replica.state_machine import Machine
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.peer.ca import ClusterCA, make_csr
 from hivemind.peer.channel import PeerChannel

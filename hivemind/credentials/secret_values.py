@@ -7,7 +7,7 @@ from nacl.exceptions import CryptoError
 from consensus.model.namespace import short
 from consensus.model.secret import SealedValue, SecretUnavailable
 from consensus.model.versions import version_id
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.credentials.data_keys import DataKeys
 
 

@@ -16,11 +16,11 @@ from nacl.exceptions import CryptoError
 
 from api.deps import TOKEN_LIFETIME_S
 from consensus.commands import RotateTokenKey
-from consensus.errors import ConsensusError, Unavailable
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError, Unavailable
 from consensus.model.cluster import Cluster
 from consensus.outcomes import Refusal
-from consensus.proposer import UserProposer
+from consensus.replica.proposer import UserProposer
+from consensus.replica.state_machine import Machine
 from hivemind.credentials.sealing import MemberKeys
 
 log = structlog.get_logger()

@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from consensus.machine import Machine, Written
 from consensus.model.task import Task, TaskState, TaskStatus
+from consensus.replica.state_machine import Machine, Written
 from hivemind.exports.spans import Span, SpanId
 from runtime.supervision.containment import contained
 

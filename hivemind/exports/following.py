@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import trio
 
-from consensus.machine import Machine
+from consensus.replica.state_machine import Machine
 from runtime.supervision.restarts import keep_running
 
 S = TypeVar("S")

@@ -17,13 +17,13 @@ from typing import Protocol
 import structlog
 import trio
 
-from consensus.machine import Machine
 from consensus.model.container_access import ContainerGone, GatewayError, LogLine
 from consensus.model.export import ExportStatus
 from consensus.model.namespace import short
 from consensus.model.observability_settings import LoggingSettings
 from consensus.model.setting import section_of
 from consensus.model.task import HOLDER, Task, TaskState, TaskStatus
+from consensus.replica.state_machine import Machine
 from hivemind.exports.container_log import ContainerLog
 from hivemind.exports.courier import Courier
 from hivemind.exports.delivery import Delivery, TargetAway, TargetRefuses

@@ -10,11 +10,11 @@ import structlog
 import trio
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
-from consensus.machine import Machine
 from consensus.model.export import ExportStatus
 from consensus.model.observability_settings import COLLECTORS, MetricsSettings
 from consensus.model.registry import RegistryAnswer, RegistryRequest
 from consensus.model.setting import section_of
+from consensus.replica.state_machine import Machine
 from hivemind.exports.following import follow_settings
 from runtime.registry.http import serve_connection
 

@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 
 import trio
 
-from consensus.machine import Machine
 from consensus.model.export import ExportStatus
 from consensus.model.observability_settings import TracingSettings
 from consensus.model.setting import section_of
+from consensus.replica.state_machine import Machine
 from hivemind.exports import trace_formats
 from hivemind.exports.delivery import Delivery, Refused, TargetAway, TargetRefuses
 from hivemind.exports.following import follow_settings

@@ -11,7 +11,7 @@ from hivemind.exports.spans import Span, SpanId, read_traceparent
 
 
 class RequestTracer:
-    """Implements `api.tracing.Tracer`.
+    """Implements `api.interfaces.tracing.Tracer`.
 
     Args:
         keep: takes finished spans.

@@ -12,12 +12,12 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import AddNode, UseJoinToken
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.model.join_token import JoinToken
 from consensus.model.node import NodeFacts, NodeStatus
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from hivemind.lifecycle.founding import join_token
 from hivemind.lifecycle.joining import Admission
 from hivemind.peer.ca import ClusterCA

@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from msgspec import Struct
 from nacl.secret import SecretBox
 
-from consensus import features
 from consensus.commands import FoundCluster
+from consensus.log import features
 from consensus.model.cluster import Cluster
 from consensus.model.network import Network
 from consensus.model.user import Role, User

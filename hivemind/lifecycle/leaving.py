@@ -11,11 +11,11 @@ import structlog
 import trio
 
 from consensus.commands import RemoveNode, SetMaintenance
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
 from consensus.raft import RaftError, RaftNode
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from hivemind.observability import service_manager
 from membership import Membership
 from runtime.engine.base import Engine

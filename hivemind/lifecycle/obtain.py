@@ -11,9 +11,9 @@ import structlog
 import trio
 
 from api.auth.weak_passwords import find_weakness
+from consensus.encoding.timestamp import format_utc
 from consensus.model.network import DEFAULT_RANGE, DEFAULT_SERVICE_RANGE, Encryption, Network
 from consensus.model.node import NodeFacts
-from consensus.timestamp import format_utc
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig, generated_name
 from hivemind.lifecycle import bootstrap, first_steps, seeds

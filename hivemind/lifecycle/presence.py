@@ -9,11 +9,11 @@ import structlog
 import trio
 
 from consensus.commands import AddNode, AnyCommand, SetNodeStatus, StartNode
-from consensus.errors import ConsensusError
+from consensus.log.errors import ConsensusError
 from consensus.model.node import NodeFacts, NodeStatus
 from consensus.outcomes import AnyOutcome, Refusal
-from consensus.proposer import Proposer
 from consensus.raft import RaftError, RaftNode
+from consensus.replica.proposer import Proposer
 from hivemind.cluster.addresses import AddressBook
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import FirstSteps, StartAsFounder, StartFromBackup

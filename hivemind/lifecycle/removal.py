@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from consensus.machine import Machine
+from consensus.replica.state_machine import Machine
 from hivemind.cluster.view import ClusterView
 from hivemind.lifecycle.leaving import Leaving
 from hivemind.peer.removal_notices import RemovalNotices

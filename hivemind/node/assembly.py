@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 
 from api.auth.passwords import Argon2Hasher
-from consensus.machine import Machine
 from consensus.model.node import NodeFacts
-from consensus.proposer import ClusterProposer
 from consensus.raft import RaftConfig, RaftNode
+from consensus.replica.proposer import ClusterProposer
+from consensus.replica.state_machine import Machine
 from hivemind.cluster import forwarding, gossip_meta
 from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.forwarding import Forwarding

@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from functools import partial
 
-from consensus.challenges import Challenges
-from consensus.machine import Machine
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.versions import version_id
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
+from consensus.queries.namespaces import map_homes
+from consensus.replica.challenges import Challenges
+from consensus.replica.state_machine import Machine
+from consensus.store.names import find_or_make_key
 from hivemind.certificates.accounts import Sources
 from hivemind.certificates.obtaining import FAST, CertificateKeeper
 from hivemind.certificates.ready_nodes import answering

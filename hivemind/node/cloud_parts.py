@@ -10,10 +10,10 @@ import structlog
 import trio
 from nacl.exceptions import CryptoError
 
-from consensus.errors import ConsensusError
-from consensus.machine_order import derive_token_secret
+from consensus.log.errors import ConsensusError
 from consensus.model.cloud_instance import CloudAway
 from consensus.model.cluster import Cluster
+from consensus.queries.machine_order import derive_token_secret
 from hivemind.cloud.drivers import Drivers
 from hivemind.cloud.gateway import CloudProviders
 from hivemind.cloud.machines import CloudMachines

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import structlog
 
-from consensus.machine import Machine
 from consensus.model.node import NodeStatus
 from consensus.model.task import TaskState
+from consensus.replica.state_machine import Machine
 from hivemind.cluster.dead_nodes import DeadNodes
 from membership import Membership, MemberState
 from runtime.engine.errors import EngineError

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from consensus.machine import Machine
 from consensus.model.task import Task, TaskStatus
+from consensus.replica.state_machine import Machine
 from hivemind.node.core import NodeCore
 from hivemind.node.data_values import DataValues
 from hivemind.node.export_parts import Tracing

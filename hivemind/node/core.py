@@ -8,10 +8,10 @@ from collections.abc import Callable
 from msgspec import Struct
 
 from api.auth.passwords import Argon2Hasher
-from consensus.machine import Machine
 from consensus.model.node import NodeFacts
-from consensus.proposer import ClusterProposer
 from consensus.raft import RaftNode
+from consensus.replica.proposer import ClusterProposer
+from consensus.replica.state_machine import Machine
 from hivemind.cluster.addresses import AddressBook
 from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_keeper import IdentityKeeper

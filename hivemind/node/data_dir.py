@@ -8,7 +8,7 @@ from pathlib import Path
 
 import structlog
 
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.cluster import known_peers
 from hivemind.lifecycle.errors import StartupError
 from hivemind.node import engine_memory

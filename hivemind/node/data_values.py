@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from consensus.machine import Machine
 from consensus.model.mounts import DataKind
 from consensus.model.secret import SecretUnavailable
 from consensus.model.versions import version_id
+from consensus.replica.state_machine import Machine
 from hivemind.credentials.secret_values import SecretValues
 
 

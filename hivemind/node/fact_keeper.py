@@ -10,9 +10,9 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import ReportFacts
-from consensus.machine import Machine
 from consensus.model.node import ConditionKind, Node, NodeFacts
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from hivemind.node import engine_memory
 from runtime.engine.base import Engine, EngineInfo
 from runtime.engine.errors import EngineError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import psutil
 
-from consensus import features
+from consensus.log import features
 from consensus.model.network import OverlayMode
 from consensus.model.node import NodeFacts
 from hivemind.config import DaemonConfig

@@ -12,13 +12,13 @@ import structlog
 import trio
 
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.part_alerts import SAFE_MODE, list_failing_parts, name_subject
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
-from consensus.state import State
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from hivemind.orchestrator.failure_alerts import Problem, update
 from runtime.backoff import Backoff
 from runtime.supervision.failures import Failure, Failures

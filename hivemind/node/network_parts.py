@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
 from consensus.commands import TaskReport
-from consensus.machine import Machine
 from consensus.model.network import OverlayMode
+from consensus.replica.state_machine import Machine
 from hivemind.cluster.dead_nodes import DeadNodes
 from hivemind.cluster.traffic_replica import TrafficReplica
 from hivemind.node.container_network import ContainerNetwork, ProbeTargets

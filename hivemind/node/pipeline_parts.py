@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from consensus.image_policy import list_policies
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
+from consensus.queries.image_policy import list_policies
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
 from hivemind.node.core import NodeCore
 from hivemind.node.image_parts import ImageParts
 from hivemind.node.secret_reader import SecretReader

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from consensus.machine import Machine
 from consensus.model.namespace import split
+from consensus.replica.state_machine import Machine
 from hivemind.node.certificate_parts import CertificateParts
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader

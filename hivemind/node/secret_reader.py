@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from consensus.machine import Machine
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.secret import SecretUnavailable
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
+from consensus.queries.namespaces import map_homes
+from consensus.replica.state_machine import Machine
+from consensus.store.names import find_or_make_key
 from hivemind.credentials.secret_values import SecretValues
 
 

@@ -10,12 +10,12 @@ from prometheus_client import CollectorRegistry, PlatformCollector, ProcessColle
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.metrics_core import Metric
 
-from consensus.machine import Machine
 from consensus.model.alert import Severity
 from consensus.model.node import NodeStatus
 from consensus.model.node_vitals import NodeVitals
 from consensus.model.observability_settings import COLLECTORS, Collector
 from consensus.raft import LATENCY_BUCKETS_S, Latencies, RaftMetrics, RaftNode
+from consensus.replica.state_machine import Machine
 from hivemind.observability.loop_lag import BUCKETS_S, LoopLag
 from runtime.images.cleaner import ImageCounts
 from runtime.supervision.containment import contained

@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.commands import RaiseAlert
-from consensus.features import ALERT_KINDS_SINCE, FIELDS_SINCE
+from consensus.log.features import ALERT_KINDS_SINCE, FIELDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
-from consensus.state import State
+from consensus.store.state import State
 
 
 def raise_alert(

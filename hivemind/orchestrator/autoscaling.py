@@ -18,7 +18,7 @@ from consensus.commands import ScaleApp
 from consensus.model.app import App
 from consensus.model.autoscale import Autoscale, Autoscaled
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.cpu_use import CpuUse
 from runtime.supervision.containment import contained
 

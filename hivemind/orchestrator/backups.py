@@ -11,7 +11,7 @@ from consensus.commands import BeginBackup, EndBackup
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.node import NodeStatus
 from consensus.model.schedule import last_due_s, next_due_s
-from consensus.state import State
+from consensus.store.state import State
 from runtime.supervision.containment import contained
 
 RETRY_FIRST_S = 60.0

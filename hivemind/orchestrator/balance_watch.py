@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.rebalancing import MOVE_TIMEOUT_S, under_way
 
 LOOK_S = 1.0

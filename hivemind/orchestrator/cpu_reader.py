@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import trio
 
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.autoscaling import Autoscaling, measured_tasks
 from hivemind.orchestrator.deps import Deps
 

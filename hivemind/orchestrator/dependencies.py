@@ -9,7 +9,7 @@ from __future__ import annotations
 from consensus.model.dependency import Dependency
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitedApp, AwaitsApps
-from consensus.state import State
+from consensus.store.state import State
 
 
 def waiting(state: State) -> dict[tuple[str, int], AwaitsApps]:

@@ -6,9 +6,9 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from consensus.machine import Machine
 from consensus.model.task import Task
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from hivemind.orchestrator.members import MemberSource
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.engine.base import CpuTime

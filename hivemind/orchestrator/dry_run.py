@@ -6,14 +6,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.apply import apply_command
+from consensus.apply.draft import Draft
 from consensus.commands import DeleteApp, DeployApp, PlaceTasks, RemoveTasks
-from consensus.draft import Draft
-from consensus.entry import CommandId
+from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
-from consensus.names import find_or_make_key
-from consensus.namespaces import WORKLOADS, map_homes
 from consensus.outcomes import Deployed, Refusal, conflict
-from consensus.state import State
+from consensus.queries.namespaces import WORKLOADS, map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
 from hivemind.orchestrator import global_apps, placement, replicas
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from consensus.commands import EvacuateNode
 from consensus.model.node import Node
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.config import OrchestratorConfig
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import trio
 from msgspec.structs import replace
 
-from consensus import features
 from consensus.commands import AdvanceDeployment
+from consensus.log import features
 from consensus.model.container_access import LINES, shortened
 from consensus.model.deployment import FailedReplica
 from consensus.model.task import Task, TaskState
-from consensus.progress import list_new_tasks
-from consensus.state import State
+from consensus.queries.progress import list_new_tasks
+from consensus.store.state import State
 from hivemind.orchestrator.deps import LastLines
 
 REPLICAS = 3

@@ -17,7 +17,7 @@ from consensus.model.app import App
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.part_alerts import list_failing_parts, name_subject
 from consensus.model.task import Health, Task, TaskState
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.alerts import raise_alert
 from runtime.supervision.containment import collect
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands import RaiseFeatureLevel
-from consensus.state import State
+from consensus.store.state import State
 
 
 def plan(state: State) -> list[RaiseFeatureLevel]:

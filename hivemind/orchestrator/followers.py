@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.commands import RestartApp
-from consensus.followed_apps import list_followed, must_restart
-from consensus.state import State
+from consensus.queries.followed_apps import list_followed, must_restart
+from consensus.store.state import State
 from runtime.supervision.containment import collect, contained
 
 

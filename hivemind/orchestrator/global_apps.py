@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.commands import PlaceGlobalApp
-from consensus.isolation_needs import may_run_on
 from consensus.model.affinity import Term, affinity_labels, parse_affinity
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -17,7 +16,8 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.host_access import is_open_to_roles
 from consensus.model.node import Node, NodeStatus
 from consensus.model.workload import intolerable
-from consensus.state import State
+from consensus.queries.isolation_needs import may_run_on
+from consensus.store.state import State
 from hivemind.orchestrator import mass_loss
 
 

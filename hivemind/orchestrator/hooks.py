@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.commands import ForgetRuns
 from consensus.model.deployment import Deployment, Move
 from consensus.model.run import RunStatus
-from consensus.state import State
+from consensus.store.state import State
 
 KEPT = 5
 """For how many finished deployments of an app the output of hooks is kept."""

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.image_policy import describe_findings, filter_findings, list_images, list_policies
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.image_scan import scan_key
-from consensus.state import State
+from consensus.queries.image_policy import describe_findings, filter_findings, list_images, list_policies
+from consensus.store.state import State
 from hivemind.orchestrator.failure_alerts import Problem, update
 from runtime.supervision.containment import contained
 

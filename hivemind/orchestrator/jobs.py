@@ -12,7 +12,7 @@ from consensus.commands import ForgetRuns, ScheduleRun
 from consensus.model.job import Job
 from consensus.model.run import Run, RunStatus
 from consensus.model.schedule import last_due_s, next_due_s
-from consensus.state import State
+from consensus.store.state import State
 
 
 def plan(state: State, names: Iterable[str], wall_s: float) -> list[ScheduleRun | ForgetRuns]:

@@ -7,8 +7,8 @@ from msgspec import Struct
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.strategy import RollingUpdate, Simple, Strategy, amount
-from consensus.progress import is_within_ratio
-from consensus.state import State
+from consensus.queries.progress import is_within_ratio
+from consensus.store.state import State
 
 
 class Limits(Struct, frozen=True):

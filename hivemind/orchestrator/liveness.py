@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from consensus.commands import SetNodeStatus
 from consensus.model.node import Node, NodeStatus
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState
 from hivemind.orchestrator.observer import Evidence, is_back

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.node import Node, NodeStatus
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.alerts import raise_alert
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState

@@ -12,12 +12,12 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from consensus import data_uses
 from consensus.commands import CreateDeployment
 from consensus.model.app import App
 from consensus.model.deployment import Change
 from consensus.model.namespace import short
-from consensus.state import State
+from consensus.queries import data_uses
+from consensus.store.state import State
 from runtime.supervision.containment import collect
 
 SETTLE_S = 2.0

@@ -10,7 +10,7 @@ from immutables import Map
 from consensus.commands import SchedulePipeline
 from consensus.model.pipeline import Pipeline
 from consensus.model.schedule import last_due_s, next_due_s
-from consensus.state import State
+from consensus.store.state import State
 from runtime.supervision.containment import Units, contained
 
 _NEVER = float("inf")

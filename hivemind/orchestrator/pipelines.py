@@ -17,10 +17,10 @@ from consensus.model.node import NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineDeployment
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.model.quantity import duration_s
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
-from consensus.pipeline_turns import Turns
-from consensus.state import State
+from consensus.queries.namespaces import map_homes
+from consensus.queries.pipeline_turns import Turns
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
 from runtime.supervision.containment import contained
 
 RUNS_PER_NODE = 2

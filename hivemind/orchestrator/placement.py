@@ -3,7 +3,7 @@
 The reasons, in the order of the checks:
 
 1. Its app waits for other apps (`dependencies`).
-2. Another task must stop writing to a volume first (`consensus.writers`), or give up a port of its node.
+2. Another task must stop writing to a volume first (`consensus.queries.writers`), or give up a port of its node.
 3. No node fits. Each filter in `scheduler.filters` rejects nodes, and words its reason.
 4. No node fits yet: less important tasks are being stopped to make room (`scheduler.preempt`).
 """
@@ -17,11 +17,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.commands import Placement, PlaceTasks, RemoveTasks
-from consensus.features import FIELDS_SINCE
+from consensus.log.features import FIELDS_SINCE
 from consensus.model.task import Task
 from consensus.model.wait import AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
-from consensus.state import State
-from consensus.writers import find_contested_volume, follows_when_ready, map_blockers
+from consensus.queries.writers import find_contested_volume, follows_when_ready, map_blockers
+from consensus.store.state import State
 from hivemind.orchestrator import dependencies
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.scheduler.capacity import ReservedCache

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from consensus.commands import AnyCommand
 from consensus.model.node import ConditionKind, HostPort, Node, Taint
 from consensus.model.wait import AwaitsApps
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator import (
     dependencies,
     evacuation,

@@ -13,7 +13,7 @@ from consensus.commands import CancelMove, MoveTask
 from consensus.model.move import Move
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator import mass_loss
 from hivemind.orchestrator.scheduler.balance import Balancer
 from hivemind.orchestrator.scheduler.capacity import ReservedCache

@@ -11,12 +11,12 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from consensus.anonymous_volumes import list_slots_with_data
 from consensus.apply.slots import free_slots, surplus, wanted_by_slot
 from consensus.model.app import App
 from consensus.model.deployment import Share, shares
 from consensus.model.task import Task, TaskState
-from consensus.state import State
+from consensus.store.anonymous_volumes import list_slots_with_data
+from consensus.store.state import State
 
 
 class ReplicaSet(Struct, frozen=True, kw_only=True):

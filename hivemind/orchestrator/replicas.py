@@ -8,7 +8,7 @@ from consensus.apply.slots import usefulness
 from consensus.commands import CreateTasks, RemoveTasks
 from consensus.model.app import App
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.limits import limits_of
 from hivemind.orchestrator.replica_sets import fits, sets_of

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from consensus.commands import RescheduleTasks
 from consensus.model.node import Node, NodeStatus
-from consensus.state import State
-from consensus.writers import waits_for_node
+from consensus.queries.writers import waits_for_node
+from consensus.store.state import State
 from hivemind.orchestrator import mass_loss
 from hivemind.orchestrator.batches import batched
 from runtime.supervision.containment import contained

@@ -14,11 +14,11 @@ from itertools import chain
 from msgspec import Struct, field
 
 from consensus.commands import CreateTasks, RemoveTasks
-from consensus.drain import is_held
 from consensus.model.app import App
 from consensus.model.task import Task
-from consensus.state import State
-from consensus.writers import awaits_end_of
+from consensus.queries.drain import is_held
+from consensus.queries.writers import awaits_end_of
+from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.limits import Limits, limits_of
 from hivemind.orchestrator.replica_sets import ReplicaSet, fits, runs, sets_of

@@ -12,7 +12,7 @@ from consensus.commands import AdvanceDeployment, EndStandby, ForgetRuns
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
-from consensus.progress import (
+from consensus.queries.progress import (
     Progress,
     describe_failures,
     is_still_testing,
@@ -20,7 +20,7 @@ from consensus.progress import (
     measure_progress,
     tolerates,
 )
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.hooks import Advance, after_hook, forgotten
 from hivemind.orchestrator.scheduler.impossible import why_impossible
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from consensus.commands import AttemptRun, EndRun, RemoveTasks
 from consensus.model.run import Run, RunStatus
-from consensus.state import State
+from consensus.store.state import State
 
 Command = AttemptRun | EndRun | RemoveTasks
 

@@ -16,7 +16,7 @@ import structlog
 import trio
 
 from consensus.commands import AdvanceDeployment, AnyCommand
-from consensus.errors import ConsensusError
+from consensus.log.errors import ConsensusError
 from consensus.model.deployment import Move
 from consensus.outcomes import Refusal
 from consensus.raft.errors import RaftError

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consensus.anonymous_volumes import find_slot_volumes
 from consensus.commands import RemoveTasks
-from consensus.isolation_needs import needs_isolation
 from consensus.model.node import ConditionKind
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.queries.isolation_needs import needs_isolation
+from consensus.store.anonymous_volumes import find_slot_volumes
+from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics

@@ -9,12 +9,12 @@ from contextlib import suppress
 from msgspec import Struct
 from nacl.exceptions import CryptoError
 
-from consensus import sealed
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.versions import version_id
 from consensus.model.volume import Volume
-from consensus.state import State
+from consensus.queries import sealed
+from consensus.store.state import State
 from hivemind.credentials.sealing import unseal
 
 

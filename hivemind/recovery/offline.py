@@ -12,11 +12,11 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from consensus.failed_entry import FailedEntry
-from consensus.machine import Machine
 from consensus.raft import StorageError, offline
 from consensus.raft.record import REGULAR, Entry
 from consensus.raft.snapshot import Snapshot, SnapshotHeader, write_snapshot
+from consensus.replica.failed_entry import FailedEntry
+from consensus.replica.state_machine import Machine
 from hivemind.recovery.lacks import Lack, list_lost_with_nodes
 
 PROBLEMS = (StorageError, OSError, ValueError)

@@ -13,11 +13,11 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from consensus import snapshot
-from consensus.dropping import DROPPABLE, find_key, remove_row
-from consensus.failed_entry import FailedEntry
 from consensus.raft.offline import StoppedLog, open_stopped
 from consensus.raft.record import REGULAR
+from consensus.replica import snapshot
+from consensus.replica.dropping import DROPPABLE, find_key, remove_row
+from consensus.replica.failed_entry import FailedEntry
 from hivemind.recovery.offline import find_raft_dir, replay_entries
 
 _FROM_THE_OTHERS = "the node gets the rest from the others"

@@ -11,11 +11,11 @@ import trio
 from msgspec import Struct
 
 from api.auth.passwords import Argon2Hasher
-from consensus import snapshot
 from consensus.model.network import Network
 from consensus.raft import StorageDamaged, offline
 from consensus.raft.snapshot import Snapshot, read_snapshot
-from consensus.restoring import restore_image
+from consensus.replica import snapshot
+from consensus.replica.restoring import restore_image
 from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.first_steps import StartFromBackup
 from hivemind.lifecycle.founding import Founding, found_cluster

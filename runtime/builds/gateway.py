@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from consensus.model.container_access import EngineRefusal
 from consensus.model.image_build import BuildEvent, BuildRequest
-from consensus.state import State
+from consensus.store.state import State
 from runtime.builds.base_images import base_images, find_obstacle
 from runtime.builds.node import NodeBuilder
 from runtime.builds.places import place

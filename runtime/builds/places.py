@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 
 from consensus.model.container_access import GatewayError
-from consensus.state import State
-from consensus.tenancy import find_limited_tenant
+from consensus.store.state import State
+from consensus.store.tenancy import find_limited_tenant
 
 _BUILDERS = ("docker", "podman")
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from consensus.model.quantity import memory_bytes
-from consensus.state import State
-from consensus.tenancy import find_limited_tenant
+from consensus.store.state import State
+from consensus.store.tenancy import find_limited_tenant
 from runtime.engine.docker.step_cgroups import StepLimits
 
 LEAST = StepLimits(cpu_cores=0.1, memory_bytes=128 * 1024**2)

@@ -9,12 +9,12 @@ from typing import Protocol
 import structlog
 import trio
 
-from consensus.machine import Machine
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.mounts import DataKind
 from consensus.model.side_container import SideContainer
-from consensus.state import State
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from runtime import labels
 from runtime.data_mounts import files
 from runtime.data_mounts.memory_folder import MemoryFolder

@@ -14,12 +14,12 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.machine import Machine
 from consensus.model.task import Task
 from consensus.model.usage import UsageQuery, UsageSeries
-from consensus.names import find_or_make_key
-from consensus.namespaces import map_homes
-from consensus.state import State
+from consensus.queries.namespaces import map_homes
+from consensus.replica.state_machine import Machine
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import ContainerState, ContainerUsage, Engine
 from runtime.engine.errors import EngineError

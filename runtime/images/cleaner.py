@@ -10,10 +10,10 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.machine import Machine
 from consensus.model.image_settings import ImageSettings
 from consensus.model.node_images import RemovedImage
 from consensus.model.setting import section_of
+from consensus.replica.state_machine import Machine
 from runtime.engine.base import HOLDER_IMAGE, Engine, ImageLayer, ImageRef, StoredImage
 from runtime.engine.errors import EngineError, ImageInUse, ImageNotFound
 from runtime.engine.registry_login import RegistryLogins

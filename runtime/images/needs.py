@@ -10,7 +10,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.image import digest_in, pinned, repository
 from consensus.model.image_pin import images_of
 from consensus.model.job import JobSpec
-from consensus.state import State
+from consensus.store.state import State
 from runtime.engine.base import StoredImage
 
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import trio
 
-from consensus.machine import Machine
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from runtime.network.datagrams import Datagrams, SocketDatagrams, StreamDatagrams, exchange
 from runtime.network.pump import ByteStream, SocketBytes, pump
 from runtime.network.routes import Backend, backend_of

@@ -21,10 +21,10 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.machine import Machine
 from consensus.model.published_port import PublishedPort
-from consensus.state import State
+from consensus.replica.state_machine import Machine
 from consensus.steps import Steps
+from consensus.store.state import State
 from runtime.backoff import Backoff
 from runtime.network.balancer import Balancer
 from runtime.network.closed_ports import ClosedPorts

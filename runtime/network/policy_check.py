@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from consensus.model.network_policy import Direction, NetworkPolicy, Peer
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.dns.addresses import parsed_subnet
 from runtime.network.nft.filter import ContainerAddresses
 from runtime.network.nft.literals import parse_range

@@ -14,10 +14,10 @@ import structlog
 import trio
 
 from consensus.commands import ReportPorts
-from consensus.machine import Machine
 from consensus.model.node import HostPort, Node
 from consensus.model.published_port import PublishedPort
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from runtime.network.host_ports import PROC, ephemeral_ports, ports_listened_on
 from runtime.network.mesh import Mesh
 from runtime.node.reporter import NodeReporter

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import chain
 
-from consensus.state import State
 from consensus.steps import Steps, run_steps, split_work
+from consensus.store.state import State
 from runtime.network.routes import Frontend, Route, ServiceRouter
 from runtime.supervision.containment import Units
 

@@ -10,8 +10,8 @@ from consensus.model.app import App
 from consensus.model.quantity import duration_s
 from consensus.model.service import GivenEndpoint, Service, ServicePort, Strategy
 from consensus.model.task import Task
-from consensus.state import State
 from consensus.steps import Steps, run_steps, split_work
+from consensus.store.state import State
 from runtime.network.frontends import Frontend as Frontend
 from runtime.network.frontends import ServiceAddress as ServiceAddress
 from runtime.network.nft.literals import encode_address

@@ -10,7 +10,7 @@ from fractions import Fraction
 from consensus.model.deployment import request_split
 from consensus.model.service import Service, Strategy
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.store.state import State
 
 
 def weights_of(state: State, service: Service, tasks: Sequence[Task], external_count: int) -> tuple[int, ...]:

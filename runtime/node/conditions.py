@@ -8,10 +8,10 @@ import structlog
 import trio
 
 from consensus.commands import ReportConditions
-from consensus.features import LEVEL, VALUES_SINCE
-from consensus.machine import Machine
+from consensus.log.features import LEVEL, VALUES_SINCE
 from consensus.model.node import ConditionKind, Node, NodeCondition
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from runtime.node.reporter import NodeReporter
 
 log = structlog.get_logger()

@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable
 import structlog
 import trio
 
-from consensus.machine import Machine
 from consensus.model.node import NodeStatus
+from consensus.replica.state_machine import Machine
 from runtime import labels
 from runtime.engine.base import Engine
 from runtime.engine.errors import ContainerNotFound, EngineError

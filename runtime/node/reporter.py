@@ -8,11 +8,11 @@ import structlog
 import trio
 
 from consensus.commands import AnyCommand
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.model.node import Node
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from runtime.backoff import Backoff
 
 log = structlog.get_logger()

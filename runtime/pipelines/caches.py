@@ -10,9 +10,9 @@ from typing import Any
 import structlog
 import trio
 
-from consensus.machine import Machine
 from consensus.model.pipeline import Pipeline
 from consensus.model.quantity import memory_bytes
+from consensus.replica.state_machine import Machine
 from runtime.backoff import Backoff
 from runtime.engine.docker.caches import DockerCaches
 from runtime.engine.docker.step_cgroups import StepLimits

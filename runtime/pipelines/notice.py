@@ -9,12 +9,12 @@ import json
 
 from msgspec import Struct
 
+from consensus.encoding.signature import sign_hex
+from consensus.encoding.timestamp import format_utc
 from consensus.model.commit_status import CommitStatus
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRun, RunState
-from consensus.signature import sign_hex
-from consensus.timestamp import format_utc
 
 _LONGEST_DESCRIPTION = 140
 """GitHub accepts no longer ones."""

@@ -12,10 +12,10 @@ import structlog
 import trio
 
 from consensus.commands import AnyCommand, EndPipelineNotice
-from consensus.machine import Machine
 from consensus.model.node import NodeStatus
 from consensus.model.pipeline_run import PipelineNotice, PipelineRun
-from consensus.state import State
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from runtime.pipelines import notice as notices
 from runtime.pipelines.logs import RunLogs
 from runtime.pipelines.notice import Notice

@@ -15,15 +15,15 @@ import trio
 
 from consensus.apply.pipeline_run import runs_of
 from consensus.commands import PushToPipeline
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, is_commit_id
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.quantity import duration_s
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
-from consensus.state import State
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from runtime.pipelines.checkout import CheckoutFailed, Repository
 from runtime.pipelines.tools import Tools, repository_of
 from runtime.supervision.containment import contain, contained

@@ -14,11 +14,11 @@ import structlog
 import trio
 
 from consensus.commands import AnyCommand, EndPipelineRun
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from runtime.backoff import Backoff
 from runtime.engine.errors import EngineError
 from runtime.pipelines import workspace

@@ -11,7 +11,7 @@ from msgspec import Struct
 from consensus.commands import AnyCommand
 from consensus.model.image_build import BuildEvent, BuildRequest
 from consensus.model.pipeline import Pipeline
-from consensus.watch import Watch
+from consensus.replica.watch import Watch
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.engine.docker.step_cgroups import StepLimits
 from runtime.engine.docker.workspaces import DockerWorkspaces

@@ -12,10 +12,10 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.certificates import CertificateChoice
 from consensus.model.certificate import PemBundle
 from consensus.model.domain_settings import DomainSettings
-from consensus.state import State
+from consensus.queries.certificates import CertificateChoice
+from consensus.store.state import State
 from runtime.network.nft.balance import LocalOverlay, is_in
 from runtime.network.policy_check import Clients, clients_of
 from runtime.network.routes import Backend

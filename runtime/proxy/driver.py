@@ -19,14 +19,14 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.domains import get_api_domain
-from consensus.machine import Machine
 from consensus.model.certificate import PemBundle
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.node import ConditionKind
 from consensus.model.published_port import PublishedPort
 from consensus.model.setting import section_of
-from consensus.state import State
+from consensus.queries.domains import get_api_domain
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from runtime.backoff import Backoff
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.dial import Dialer

@@ -12,7 +12,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.service import Service, Strategy
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.routes import Backend, backend_of
 from runtime.network.weights import weights_of
 from runtime.supervision.containment import Units

@@ -26,7 +26,7 @@ async def find_refused(
 
 
 def report(problems: Iterable[tuple[str, str]]) -> list[str]:
-    """Word the first problem of each domain as `consensus.domains.find_domain_problem` reads it.
+    """Word the first problem of each domain as `consensus.queries.domains.find_domain_problem` reads it.
 
     `problems`: domain, reason.
     """

@@ -10,7 +10,7 @@ from msgspec import Struct
 from consensus.commands import Holders
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.node import NodeStatus
-from consensus.state import State
+from consensus.store.state import State
 
 COPIES = 2
 KEPT_S = 3600.0

@@ -13,7 +13,6 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import PushImage
-from consensus.machine import Machine
 from consensus.model.cluster_image import CONTEXT_LABEL, ImageVersion, image_id
 from consensus.model.container_access import GatewayError
 from consensus.model.image import pinned
@@ -21,7 +20,8 @@ from consensus.model.image_settings import ImageSettings
 from consensus.model.origin import Origin
 from consensus.model.setting import section_of
 from consensus.outcomes import Refusal
-from consensus.proposer import UserProposer
+from consensus.replica.proposer import UserProposer
+from consensus.replica.state_machine import Machine
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.registry.blobs import DIGEST, BlobError, Blobs
 from runtime.registry.collection import COPIES, in_order, is_ready, repository_of, sources_for

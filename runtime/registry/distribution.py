@@ -15,7 +15,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.errors import ConsensusError
+from consensus.log.errors import ConsensusError
 from consensus.model.registry import (
     LOOPBACK_HEADER,
     RegistryAnswer,

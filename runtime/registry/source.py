@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consensus.model.image import pinned
-from consensus.state import State
+from consensus.store.state import State
 from runtime.engine.errors import ImagePullFailed
 from runtime.registry.door import Door
 from runtime.registry.paths import name_at

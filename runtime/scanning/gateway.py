@@ -10,11 +10,11 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from consensus.machine import Machine
 from consensus.model.container_access import EngineTrouble, GatewayError
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ScannerMissing, ScanReport, ScanRequest
 from consensus.model.node import NodeStatus
+from consensus.replica.state_machine import Machine
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame

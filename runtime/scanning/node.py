@@ -13,7 +13,7 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import RecordImageScan
-from consensus.errors import OutcomeUnknown, Unavailable
+from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.model.container_access import EngineTrouble, GatewayError
 from consensus.model.image import digest_in
 from consensus.model.image_scan import (
@@ -27,7 +27,7 @@ from consensus.model.image_scan import (
     scan_key,
 )
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, ImageNotFound, InvalidSpec, RegistryRefused
 from runtime.scanning.database import VulnerabilityDatabase

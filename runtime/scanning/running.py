@@ -8,14 +8,14 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.features import get_first_level
-from consensus.image_policy import list_images
-from consensus.machine import Machine
+from consensus.log.features import get_first_level
 from consensus.model.container_access import GatewayError
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan, ScannerMissing, ScanRequest, scan_key
 from consensus.model.node import NodeStatus
-from consensus.state import State
+from consensus.queries.image_policy import list_images
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from runtime.scanning.database import VulnerabilityDatabase
 from runtime.scanning.node import NodeScans
 

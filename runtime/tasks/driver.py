@@ -50,7 +50,7 @@ from runtime.tasks.inputs import (
     Seen,
     Unassigned,
 )
-from runtime.tasks.machine import TaskMachine
+from runtime.tasks.lifecycle import TaskMachine
 from runtime.tasks.operations import Operations
 from runtime.tasks.replicas import Replicas
 from runtime.tasks.status_reporter import StatusReporter

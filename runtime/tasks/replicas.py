@@ -15,7 +15,7 @@ from runtime.engine.base import ContainerState
 from runtime.supervision.containment import contained
 from runtime.tasks.effects import Create, Operation, Remove, Report, Start, Stop
 from runtime.tasks.inputs import ContainerEvent, Desired, Failed, Input, Progressed, Succeeded, Unassigned
-from runtime.tasks.machine import TaskMachine
+from runtime.tasks.lifecycle import TaskMachine
 from runtime.tasks.operations import Operations
 from runtime.tasks.replica import MAIN, Halt, Network, Replica, RunAgain
 from runtime.tasks.side_specs import needs_holder

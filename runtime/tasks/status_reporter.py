@@ -10,13 +10,13 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import ReportTasks, TaskReport
-from consensus.errors import ConsensusError
-from consensus.features import FIELDS_SINCE
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
+from consensus.log.features import FIELDS_SINCE
 from consensus.model.task import HOLDER, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 
 log = structlog.get_logger()
 

@@ -13,11 +13,9 @@ from contextlib import suppress
 import structlog
 import trio
 
-from consensus.anonymous_volumes import find_slot_volumes, list_anonymous_mounts
 from consensus.commands import AdoptAnonymousVolumes, AnyCommand, ClaimAnonymousVolumes, EndVolumeAdoption
-from consensus.errors import ConsensusError
-from consensus.features import ANONYMOUS_VOLUMES
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
+from consensus.log.features import ANONYMOUS_VOLUMES
 from consensus.model.anonymous_volume import (
     AnonymousMount,
     VolumeAdoption,
@@ -31,8 +29,10 @@ from consensus.model.task import Task
 from consensus.model.volume_data import VolumeBusy, VolumeError
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
-from consensus.volume_copies import find_live_copy
+from consensus.queries.volume_copies import find_live_copy
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
+from consensus.store.anonymous_volumes import find_slot_volumes, list_anonymous_mounts
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeNotFound

@@ -16,13 +16,13 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AnyCommand, ReportCopies
-from consensus.errors import ConsensusError
+from consensus.log.errors import ConsensusError
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
-from consensus.state import State
-from consensus.volume_copies import find_live_copy, records_copies
+from consensus.queries.volume_copies import find_live_copy, records_copies
+from consensus.replica.proposer import Proposer
+from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeInUse, VolumeNotFound

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import trio
 
-from consensus.confinement import is_confined
 from consensus.model.host_access import TRUST_LABEL, trusts
 from consensus.model.mounts import Mounting, VolumeMount
 from consensus.model.volume import Volume
+from consensus.queries.confinement import is_confined
 from runtime.engine.access import Access
 from runtime.engine.base import Engine
 from runtime.engine.errors import InvalidSpec, PathNotFound

@@ -26,7 +26,7 @@ from consensus.model.volume_data import (
     VolumeUnreachable,
     VolumeUnsupported,
 )
-from consensus.volume_copies import describe_missing, find_live_copy, records_copies
+from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive

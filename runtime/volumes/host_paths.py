@@ -12,11 +12,11 @@ from collections.abc import Mapping
 import trio
 
 from consensus.commands import ReportPaths
-from consensus.features import COMMANDS_SINCE
-from consensus.machine import Machine
+from consensus.log.features import COMMANDS_SINCE
 from consensus.model.node import MOST_HOST_PATHS, Node
-from consensus.proposer import Proposer
-from consensus.state import State
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.node.reporter import NodeReporter

@@ -10,8 +10,8 @@ from consensus.commands import ClaimCopy
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
-from consensus.state import State
-from consensus.volume_copies import find_live_copy, is_member
+from consensus.queries.volume_copies import find_live_copy, is_member
+from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import VolumeState
 

@@ -15,16 +15,16 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from consensus.commands import AnyCommand, ClaimCopy, RenewCopy, ReportCopies
-from consensus.errors import ConsensusError
+from consensus.log.errors import ConsensusError
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, LiveCopy, legacy_name, unique_name
 from consensus.model.volume_data import VolumeBusy, VolumeNotHere
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
-from consensus.state import State
-from consensus.volume_copies import describe_missing, find_live_copy, records_copies
+from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
+from consensus.replica.proposer import Proposer
+from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec

@@ -26,7 +26,7 @@ from consensus.model.network import DEFAULT_SERVICE_RANGE, OverlayMode
 from consensus.model.node import Node, NodeFacts, NodeStatus
 from consensus.model.service import Service, free_address
 from consensus.model.task import Health, Task, TaskState, TaskStatus
-from consensus.state import State, with_indexes
+from consensus.store.state import State, with_indexes
 from runtime.network.nft.compiler import Compiler
 from runtime.network.nft.nft import Nft
 from runtime.network.nft.ruleset import Command, Ruleset, changes, replace_table

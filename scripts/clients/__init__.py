@@ -11,7 +11,7 @@ operations         the operations that get a generated method, with its name and
 go_operations      api/clients/go/pkg/client
 python_operations  hivemind/client/_async, from which scripts/sync_client.py makes _sync
 named_paths        the paths for which both clients send a namespace
-cli_nouns          hivemind/cli/plain_nouns.py
+cli_nouns          hivemind/cli/generated_nouns.py
 manual             parts of hivemind/docs
 """
 

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import NODEFAULT, Struct, inspect
 from msgspec.structs import replace
 
-from api.route import Route
+from api.resources.route import Route
 from scripts.clients.names import ANSWERED_AS_JSON, LEFT_OUT, Names, name_of
 from scripts.clients.structs import Use, info, is_nullable, uses
 

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby
 from typing import Any
 
-from api.parameter import Kind
-from api.route import Route
+from api.http.parameter import Kind
+from api.resources.route import Route
 from scripts.clients.catalog import ClientType, Member, client_types, is_spelled_out
 from scripts.clients.docs import go_method_comment
 from scripts.clients.go_types import HEADER, go_type

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import inspect
 from msgspec.structs import replace
 
-from api.route import Route
+from api.resources.route import Route
 from scripts.clients.catalog import ClientType, Member, client_types
 from scripts.clients.docs import doc_of, go_comment, go_field_comment
 from scripts.clients.names import FILES, GO, go_name, name_of

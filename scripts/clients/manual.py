@@ -15,7 +15,7 @@ from typing import Any
 import click
 from msgspec import NODEFAULT, Struct, inspect, structs
 
-from api.access import NAMESPACED, RESOURCES, VERBS
+from api.auth.access import NAMESPACED, RESOURCES, VERBS
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.http_route import HttpRoute

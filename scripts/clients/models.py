@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import Struct, inspect
 
-from api.route import Route
+from api.resources.route import Route
 from scripts.clients.catalog import ClientType, Member, client_types
 from scripts.clients.docs import python_docstring
 from scripts.clients.names import FILES, PYTHON, name_of

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from api.names import map_named_variables
-from api.parameter import NAMESPACE, Parameter
-from api.route import Route
+from api.http.parameter import NAMESPACE, Parameter
+from api.resources.names import map_named_variables
+from api.resources.route import Route
 from scripts.clients.go_types import HEADER as GO_HEADER
 from scripts.clients.models import HEADER
 from scripts.clients.structs import info

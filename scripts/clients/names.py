@@ -11,12 +11,13 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from api.answer import Message
-from api.batch import Result
-from api.errors import ErrorBody
+from api.dispatch.batch import Result
+from api.dispatch.plain_noun import PlainNoun
 from api.events.feed import EventItem
-from api.listing import Pagination
-from api.plain_noun import PlainNoun
+from api.graphql.routes import GraphQLAnswer, GraphQLBody, GraphQLProblem, GraphQLRefusal
+from api.http.errors import ErrorBody
+from api.http.responses import Message
+from api.resources.listing import Pagination
 from api.routes import (
     auth,
     backup_schedules,
@@ -35,7 +36,6 @@ from api.routes.batch import BatchAnswer, BatchBody
 from api.routes.cluster import ClusterAnswer
 from api.routes.containers import LogsAnswer, StatsAnswer
 from api.routes.deployments import DeploymentAnswer, DeploymentBody, UpdateAnswer
-from api.routes.graphql import GraphQLAnswer, GraphQLBody, GraphQLProblem, GraphQLRefusal
 from api.routes.jobs import JobAnswer
 from api.routes.join_tokens import TokenAnswer
 from api.routes.nouns import NOUNS

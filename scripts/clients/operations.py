@@ -10,8 +10,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.inspect import Field
 
-from api.answer import JSON
-from api.route import Route
+from api.http.responses import JSON
+from api.resources.route import Route
 from scripts.clients.catalog import is_spelled_out
 from scripts.clients.names import LEFT_OUT, SPECS, go_name
 from scripts.clients.published import published_methods

@@ -8,8 +8,8 @@ from typing import Any
 
 from msgspec import Struct, inspect
 
-from api.parameter import Kind
-from api.route import Route
+from api.http.parameter import Kind
+from api.resources.route import Route
 from scripts.clients.docs import python_method_docstring
 from scripts.clients.models import HEADER, model_names
 from scripts.clients.names import GROUPS, PYTHON, SPECS, go_name, name_of

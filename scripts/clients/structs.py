@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct, inspect
 
-from api.route import Route
+from api.resources.route import Route
 
 
 class Use(Struct, frozen=True):

@@ -14,10 +14,10 @@ from msgspec.structs import asdict, astuple, replace
 from api import catch_up
 from api.app import Api, create_app
 from api.deps import DeployPlan, Deps, KeyRound, KeyUnknown, MemberView, Settings
-from api.upkeep import LeadershipKept
+from api.formats.helm.charts.service import HelmCharts
+from api.interfaces.upkeep import LeadershipKept
 from consensus import commands
-from consensus.errors import StorageFull, Unavailable
-from consensus.machine import Machine
+from consensus.log.errors import StorageFull, Unavailable
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.app_spec import AppSpec
 from consensus.model.cloud_instance import (
@@ -53,12 +53,12 @@ from consensus.model.registry import refusal
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.usage import Usage, UsageQuery, UsageSeries
 from consensus.model.user import Role, User
-from consensus.proposer import LocalProposer
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import Machine
 from hivemind.certificates.uploads import Uploads
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
-from hivemind.helm.service import HelmCharts
 from runtime.gateway.local import FORMER, NODE_HISTORY
 from runtime.history.sampler import READ_USAGE
 from runtime.images import node as images

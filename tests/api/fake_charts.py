@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from typing import Any
 
-from api.helm.charts import (
+from api.formats.helm.charts.model import (
     ChartError,
     ChartRepository,
     ChartRequest,

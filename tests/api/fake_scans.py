@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from consensus.commands import RecordImageScan
-from consensus.machine import Machine
 from consensus.model.container_access import GatewayError
 from consensus.model.image_scan import ImageScan, ScanReport, Vulnerability, findings_of, pack, scan_key
-from consensus.proposer import UserProposer
+from consensus.replica.proposer import UserProposer
+from consensus.replica.state_machine import Machine
 
 SCANNED_S = 1_750_000_000.0
 

@@ -10,10 +10,10 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from api.access import NAMESPACED, Access
 from api.auth import api_keys, tokens
+from api.auth.access import NAMESPACED, Access
 from api.catalog import all_routes
-from api.route import Route, RouteTableError, check
+from api.resources.route import Route, RouteTableError, check
 from consensus import commands
 from consensus.model.access import OwnRole, Permission
 from consensus.model.user import ApiKey, Role

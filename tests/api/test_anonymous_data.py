@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from api.app import create_app
-from api.stacks.wanted import OWNER
+from api.formats.apply.wanted import OWNER
 from api.views.stack import LABEL
 from consensus import commands as c
-from consensus.features import ANONYMOUS_VOLUMES, LEVEL
+from consensus.log.features import ANONYMOUS_VOLUMES, LEVEL
 from consensus.model.anonymous_volume import STACK_LABEL, anonymous_paths
 from consensus.model.app_spec import AppSpec
 

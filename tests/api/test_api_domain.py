@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.certificates import CertificateChoice, list_used_keys, map_wanted_domains
-from consensus.domains import get_api_domain
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.setting import kinds
+from consensus.queries.certificates import CertificateChoice, list_used_keys, map_wanted_domains
+from consensus.queries.domains import get_api_domain
 from hivemind.certificates.agenda import agenda
 from tests.api.conftest import NOW_S, World
 from tests.api.test_routes_certificates import body, own

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from api.app_logs import LogQuery, make_app_source, merge_logs
+from api.containers.app_logs import LogQuery, make_app_source, merge_logs
 from consensus import commands
 from consensus.model.container_access import ContainerGone, LogLine, LogSearch
 from consensus.model.former_container import FormerContainer

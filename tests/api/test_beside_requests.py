@@ -4,8 +4,8 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from api.background import Background
-from api.journal import Journal
+from api.auth.journal import Journal
+from api.dispatch.background import Background
 
 
 async def test_a_note_that_cannot_be_stored_costs_no_other_note(world):

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus.commands import DeployApp, SetSetting
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck, HttpProbe
 from consensus.model.setting import kinds

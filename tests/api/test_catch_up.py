@@ -16,7 +16,7 @@ from api.catalog import all_routes
 from api.catch_up import CatchUp
 from api.deps import KeyUnknown
 from consensus import commands
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.job import JobSpec
 from tests.api.conftest import World
 from tests.api.seeding import Seeded

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.auth import tokens
 from api.catalog import all_routes
 from consensus import commands
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.origin import Origin
 from consensus.model.user import Role
 from tests.api.conftest import Client, World, user

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consensus.features import NAMES_PER_NAMESPACE
+from consensus.log.features import NAMES_PER_NAMESPACE
 
 
 @pytest.fixture

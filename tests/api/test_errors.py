@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from api.errors import InternalError, translate
-from consensus.errors import OutcomeUnknown, Unavailable
+from api.http.errors import InternalError, translate
+from consensus.log.errors import OutcomeUnknown, Unavailable
 
 
 async def test_unknown_path_and_method(admin: Any) -> None:

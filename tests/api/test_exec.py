@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from quart.testing.connections import WebsocketResponseError
 
-from api.errors import InvalidRequest
-from api.exec_socket import parse_command
+from api.containers.exec_socket import parse_command
+from api.http.errors import InvalidRequest
 from tests.api.websocket_end import WebsocketDisconnectError
 
 

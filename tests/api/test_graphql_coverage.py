@@ -9,9 +9,9 @@ from graphql import GraphQLNonNull, GraphQLObjectType, get_named_type
 from msgspec import inspect
 
 from api.catalog import all_routes
+from api.dispatch.plain_noun import PlainNoun
 from api.graphql.schema import schema
-from api.plain_noun import PlainNoun
-from api.route import Route
+from api.resources.route import Route
 from api.routes.nouns import NOUNS
 
 BYTES = "the response is raw bytes or text"

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 import trio
 
-from api.helm import changes
+from api.formats.helm import changes
 from consensus import commands
-from consensus.errors import OutcomeUnknown
-from consensus.features import LEVEL
+from consensus.log.errors import OutcomeUnknown
+from consensus.log.features import LEVEL
 from consensus.model.task import TaskState, TaskStatus
 
 PATH = "/helm/releases/web"

@@ -8,13 +8,13 @@ import pytest
 from msgspec.structs import replace
 from quart.testing.connections import WebsocketResponseError
 
-from api.access import Access
+from api.auth.access import Access
 from api.catalog import all_routes
-from api.route import Route
+from api.resources.route import Route
 from consensus import commands
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.former_container import FormerContainer
-from consensus.tables import NAMESPACED_TABLES
+from consensus.store.tables import NAMESPACED_TABLES
 from tests.api.conftest import Client, World
 from tests.api.seeding import Seeded
 from tests.api.test_scopes import OURS, scoped

@@ -10,15 +10,15 @@ import pytest
 import trio
 from quart.testing.connections import WebsocketResponseError
 
+from api.admission.host_access.admission import CHECKS, admit
+from api.admission.host_access.fields import RULES
+from api.admission.host_access.programs import Author
 from api.auth.identity import Identity
 from api.auth.reach import EVERYWHERE
 from api.catalog import all_routes
-from api.errors import Conflict
-from api.host_access.admission import CHECKS, admit
-from api.host_access.fields import RULES
-from api.host_access.programs import Author
+from api.http.errors import Conflict
 from consensus import commands
-from consensus.features import LEVEL, _find_structs, _list_fields
+from consensus.log.features import LEVEL, _find_structs, _list_fields
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec
 from consensus.model.image_build import BuildOptions
@@ -88,14 +88,14 @@ def inside(*roots: type) -> set[type]:
 def test_every_field_has_a_decision() -> None:
     fields = {f"{kind.__name__}.{name}" for kind in inside(*ROOTS) for name in kind.__struct_fields__}
     decided = {f"{kind.__name__}.{name}" for kind, rules in RULES.items() for name in rules}
-    assert fields == decided, "decide in api/host_access/fields.py who may set these"
+    assert fields == decided, "decide in api/admission/host_access/fields.py who may set these"
 
 
 def test_every_command_with_a_spec_is_checked() -> None:
     kinds = set(get_args(commands.AnyCommand)) - {commands.Batch}
     with_spec = {kind for kind in kinds if issubclass(kind, ROOTS) or inside(kind) & set(ROOTS)}
     assert commands.DeployApp in with_spec
-    assert with_spec <= CHECKS.keys(), "add a check in api/host_access/admission.py"
+    assert with_spec <= CHECKS.keys(), "add a check in api/admission/host_access/admission.py"
 
 
 def test_every_field_of_a_request_has_a_decision() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from api.deps import ImageUnresolved
 from consensus.commands import AdvanceDeployment
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.deployment import Move
 
 ONE, TWO = "sha256:" + "1" * 64, "sha256:" + "2" * 64

@@ -5,7 +5,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from api.kubernetes.manifests import translate_manifests
+from api.formats.kubernetes.manifests import translate_manifests
 from tests.api.test_kubernetes_ingress import APPS, NGINX, RULE
 
 TRAEFIK, ALB = "traefik.ingress.kubernetes.io/", "alb.ingress.kubernetes.io/"

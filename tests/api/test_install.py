@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.app import create_app
-from api.install_gateway import Program
+from api.interfaces.installer import Program
 
 NONCE = "0123456789abcdef" * 2
 

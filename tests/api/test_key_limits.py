@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.limits import KEY_BUDGETS_PER_USER
+from api.auth.rate_limits import KEY_BUDGETS_PER_USER
 from tests.api.conftest import World
 
 LIMIT = 14

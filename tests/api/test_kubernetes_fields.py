@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import yaml
 
-from api.kubernetes.manifests import translate_manifests
-from api.stacks.wanted import Wanted
+from api.formats.apply.wanted import Wanted
+from api.formats.kubernetes.manifests import translate_manifests
 from consensus.model.app_spec import AppSpec
 
 DEPLOYMENT = "{kind: Deployment, metadata: {name: web}, spec: {template: {spec: %s}}}"

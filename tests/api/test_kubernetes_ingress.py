@@ -9,9 +9,9 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from api.kubernetes.manifests import translate_manifests
-from api.stacks.wanted import Wanted
-from consensus.features import LEVEL
+from api.formats.apply.wanted import Wanted
+from api.formats.kubernetes.manifests import translate_manifests
+from consensus.log.features import LEVEL
 from consensus.model.http_route import HttpRoute, Redirect
 from tests.api.conftest import NOW_S, World
 from tests.hivemind.certificates.making import made

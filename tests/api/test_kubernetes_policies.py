@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from api.kubernetes.manifests import translate_manifests
-from consensus.features import LEVEL
+from api.formats.kubernetes.manifests import translate_manifests
+from consensus.log.features import LEVEL
 
 NAME = "kubernetes.io/metadata.name"
 WEB = {

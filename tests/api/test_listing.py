@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import Struct
 
-from api import listing as lists
-from api.errors import InvalidRequest
-from api.listing import Listing
-from api.query import Query
+from api.http.errors import InvalidRequest
+from api.http.query import Query
+from api.resources import listing as lists
+from api.resources.listing import Listing
 from consensus import commands
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from consensus.commands import AddNode
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.cluster import Cluster
 from tests.api.conftest import World
 from tests.consensus.making import facts

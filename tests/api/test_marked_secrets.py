@@ -18,9 +18,9 @@ from graphql import get_named_type, is_object_type, is_required_argument
 from api.catalog import all_routes
 from api.graphql.schema import schema
 from api.routes.nouns import NOUNS
-from consensus import sealed
-from consensus.features import LEVEL, _find_structs
+from consensus.log.features import LEVEL, _find_structs
 from consensus.model.mount_passwords import hide_passwords
+from consensus.queries import sealed
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.test_host_fields import inside
 from tests.api.test_scopes import STREAMS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.memo import Memo
+from api.resources.memo import Memo
 from consensus.model.task import TaskState, TaskStatus
 
 

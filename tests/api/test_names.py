@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from api.catalog import all_routes
-from api.names import map_named_variables
-from api.route import Route
-from consensus.features import LEVEL
-from consensus.namespaces import NAMED_TABLES
-from consensus.tables import NAMESPACED_TABLES, find_namespace
+from api.resources.names import map_named_variables
+from api.resources.route import Route
+from consensus.log.features import LEVEL
+from consensus.queries.namespaces import NAMED_TABLES
+from consensus.store.tables import NAMESPACED_TABLES, find_namespace
 from tests.api.conftest import Client, World
 from tests.api.seeding import Seeded
 from tests.api.test_scopes import scoped

@@ -10,13 +10,13 @@ import pytest
 
 import api.routes
 from api.catalog import all_routes
-from api.plain_noun import PlainNoun
+from api.dispatch.plain_noun import PlainNoun
 from api.routes.nouns import NOUNS
 from api.views.app import AppDetail
 from consensus.commands import AnyCommand
 from consensus.commands.base import CreateRow
 from consensus.model.app_spec import AppSpec
-from consensus.tables import find_command_table
+from consensus.store.tables import find_command_table
 
 MODULES = sorted(path.stem for path in Path(api.routes.__file__).parent.glob("*.py") if path.stem != "__init__")
 CREATED = [kind for kind in typing.get_args(AnyCommand) if issubclass(kind, CreateRow)]

@@ -10,11 +10,11 @@ import msgspec
 import pytest
 from jsonschema import Draft202012Validator
 
-from api.answer import JSON
 from api.catalog import all_routes
+from api.http.responses import JSON
 from api.openapi.document import build
 from api.openapi.examples import example_of
-from api.route import Route
+from api.resources.route import Route
 
 ROUTES = all_routes()
 DOCUMENT = build(ROUTES, version="1")

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 from msgspec import inspect
 
-from api.body import decode
 from api.catalog import all_routes
-from api.errors import InvalidRequest
+from api.http.body import decode
+from api.http.errors import InvalidRequest
 from consensus.commands import DeployApp
 from consensus.model.app_spec import AppSpec
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from quart.testing import WebsocketResponseError
 
 from api.app import create_app
-from api.proxies import travels_in_clear
-from consensus.challenges import PREFIX
+from api.http.proxies import travels_in_clear
+from consensus.replica.challenges import PREFIX
 
 OWN, FAR, PROXY = "10.0.0.1", "203.0.113.9", "10.0.0.5"
 TRUSTED = (ip_network("127.0.0.1"), ip_network(PROXY))

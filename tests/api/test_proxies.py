@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from api.proxies import find_client_address
+from api.http.proxies import find_client_address
 
 TRUSTED = (ip_network("10.0.0.0/8"), ip_network("fd00::/8"))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from api.ratelimit import SlidingWindow
+from api.http.sliding_window import SlidingWindow
 
 WINDOW_S = 60.0
 

@@ -14,7 +14,7 @@ import trio
 from msgspec.structs import replace
 
 from api.app import create_app
-from api.request import Request
+from api.http.request import Request
 from consensus.model.image_build import BuildEvent, BuildRequest
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
@@ -127,7 +127,7 @@ async def test_a_client_that_vanishes_leaves_no_upload(
     client = await scoped(registry, OURS)
     _, headers, _ = await _send(client, "POST", "/v2/ours/web/blobs/uploads/")
     if not leaves:
-        monkeypatch.setattr("api.registry.BODY_IDLE_S", 0.01)
+        monkeypatch.setattr("api.site.registry.BODY_IDLE_S", 0.01)
     scope = {
         "method": "PATCH",
         "path": headers["Location"],

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from api.errors import ApiError, InvalidRequest, PayloadTooLarge
-from api.request import Request
+from api.http.errors import ApiError, InvalidRequest, PayloadTooLarge
+from api.http.request import Request
 
 END = {"type": "http.request", "body": b"", "more_body": False}
 

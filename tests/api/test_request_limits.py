@@ -7,10 +7,10 @@ import json
 import pytest
 from msgspec import inspect
 
-from api import batch
-from api.body import decode
 from api.catalog import all_routes
-from api.errors import InvalidRequest
+from api.dispatch import batch
+from api.http.body import decode
+from api.http.errors import InvalidRequest
 from tests.api.conftest import Client, World
 
 DEEP = json.loads("[" * 300 + "]" * 300)

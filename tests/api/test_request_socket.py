@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from api.request_socket import MAX_REQUESTS
+from api.dispatch.request_socket import MAX_REQUESTS
 from tests.api.websocket_end import WebsocketDisconnectError
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from tests.api.conftest import World
 
 HOOK = {"name": "ops", "webhook": {"url": "https://ops.example/in"}}

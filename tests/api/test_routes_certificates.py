@@ -10,11 +10,11 @@ import pytest
 import trio
 
 from consensus import commands as c
-from consensus.certificates import CertificateChoice
-from consensus.challenges import Challenges
-from consensus.features import LEVEL
+from consensus.encoding.timestamp import format_utc
+from consensus.log.features import LEVEL
 from consensus.model.certificate import CertificateOrder
-from consensus.timestamp import format_utc
+from consensus.queries.certificates import CertificateChoice
+from consensus.replica.challenges import Challenges
 from hivemind.certificates.responder import ChallengeResponder
 from hivemind.certificates.store import ServedCertificates
 from tests.api.conftest import NOW_S, World

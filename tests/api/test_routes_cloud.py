@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from consensus import commands
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType
 from consensus.model.cloud_machine import MachinePhase
 from tests.api.conftest import World

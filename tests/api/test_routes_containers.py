@@ -9,10 +9,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from api.events.closing import Closing
-from api.log_stream import EVENTS, FRAMES, LogBody, LogForm
+from api.containers.log_stream import EVENTS, FRAMES, LogBody, LogForm
+from api.http.closing import Closing
 from consensus.commands import AdvanceDeployment, CreateDeployment, RaiseFeatureLevel
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.container_access import LogLine
 from consensus.model.deployment import Change, FailedReplica, Move
 from consensus.model.task import Health, TaskState, TaskStatus

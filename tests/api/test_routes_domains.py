@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus.commands import ReportConditions
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.node import ConditionKind, NodeCondition
 from tests.api.conftest import NOW_S, World
 from tests.api.test_scopes import scoped

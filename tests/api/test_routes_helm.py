@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from tests.api.test_scopes import scoped
 
 

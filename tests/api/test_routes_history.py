@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from api.usage_sums import sum_usage
+from api.containers.usage_sums import sum_usage
 from consensus.model.usage import Usage, UsageSeries
 
 

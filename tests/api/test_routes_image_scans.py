@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 import trio
 
-from api import image_checks
+from api.admission import image_checks
 from consensus.commands import Batch, DeployApp
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_scan import ImageNotScanned, ScannerMissing, ScanReport, Severity, Vulnerability
 from tests.api.conftest import Client, World

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.node import NodeStatus
 from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id
 from tests.api.conftest import World

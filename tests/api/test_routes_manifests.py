@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import yaml
 
-from api.stacks.changes import find_coming_spec
-from consensus.features import LEVEL
+from api.formats.apply.changes import find_coming_spec
+from consensus.log.features import LEVEL
 from consensus.model.namespace import name_from
 
 MANIFESTS = """

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.commands import Placement, PlaceTasks, ReportConditions, StartNode
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
 from tests.api.conftest import World

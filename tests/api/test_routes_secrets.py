@@ -10,7 +10,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.secret import SecretUnavailable
 from tests.api.conftest import World
 from tests.api.test_scopes import scoped

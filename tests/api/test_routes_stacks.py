@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.commands import ReportFacts
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 
 PROJECT: dict[str, Any] = {
     "services": {

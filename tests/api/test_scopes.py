@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from quart.testing.connections import WebsocketResponseError
 
-from api.access import NAMESPACED
+from api.auth.access import NAMESPACED
 from api.catalog import all_routes
-from api.route import Route, RouteTableError, check
+from api.resources.route import Route, RouteTableError, check
 from api.routes.nouns import NOUNS
 from consensus import commands
-from consensus.tables import NAMESPACED_TABLES
+from consensus.store.tables import NAMESPACED_TABLES
 from tests.api.conftest import Client, World
 from tests.api.seeding import Seeded
 from tests.api.websocket_end import WebsocketDisconnectError

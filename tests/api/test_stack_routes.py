@@ -7,9 +7,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from api.stacks.compose import ComposeProject
-from api.stacks.project import translate_project
-from consensus.features import LEVEL
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.project import translate_project
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute, Redirect
 from tests.api.conftest import World

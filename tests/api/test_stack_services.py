@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from api.stacks.compose import ComposeProject
-from api.stacks.project import translate_project
-from api.stacks.wanted import Wanted
+from api.formats.apply.wanted import Wanted
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.project import translate_project
 
 
 def deployed(project: Mapping[str, Any] = {}, **service: Any) -> Wanted:

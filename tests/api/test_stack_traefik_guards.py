@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.stacks.compose import ComposeProject
-from api.stacks.project import translate_project
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.project import translate_project
 from tests.api.traefik_files import CASES, describe, translate
 
 ROUTERS, MIDDLEWARES = "traefik.http.routers.", "traefik.http.middlewares."

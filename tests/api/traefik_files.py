@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from api.stacks.compose import ComposeProject
-from api.stacks.project import translate_project
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.project import translate_project
 
 PORT = 8080
 OFFICE = "127.0.1.0/24"

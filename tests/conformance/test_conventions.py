@@ -9,8 +9,8 @@ from pathlib import Path
 
 import httpx2
 
-from api import errors
 from api.deps import Settings
+from api.http import errors
 from tests.conformance.checks import refused
 from tests.conformance.shapes import TIMESTAMP
 from tests.conformance.world import APP, LINES, World, lines_of

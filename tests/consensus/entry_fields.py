@@ -4,10 +4,10 @@
 
 prints problems, or with --accept adds unlisted fields to the list of the newest level.
 
-Fields added after level 1 must be in FIELDS_SINCE, or their commands in COMMANDS_SINCE (consensus/features.py), so that
-older nodes never receive them. There are two exceptions: fields marked `kept` in the list, which older nodes may drop
-because applying an entry does not depend on them, and fields of a new struct, which are covered by the field that holds
-the struct.
+Fields added after level 1 must be in FIELDS_SINCE, or their commands in COMMANDS_SINCE (consensus/log/features.py), so
+that older nodes never receive them. There are two exceptions: fields marked `kept` in the list, which older nodes may
+drop because applying an entry does not depend on them, and fields of a new struct, which are covered by the field that
+holds the struct.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from pathlib import Path
 
 import msgspec
 
-from consensus import features
 from consensus.commands.base import Command
-from consensus.entry import Entry
+from consensus.log import features
+from consensus.log.entry import Entry
 
 FOLDER = Path(__file__).with_name("entry_field_lists")
 
@@ -76,7 +76,7 @@ def listed() -> dict[str, Listed]:
 
 
 def level_of(field: Field) -> int:
-    """The feature level of a field according to consensus/features.py."""
+    """The feature level of a field according to consensus/log/features.py."""
     return max(features.get_first_level(field.kind), features.FIELDS_SINCE.get((field.kind, field.name), 1))
 
 
@@ -87,13 +87,14 @@ def problems(current: list[Field], known: dict[str, Listed]) -> Iterator[str]:
         name, entry = str(field), known.get(str(field))
         if entry is None:
             yield (
-                f"{name} is in no list of fields: enter it in FIELDS_SINCE or COMMANDS_SINCE (consensus/features.py) "
-                "at a level that no cluster has yet, then `python -m tests.consensus.entry_fields --accept`"
+                f"{name} is in no list of fields: enter it in FIELDS_SINCE or COMMANDS_SINCE "
+                "(consensus/log/features.py) at a level that no cluster has yet, then "
+                "`python -m tests.consensus.entry_fields --accept`"
             )
         elif entry.level != level_of(field) and not entry.kept and field.kind not in new_structs:
             yield (
-                f"{name} came with level {entry.level} by the list, with {level_of(field)} by consensus/features.py; "
-                "if nothing that is applied depends on it, write `kept` after it in the list"
+                f"{name} came with level {entry.level} by the list, with {level_of(field)} by "
+                "consensus/log/features.py; if nothing that is applied depends on it, write `kept` after it in the list"
             )
         elif (
             entry.level > max(1, features.get_first_level(field.kind))

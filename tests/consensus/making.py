@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from consensus.commands import AddNode, AnyCommand, ReportTasks, StartNode, TaskReport
-from consensus.entry import CommandId, Entry, encode
-from consensus.machine import Machine
+from consensus.log.entry import CommandId, Entry, encode
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import Cluster
 from consensus.model.node import NodeFacts
@@ -15,7 +14,8 @@ from consensus.model.resources import Resources
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.user import Role, User
 from consensus.outcomes import AnyOutcome, Refusal
-from consensus.state import State
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 
 CLUSTER = Cluster(
     id="c1",

@@ -43,7 +43,7 @@ from consensus.model.tenant import Defaults, Quotas, Tenant
 from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, FoundCopy, copy_id
-from consensus.state import State
+from consensus.store.state import State
 from tests.consensus.making import ADMIN, CLUSTER, facts, spec
 
 _NODES = ("n1", "n2", "n3", "n4")

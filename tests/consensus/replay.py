@@ -9,7 +9,7 @@ import sys
 
 import msgspec
 
-from consensus.machine import Machine
+from consensus.replica.state_machine import Machine
 
 
 def replayed(entries: list[bytes]) -> list[str]:

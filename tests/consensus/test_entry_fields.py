@@ -7,7 +7,7 @@ from collections import Counter
 import msgspec
 import pytest
 
-from consensus import features
+from consensus.log import features
 from tests.consensus.entry_fields import Listed, fields, listed, problems
 
 RELEASED_LEVEL = 2

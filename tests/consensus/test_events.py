@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.events import EventLog, Gap, History
-from consensus.features import LEVEL
-from consensus.follow import follow, format_event_id, resume_position
-from consensus.machine import Machine
+from consensus.log.features import LEVEL
 from consensus.model.event import Event, EventId, EventPosition, EventType
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.replica.events import EventLog, Gap, History
+from consensus.replica.follow import follow, format_event_id, resume_position
+from consensus.replica.state_machine import Machine
 from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
 
 

@@ -7,10 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus import features
 from consensus.commands.base import Command
-from consensus.entry import CommandId, Entry, encode
-from consensus.machine import Machine
+from consensus.log import features
+from consensus.log.entry import CommandId, Entry, encode
 from consensus.model.deployment import Change
 from consensus.model.health_check import HealthCheck
 from consensus.model.hook import Hook, Hooks
@@ -20,7 +19,8 @@ from consensus.model.service import ServicePort
 from consensus.model.strategy import ABTesting, Variant
 from consensus.model.task import TaskStatus
 from consensus.outcomes import Done, Refusal
-from consensus.proposer import ClusterProposer, NotAccepted
+from consensus.replica.proposer import ClusterProposer, NotAccepted
+from consensus.replica.state_machine import Machine
 from hivemind.orchestrator.features import plan
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
 

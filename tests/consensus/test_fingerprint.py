@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.fingerprint import sum_rows
-from consensus.machine import CHECKPOINT_ENTRIES, CHECKPOINTS_KEPT, Machine
-from consensus.snapshot import KEYED_TABLES, StateDamaged
+from consensus.replica.fingerprint import sum_rows
+from consensus.replica.snapshot import KEYED_TABLES, StateDamaged
+from consensus.replica.state_machine import CHECKPOINT_ENTRIES, CHECKPOINTS_KEPT, Machine
 from tests.consensus.making import Feed, spec
 from tests.consensus.random_commands import random_command
 from tests.consensus.test_machine import fed, seeds

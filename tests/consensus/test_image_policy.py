@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.image_policy import judge_images
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.deployment import Change, Move
 from consensus.model.hook import Hook, Hooks
@@ -16,6 +15,7 @@ from consensus.model.job import JobSpec
 from consensus.model.security_policy import SecurityPolicy, VulnerabilityException
 from consensus.model.strategy import ABTesting, Simple, Variant
 from consensus.outcomes import Refusal
+from consensus.queries.image_policy import judge_images
 from tests.consensus.apply.test_deployment import begin, move
 from tests.consensus.making import Feed, spec
 

@@ -14,16 +14,16 @@ from msgspec.structs import asdict
 
 from consensus import commands as c
 from consensus.apply import _APPLY, apply_command, apply_function
-from consensus.draft import Draft
-from consensus.entry import MAX_ENTRY_BYTES, CommandId, Entry, encode
-from consensus.indexes import rebuild_indexes
-from consensus.machine import SESSION_TTL_S, Machine
+from consensus.apply.draft import Draft
+from consensus.log.entry import MAX_ENTRY_BYTES, CommandId, Entry, encode
 from consensus.model.config_file import ConfigFile
 from consensus.model.origin import Origin
 from consensus.model.versions import MAX_BYTES
 from consensus.outcomes import Deployed, Done, Refusal
-from consensus.state import State, free_in_pieces
+from consensus.replica.state_machine import SESSION_TTL_S, Machine
 from consensus.steps import run_steps
+from consensus.store.indexes import rebuild_indexes
+from consensus.store.state import State, free_in_pieces
 from tests.consensus.making import Feed, facts, spec
 from tests.consensus.random_commands import random_command
 

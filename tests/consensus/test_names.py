@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.model.namespace import domain, in_url, qualified, short, split, word
-from consensus.names import (
+from consensus.store.names import (
     AmbiguousName,
     find_key,
     find_or_make_key,

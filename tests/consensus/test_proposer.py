@@ -10,10 +10,10 @@ import trio
 import trio.testing
 
 from consensus import commands as c
-from consensus.errors import OutcomeUnknown, Unavailable
-from consensus.machine import Machine
+from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.outcomes import Deployed, Refusal
-from consensus.proposer import ClusterProposer, LocalProposer, NotAccepted
+from consensus.replica.proposer import ClusterProposer, LocalProposer, NotAccepted
+from consensus.replica.state_machine import Machine
 from tests.consensus.making import spec
 
 

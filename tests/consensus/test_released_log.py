@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from consensus import snapshot
 from consensus.raft import offline
-from consensus.tables import TABLES
+from consensus.replica import snapshot
+from consensus.store.tables import TABLES
 from hivemind.recovery.offline import replay, replay_entries
 from tests import stored
 

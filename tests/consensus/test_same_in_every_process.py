@@ -11,7 +11,7 @@ import random
 import subprocess
 import sys
 
-from consensus.entry import decode
+from consensus.log.entry import decode
 from tests.consensus.making import Feed
 from tests.consensus.random_commands import random_command
 from tests.consensus.replay import replayed

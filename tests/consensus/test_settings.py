@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 from immutables import Map
 
 from consensus import commands as c
-from consensus.machine import Machine
 from consensus.model.http_route import ascii_domain, valid_domain
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import Setting, kinds, section_of
 from consensus.outcomes import Refusal, RefusalCode
+from consensus.replica.state_machine import Machine
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
 
 

@@ -14,8 +14,8 @@ from msgspec import Struct
 from consensus import commands
 from consensus.commands.base import Command, CreateRow, DeleteRow, UpdateRow
 from consensus.model.event import EventType
-from consensus.state import State
-from consensus.tables import TABLES, find_command_table
+from consensus.store.state import State
+from consensus.store.tables import TABLES, find_command_table
 
 COMMANDS: tuple[type[Command], ...] = typing.get_args(commands.AnyCommand)
 
@@ -31,7 +31,7 @@ def test_every_table_of_the_state_is_declared() -> None:
     tables = {name: row for name, row in rows.items() if isinstance(row, type) and issubclass(row, Struct)}
     del tables["specs"], tables["use_by_namespace"]  # stored in a way of its own, and an index
     missing = sorted(tables.keys() - TABLES.keys())
-    assert not missing, f"consensus/state.py: annotate {', '.join(missing)} of State with Table(key=…)"
+    assert not missing, f"consensus/store/state.py: annotate {', '.join(missing)} of State with Table(key=…)"
     assert {name: table.row for name, table in TABLES.items()} == tables
 
 
@@ -42,7 +42,7 @@ def test_every_row_has_the_key_field_of_its_table() -> None:
 
 def test_the_name_of_each_table_fits_into_the_hashes_of_its_rows() -> None:
     for name in TABLES:
-        assert len(name) <= hashlib.blake2b.PERSON_SIZE, f"consensus/state.py: shorten the name of {name}"
+        assert len(name) <= hashlib.blake2b.PERSON_SIZE, f"consensus/store/state.py: shorten the name of {name}"
 
 
 def test_each_row_type_belongs_to_one_table() -> None:

@@ -23,7 +23,7 @@ from dns.exception import DNSException
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, BytesMessage, CloseConnection, Request
 
-from api.exec_socket import STDIN, STDOUT
+from api.containers.exec_socket import STDIN, STDOUT
 from hivemind.client.credentials import Basic
 from runtime.network.overlay.plan import gateway
 from tests.e2e.lab_cluster import LabCluster

@@ -25,15 +25,15 @@ import structlog
 import trio
 
 from consensus import commands
-from consensus.errors import OutcomeUnknown as NoAnswer
-from consensus.errors import Unavailable
-from consensus.machine import Machine
+from consensus.log.errors import OutcomeUnknown as NoAnswer
+from consensus.log.errors import Unavailable
 from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeFacts
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from consensus.proposer import ClusterProposer
 from consensus.raft import OutcomeUnknown, RaftConfig, RaftError, RaftNode
+from consensus.replica.proposer import ClusterProposer
+from consensus.replica.state_machine import Machine
 from hivemind.cluster.forwarding import SERVICE, Forwarding
 from hivemind.node import heap
 from hivemind.observability.loop_lag import LoopLag

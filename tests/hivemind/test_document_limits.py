@@ -18,19 +18,21 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from api.errors import InvalidRequest
-from api.helm.charts import ChartError, ChartRequest
-from api.kubernetes.manifests import translate_manifests
-from api.stacks.files import ComposeFiles
-from consensus import bounded_yaml
+from api.formats import go_yaml
+from api.formats.compose.files import ComposeFiles
+from api.formats.compose.reading import read_project
+from api.formats.helm.charts.chart import read_archive
+from api.formats.helm.charts.child import render_apart
+from api.formats.helm.charts.model import ChartError, ChartRequest
+from api.formats.kubernetes.manifests import translate_manifests
+from api.http.errors import InvalidRequest
+from consensus.encoding import bounded_yaml
 from consensus.model import path_patterns
 from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.path_patterns import PathPatterns
-from hivemind import go_yaml
-from hivemind.api_server.compose_files import read_project
-from hivemind.cli import apply, helm_chart, spec_file
-from hivemind.helm.chart import read_archive
-from hivemind.helm.child import render_apart
+from hivemind.cli.commands.helm import sources as helm_chart
+from hivemind.cli.commands.stacks import apply
+from hivemind.cli.inputs import spec_file
 from runtime.tar_headers import BoundedMember
 
 ROOT = Path(__file__).parents[2]
@@ -139,7 +141,7 @@ def test_all_yaml_is_loaded_in_one_place() -> None:
                 )
                 if loading.fullmatch(called) or hides_name:
                     found.add(str(path.relative_to(ROOT)))
-    assert found == {"consensus/bounded_yaml.py"}
+    assert found == {"consensus/encoding/bounded_yaml.py"}
 
 
 def services(body: str, count: int, first: str = "") -> str:

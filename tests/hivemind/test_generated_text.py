@@ -11,14 +11,14 @@ import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from api.formats import go_yaml
 from consensus.model import container_values
 from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import EmailTarget
 from consensus.model.container_access import LogLine
-from hivemind import go_yaml
 from hivemind.alerting import messages
 from hivemind.alerting.notice import Notice
-from hivemind.cli.output import format_yaml
+from hivemind.cli.output.printing import format_yaml
 from hivemind.exports import log_formats
 from hivemind.exports.log_lines import LogOrigin, LogPart, Position
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from hivemind import go_yaml
+from api.formats import go_yaml
 
 
 @pytest.mark.parametrize(

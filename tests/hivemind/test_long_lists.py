@@ -14,10 +14,10 @@ from contextlib import AbstractContextManager, contextmanager
 import pytest
 from msgspec.structs import replace
 
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
-from consensus.state import State
-from hivemind.cli.readable import format_ports
+from consensus.store.state import State
+from hivemind.cli.output.readable import format_ports
 from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.network.dns import names
@@ -100,7 +100,7 @@ async def work_of_a_life(field: str, count: int, meter: Callable[[], AbstractCon
 async def test_the_lines_that_run_grow_no_faster_than_the_list(field: str, monkeypatch) -> None:
     """Each further 35 items add the same work. A loop over all pairs would add 35 * 35 lines more each time."""
     # Otherwise only the longest bodies are checked for their depth.
-    monkeypatch.setattr("api.body.MAX_DEPTH", 0)
+    monkeypatch.setattr("api.http.body.MAX_DEPTH", 0)
     _, first, second, third = [await work_of_a_life(field, count, lines_run) for count in (1, 35, 70, 105)]
     assert (third - second) - (second - first) < 35 * 35 / 2
 

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import force_setattr, replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.deployment import Change

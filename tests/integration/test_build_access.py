@@ -7,7 +7,7 @@ from pathlib import Path
 import httpx2
 import pytest
 
-from hivemind.cli import registry_bridge
+from hivemind.cli.commands.images import registry_bridge
 from tests.support.cli import command_line
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE

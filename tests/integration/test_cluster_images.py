@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.cli import registry_bridge
+from hivemind.cli.commands.images import registry_bridge
 from tests.support.addresses import refusing_server
 from tests.support.cli import command_line
 from tests.support.cluster import Cluster

@@ -20,10 +20,10 @@ from tests.support.leaders import wait_all_voting
 from tests.support.waiting import wait_until
 
 BOUNDED = {
-    "EventLog._events": "consensus.events.REMEMBERED",
+    "EventLog._events": "consensus.replica.events.REMEMBERED",
     "State.audit": "consensus.model.audit.REMEMBERED",
-    "State.deployments": "consensus.draft.REMEMBERED_DEPLOYMENTS",
-    "Machine.checkpoints": "consensus.machine.CHECKPOINTS_KEPT",
+    "State.deployments": "consensus.apply.draft.REMEMBERED_DEPLOYMENTS",
+    "Machine.checkpoints": "consensus.replica.state_machine.CHECKPOINTS_KEPT",
     "Journal._entries": "RaftConfig.snapshot_after_entries",
     "Segment.ends": "RaftConfig.segment_bytes",
     "Frames._frames": "api.events.frames.REMEMBERED_BYTES",
@@ -33,7 +33,7 @@ BOUNDED = {
     "UsageStore._containers": "runtime.history.store.MAX_OF_DELETED",
     "UsageStore._owners": "runtime.history.store.MAX_OF_DELETED",
     "BoundLoggerLazyProxy.bind": "one for each logger, at its first use",
-    "consensus.features._list_fields": "one entry for each type of command",
+    "consensus.log.features._list_fields": "one entry for each type of command",
     "Deadlines._heap": "trio prunes it at 1,000 stale entries",
 }
 """The holders that grow up to a limit, and that limit. All others must not grow at all."""

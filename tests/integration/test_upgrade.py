@@ -9,10 +9,10 @@ from typing import Any
 import httpx2
 import pytest
 
-from consensus import snapshot
-from consensus.features import LEVEL
-from consensus.fingerprint import Fingerprint
+from consensus.log.features import LEVEL
 from consensus.raft.snapshot import read_snapshot
+from consensus.replica import snapshot
+from consensus.replica.fingerprint import Fingerprint
 from tests.support.apps import Sleeper, delete, deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.leaders import NOT_YET, catch_up, wait_all_voting

@@ -14,13 +14,13 @@ from consensus.commands import (
     RemoveTasks,
     StartNode,
 )
-from consensus.errors import Unavailable
-from consensus.machine import Machine
+from consensus.log.errors import Unavailable
 from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeFacts
 from consensus.model.task import Task, TaskState
 from consensus.outcomes import Deployed, Refusal
-from consensus.proposer import Committed, LocalProposer
+from consensus.replica.proposer import Committed, LocalProposer
+from consensus.replica.state_machine import Machine
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from tests.runtime.fake_engine import FakeEngine

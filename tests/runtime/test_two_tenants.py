@@ -25,7 +25,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from api import latest
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.cluster_image import ImageVersion, tagged
 from consensus.model.image import digest_in, pinned, repository
 from consensus.model.image_build import BuildOptions

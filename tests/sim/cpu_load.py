@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
-from consensus.state import State
+from consensus.store.state import State
 from runtime.engine.base import CpuTime
 
 

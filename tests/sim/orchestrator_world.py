@@ -12,13 +12,13 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, AnyCommand, ReportTasks, StartNode, TaskReport
-from consensus.machine import Machine
 from consensus.model.node import NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import AnyOutcome
-from consensus.proposer import LocalProposer
-from consensus.writers import find_contested_volume
+from consensus.queries.writers import find_contested_volume
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import Machine
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps
 from hivemind.orchestrator.loop import Orchestrator

@@ -20,8 +20,7 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.drain import measure_drain_progress
-from consensus.features import ANONYMOUS_VOLUMES, LEVEL
+from consensus.log.features import ANONYMOUS_VOLUMES, LEVEL
 from consensus.model.anonymous_volume import STACK_LABEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change, DeploymentStatus
@@ -30,6 +29,7 @@ from consensus.model.node import NodeStatus, Taint
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Recorded, Refusal
+from consensus.queries.drain import measure_drain_progress
 from runtime.volumes import engine_copy
 from tests.consensus.making import ADMIN, CLUSTER
 from tests.sim.data_world import DATA, DataWorld

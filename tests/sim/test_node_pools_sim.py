@@ -15,13 +15,13 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType, OfferedTypes
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node_pool import NodePool
 from consensus.outcomes import Refusal
-from consensus.proposer import Committed
+from consensus.replica.proposer import Committed
 from hivemind.cloud.driver import Order
 from hivemind.cloud.machines import CloudMachines
 from hivemind.cloud.pools.keeper import NodePools

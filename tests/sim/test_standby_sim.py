@@ -12,7 +12,7 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.hook import Hook, Hooks
 from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy

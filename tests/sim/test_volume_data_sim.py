@@ -22,7 +22,7 @@ from consensus import commands as c
 from consensus.model.backup import Retention
 from consensus.model.namespace import short
 from consensus.model.volume_data import VolumeError, VolumeNotHere
-from consensus.volume_copies import find_live_copy, is_away
+from consensus.queries.volume_copies import find_live_copy, is_away
 from runtime.volumes import cleaner
 from runtime.volumes.backups.names import backup_name, backups_of, expired
 from tests.runtime.volumes.hosts import Host, World, copies_on

@@ -1,7 +1,7 @@
 """Databases on a cluster whose nodes are lost, drained and cut off, while users change the databases.
 
-Two databases must never write to one volume, and all must run again in the end (consensus/writers.py). A failure prints
-its seed.
+Two databases must never write to one volume, and all must run again in the end (consensus/queries/writers.py). A
+failure prints its seed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount

@@ -13,8 +13,8 @@ from __future__ import annotations
 import tarfile
 from pathlib import Path
 
-from consensus import snapshot
 from consensus.raft.snapshot import read_snapshot
+from consensus.replica import snapshot
 
 RELEASES = sorted(Path(__file__).parent.glob("release_*"))
 NEWEST, NEWEST_LEVEL = RELEASES[-1], 3

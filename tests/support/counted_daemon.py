@@ -23,12 +23,12 @@ import trio
 
 import api.auth.authenticator
 import api.events.frames
-import consensus.draft
+import consensus.apply.draft
 import hivemind.node.assembly
 import hivemind.node.engine
-from consensus.events import EventLog
 from consensus.raft import RaftConfig
 from consensus.raft.journal_segments import SEGMENT_BYTES
+from consensus.replica.events import EventLog
 from hivemind.cli.main import main
 from hivemind.node import heap
 from tests.runtime.fake_engine import FakeEngine
@@ -82,8 +82,8 @@ async def _select_engine(*_: Any, **__: Any) -> FakeEngine:
 
 
 def _shrink_buffers() -> None:
-    consensus.draft.REMEMBERED //= 10  # type: ignore[attr-defined]
-    consensus.draft.REMEMBERED_DEPLOYMENTS //= 10
+    consensus.apply.draft.REMEMBERED //= 10  # type: ignore[attr-defined]
+    consensus.apply.draft.REMEMBERED_DEPLOYMENTS //= 10
     EventLog.__init__.__kwdefaults__["remembered"] //= 10  # type: ignore[index]
     api.events.frames.REMEMBERED_BYTES //= 10
     api.auth.authenticator.MAX_REMEMBERED //= 10

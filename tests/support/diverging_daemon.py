@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Any
 
 from consensus import apply
+from consensus.apply.draft import Draft
 from consensus.commands import DeployApp
-from consensus.draft import Draft
 from consensus.outcomes import AnyOutcome
 from hivemind.cli.main import main
 

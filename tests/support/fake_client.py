@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from hivemind.cli.link import Link
-from hivemind.cli.session import Session
+from hivemind.cli.connection.link import Link
+from hivemind.cli.connection.session import Session
 from hivemind.client import Client
 
 
@@ -16,5 +16,5 @@ def connect_cli(monkeypatch: pytest.MonkeyPatch, client: Callable[..., Client]) 
     monkeypatch.setattr(Session, "make_client", client)
     monkeypatch.setattr("hivemind.client.plain.is_plain", lambda servers, ca: False)
     # No server is asked for its CA.
-    monkeypatch.setattr("hivemind.cli.session.find_link", lambda servers, token: Link(servers))
-    monkeypatch.setattr("hivemind.cli.auth.link_for_login", lambda servers, expected: Link(servers))
+    monkeypatch.setattr("hivemind.cli.connection.session.find_link", lambda servers, token: Link(servers))
+    monkeypatch.setattr("hivemind.cli.commands.access.login.link_for_login", lambda servers, expected: Link(servers))

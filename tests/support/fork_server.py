@@ -124,8 +124,8 @@ _IMPORTED = (
     "hivemind.client.client",
     "hivemind.client.plain",
     "hivemind.cli.main",
-    "hivemind.cli.cluster",
-    "hivemind.cli.daemon",
+    "hivemind.cli.commands.cluster.cluster",
+    "hivemind.cli.commands.admin.daemon",
     # Daemons import these while they run.
     "anyio._backends._trio",
     "cryptography.hazmat.backends.openssl.backend",
@@ -137,7 +137,7 @@ if __name__ == "__main__":
         import_module(module)
     from api.app import bind_paths
     from api.catalog import all_routes
-    from api.route import RouteTable
+    from api.resources.route import RouteTable
     from hivemind.dashboard import static_files
 
     bind_paths(RouteTable(all_routes()).routes)

@@ -5,8 +5,8 @@ It supports one more feature level, which `RotateTokenKey` requires.
 
 from __future__ import annotations
 
-from consensus import features
 from consensus.commands import RotateTokenKey
+from consensus.log import features
 from hivemind.cli.main import main
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType
 from typing import Any, Self
 
-from consensus.signature import sign_hex
+from consensus.encoding.signature import sign_hex
 
 COMMIT = "1" * 40
 REPOSITORY = "https://git.example.com/team/group/web.git"

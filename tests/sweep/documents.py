@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.kubernetes import objects as kubernetes
-from api.stacks.compose import ComposeProject, ComposeService
+from api.formats.compose.model import ComposeProject, ComposeService
+from api.formats.kubernetes import objects as kubernetes
 from tests.sweep.fields import Path
 from tests.sweep.samples import SERVER
 from tests.sweep.sealed_host import IMAGE

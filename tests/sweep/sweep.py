@@ -26,9 +26,9 @@ from urllib.parse import quote
 import httpx2
 import msgspec
 
-from consensus import snapshot
 from consensus.raft.errors import RaftError
 from consensus.raft.snapshot import read_snapshot
+from consensus.replica import snapshot
 from tests.support.waiting import WaitTimeout, wait_until
 from tests.sweep.daemon import PATIENCE_S, Daemon, Refused
 from tests.sweep.faults import Faults

@@ -15,7 +15,7 @@ from typing import Any
 
 import yaml
 
-from api.stacks.compose import ComposeProject
+from api.formats.compose.model import ComposeProject
 from consensus.model.image_build import BuildOptions
 from tests.support.certificates import self_signed
 from tests.support.waiting import wait_until

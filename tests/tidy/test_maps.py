@@ -11,7 +11,7 @@ import pytest
 from tests.tidy.sources import PACKAGES, ROOT
 
 _MODULE = re.compile(r"(?<![\w./])(\w+)\.py\b")
-"""``state.py``, but not ``consensus/state.py``, which is in another package."""
+"""``state.py``, but not ``consensus/store/state.py``, which is in another package."""
 _PACKAGE = re.compile(r"(?:^|; )(\w+)/(?!\w)", re.MULTILINE)
 _QUOTED = re.compile(r"`(\w+)`")
 _LINE = re.compile(r"^(?:- )?((?:[\w/.]+, )*[\w/.]+)(?= |$)", re.MULTILINE)

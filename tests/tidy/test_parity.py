@@ -25,7 +25,7 @@ from api.catalog import all_routes
 from api.events.feed import EventItem
 from api.graphql.schema import schema
 from api.openapi.document import build
-from api.route import Route
+from api.resources.route import Route
 from api.views.app import AppDetail
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec

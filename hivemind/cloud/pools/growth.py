@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from consensus.model.node import Node, NodeStatus
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator import global_apps
 from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Reserved, ReservedCache, millis
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics

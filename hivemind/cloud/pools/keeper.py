@@ -11,14 +11,14 @@ from immutables import Map
 from msgspec.structs import replace
 
 from consensus.commands import AnyCommand
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
-from consensus.machine_order import UnreachableCluster, make_machine_order
+from consensus.log.errors import ConsensusError
 from consensus.model.cloud_instance import CloudError, InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from consensus.outcomes import Refusal
-from consensus.proposer import Proposer
-from consensus.state import State
+from consensus.queries.machine_order import UnreachableCluster, make_machine_order
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from hivemind.cloud.pools.plan import Known, Memory, Plan, make_plan
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView

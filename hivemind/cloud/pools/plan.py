@@ -8,12 +8,12 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec import Struct
 
 from consensus.commands import AnyCommand, DeleteCloudMachine, ReportNodePool
-from consensus.machine_order import UnreachableCluster, list_reachable_nodes
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.node import Node, NodeStatus
 from consensus.model.node_pool import HOURS_A_MONTH, NodePool, NodePoolReport
-from consensus.state import State
+from consensus.queries.machine_order import UnreachableCluster, list_reachable_nodes
+from consensus.store.state import State
 from hivemind.cloud.pools import sizes, trials
 from hivemind.cloud.pools.growth import Waiting
 from hivemind.cloud.pools.sizes import Types

@@ -11,7 +11,7 @@ from consensus.model.cloud_machine import CloudMachine
 from consensus.model.network import OverlayMode
 from consensus.model.node import Node, NodeFacts, NodeStatus
 from consensus.model.node_pool import NodePool
-from consensus.state import State
+from consensus.store.state import State
 
 Types = Mapping[tuple[str, str], InstanceType]
 """What providers offer, by provider and name of the type."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from consensus.apply import apply_command
+from consensus.apply.draft import Draft
 from consensus.commands import PlaceTasks, RemoveNode, SetMaintenance
-from consensus.draft import Draft
-from consensus.drain import count_available, is_held
-from consensus.entry import CommandId
+from consensus.log.entry import CommandId
 from consensus.model.node import Node, NodeStatus
-from consensus.state import State
+from consensus.queries.drain import count_available, is_held
+from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place

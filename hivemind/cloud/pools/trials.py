@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from consensus.encoding.timestamp import format_utc
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.node import NodeStatus
-from consensus.state import State
-from consensus.timestamp import format_utc
+from consensus.store.state import State
 
 FIRST_PAUSE_S = 60.0
 LAST_PAUSE_S = 3600.0

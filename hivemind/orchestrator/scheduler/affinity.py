@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from consensus.model.affinity import Term, parse_affinity
 from consensus.model.app import App
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.scheduler.node_metrics import Coordinate
 
 HALF_NEAR_S = 0.010

@@ -17,16 +17,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from immutables import Map
 from msgspec import Struct
 
-from consensus.anonymous_volumes import list_anonymous_mounts
-from consensus.isolation_needs import needs_isolation
 from consensus.model.affinity import affinity_labels, parse_affinity
 from consensus.model.app import App
 from consensus.model.node import Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.task import Task
 from consensus.model.workload import intolerable
-from consensus.state import State
-from consensus.writers import list_single_writer_volumes
+from consensus.queries.isolation_needs import needs_isolation
+from consensus.queries.writers import list_single_writer_volumes
+from consensus.store.anonymous_volumes import list_anonymous_mounts
+from consensus.store.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Candidate, ReservedCache, millis
 from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports

@@ -11,7 +11,7 @@ from msgspec import Struct
 from consensus.model.node import HostPort, Node
 from consensus.model.resources import Resources
 from consensus.model.scheduling import SchedulerSettings
-from consensus.state import State
+from consensus.store.state import State
 from runtime.supervision.containment import contain
 
 _NONE: Map[str, None] = Map()

@@ -7,13 +7,13 @@ from itertools import chain
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.features import GUARDED_PLACEMENT
-from consensus.isolation_needs import name_required_guard
+from consensus.log.features import GUARDED_PLACEMENT
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import process_lacks
 from consensus.model.node import HostPort
 from consensus.model.workload import Toleration
-from consensus.state import State
+from consensus.queries.isolation_needs import name_required_guard
+from consensus.store.state import State
 
 
 class Guard(Struct, frozen=True):

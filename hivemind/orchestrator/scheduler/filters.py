@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from consensus.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
 from consensus.model.affinity import Term, affinity_labels
 from consensus.model.engine_support import PROCESS
 from consensus.model.host_access import TRUST_LABEL, is_open_to_roles
 from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus, name_nodes
 from consensus.model.quantity import size_text
 from consensus.model.workload import Toleration, intolerable
+from consensus.queries.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
 from hivemind.orchestrator.scheduler.capacity import Candidate, millis
 from hivemind.orchestrator.scheduler.demand import Demand, Guard
 

@@ -6,7 +6,7 @@ from consensus.model.app import App
 from consensus.model.node import NodeStatus
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved
 from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.filters import (

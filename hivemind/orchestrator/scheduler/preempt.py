@@ -15,7 +15,7 @@ from consensus.model.affinity import parse_affinity
 from consensus.model.node import Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved, ReservedCache, millis
 from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.filters import lasting_filters

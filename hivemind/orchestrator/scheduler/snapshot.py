@@ -8,14 +8,14 @@ from itertools import chain
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.confinement import is_confined
-from consensus.isolation_needs import needs_isolation
 from consensus.model.node import HostPort, Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
 from consensus.model.task import Task
-from consensus.replica_volumes import find_foreign_volume
-from consensus.state import State
+from consensus.queries.confinement import is_confined
+from consensus.queries.isolation_needs import needs_isolation
+from consensus.queries.replica_volumes import find_foreign_volume
+from consensus.store.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import Reserved, ReservedCache
 from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports

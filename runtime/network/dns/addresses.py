@@ -8,7 +8,7 @@ from functools import lru_cache
 from consensus.model import network
 from consensus.model.network import Network
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.overlay.plan import gateway
 
 _CACHED_SUBNETS = 16384

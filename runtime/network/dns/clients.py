@@ -9,7 +9,7 @@ from msgspec import Struct
 from consensus.model.app_spec import AppSpec
 from consensus.model.isolation import Isolation
 from consensus.model.namespace import DEFAULT
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.dns.addresses import in_overlay, task_at
 from runtime.network.overlay.plan import node_addresses
 

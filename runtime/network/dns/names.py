@@ -18,9 +18,9 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import domain, qualified
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task, TaskState
-from consensus.names import find_key
-from consensus.state import State
-from consensus.tables import find_namespace
+from consensus.store.names import find_key
+from consensus.store.state import State
+from consensus.store.tables import find_namespace
 from runtime import labels
 from runtime.network.dns.addresses import network_of, parsed_subnet
 from runtime.network.dns.clients import EVERYBODY, Client

@@ -21,7 +21,7 @@ import dns.rdatatype
 import dns.rrset
 from msgspec import Struct
 
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.dns import names
 from runtime.network.dns.addresses import in_overlay
 from runtime.network.dns.clients import EVERYBODY, Client

@@ -21,7 +21,7 @@ from typing import Protocol
 import trio
 from msgspec import Struct, field
 
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.dns import records
 from runtime.network.dns.addresses import in_overlay, task_at
 from runtime.network.dns.cache import ClusterAnswers, ForwardedAnswers, question_key
@@ -92,7 +92,7 @@ class Filter(Protocol):
 
 
 class StateSource(Protocol):
-    """Has the current state, and tells when tasks change. Implemented by `consensus.machine.Machine`."""
+    """Has the current state, and tells when tasks change. Implemented by `consensus.replica.state_machine.Machine`."""
 
     @property
     def state(self) -> State: ...

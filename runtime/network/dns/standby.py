@@ -26,7 +26,7 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.dns import resolv_conf, standby_link
 from runtime.network.dns.addresses import is_resolver
 from runtime.network.dns.server import Resolver

@@ -19,7 +19,7 @@ import psutil
 import structlog
 import trio
 
-from consensus.machine import Machine, Written
+from consensus.replica.state_machine import Machine, Written
 from runtime.data_mounts.memory_folder import usual_path
 from runtime.network.dns import standby_link, state_copy
 from runtime.network.dns.own_container import leave_own_container

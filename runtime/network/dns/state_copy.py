@@ -14,8 +14,6 @@ import msgspec
 from immutables import Map
 from msgspec import Struct
 
-from consensus.fingerprint import find_row
-from consensus.indexes import rebuild_indexes
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import Cluster
@@ -23,7 +21,9 @@ from consensus.model.node import Node
 from consensus.model.service import Service
 from consensus.model.task import Task
 from consensus.model.tenant import Tenant
-from consensus.state import State
+from consensus.replica.fingerprint import find_row
+from consensus.store.indexes import rebuild_indexes
+from consensus.store.state import State
 
 ROW_TYPES: dict[str, type[Struct]] = {
     "cluster": Cluster,

@@ -11,8 +11,8 @@ from consensus.model.network import IPV6 as IPV6_CAPABILITY
 from consensus.model.network import Network, OverlayMode
 from consensus.model.published_port import PublishedPort
 from consensus.model.task import Task
-from consensus.state import State
 from consensus.steps import Steps, run_steps, split_work
+from consensus.store.state import State
 from runtime.network.frontends import PortGroup
 from runtime.network.nft import balance
 from runtime.network.nft.balance import ADDRESSES, HAIRPINS, PORTS, LocalOverlay

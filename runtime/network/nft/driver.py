@@ -16,10 +16,10 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import TaskReport
-from consensus.isolation_needs import needs_isolation
-from consensus.machine import Machine
 from consensus.model.node import ConditionKind
-from consensus.state import State
+from consensus.queries.isolation_needs import needs_isolation
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from runtime.backoff import Backoff
 from runtime.network.mesh import Mesh
 from runtime.network.nft import conntrack, traffic_log

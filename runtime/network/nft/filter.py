@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from consensus.model.network_policy import Direction, NetworkPolicy, Peer, PortRange, Rule, Selector
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.nft import literals, match
 from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook, NamedSet, Ruleset, set_of
 from runtime.supervision.containment import contained

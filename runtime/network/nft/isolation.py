@@ -20,7 +20,7 @@ from consensus.model.app import App
 from consensus.model.isolation import Isolation
 from consensus.model.node import ConditionKind
 from consensus.model.task import Task
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.nft import literals, match
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Hook, Key, NamedSet, Ruleset, set_of
 from runtime.supervision.containment import Units

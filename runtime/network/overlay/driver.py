@@ -16,8 +16,8 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.machine import Machine
 from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
+from consensus.replica.state_machine import Machine
 from runtime.backoff import Backoff
 from runtime.engine.docker.networks import DockerEngineNetworks
 from runtime.engine.errors import EngineError

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from consensus.model.network import Encryption, Network, OverlayMode, OverlaySettings
 from consensus.model.node import Node
 from consensus.model.setting import section_of
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.ranges import OwnNetwork, overlaps, within
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from consensus.commands import ReportOverlay
-from consensus.machine import Machine
 from consensus.model.node import Node
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from runtime.network.overlay.driver import Overlay
 from runtime.node.reporter import NodeReporter
 

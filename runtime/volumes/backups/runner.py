@@ -12,11 +12,11 @@ import structlog
 import trio
 
 from consensus.commands import EndBackup
-from consensus.errors import ConsensusError
-from consensus.machine import Machine
+from consensus.log.errors import ConsensusError
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.volume_data import VolumeError
-from consensus.proposer import Proposer
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import Machine
 from runtime.backoff import Backoff
 from runtime.supervision.containment import contain
 from runtime.volumes.backups.store import StoreError

@@ -22,8 +22,8 @@ from consensus.model.volume_data import (
     StoredBackup,
     VolumeBusy,
 )
-from consensus.state import State
-from consensus.volume_copies import records_copies
+from consensus.queries.volume_copies import records_copies
+from consensus.store.state import State
 from runtime.user_urls import UserUrls
 from runtime.volumes import sealing
 from runtime.volumes.backups.directory_store import DirectoryStore

@@ -8,7 +8,7 @@ import time
 import trio
 
 from api.auth.passwords import MAX_WAITING, Argon2Hasher, hash_password, verify_password
-from api.errors import Unavailable
+from api.http.errors import Unavailable
 
 
 async def test_a_hash_is_argon2id_and_verifies() -> None:

@@ -10,9 +10,9 @@ import pytest
 from immutables import Map
 
 from api.auth import tokens
-from api.errors import AuthenticationFailed
+from api.http.errors import AuthenticationFailed
 from consensus.model.user import Role, User
-from consensus.state import State
+from consensus.store.state import State
 
 KEY = bytes(range(32))
 USER = User(id="u", username="u", password_hash="", role=Role.VIEWER, created_at_s=0.0)

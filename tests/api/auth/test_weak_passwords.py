@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 from api.auth.weak_passwords import find_weakness
 from api.catalog import all_routes
 from consensus import commands
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from hivemind.lifecycle import obtain
 from hivemind.lifecycle.errors import StartupError
 from tests.api.conftest import Client, World

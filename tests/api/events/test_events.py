@@ -11,14 +11,14 @@ import trio.testing
 from quart.testing.connections import WebsocketResponseError
 
 from api.auth.reach import EVERYWHERE
-from api.errors import InvalidRequest
-from api.events.closing import Closing
 from api.events.feed import Feed, Filter
 from api.events.sse import EventBody
 from api.events.websocket import TOO_SLOW
 from api.events.websocket import run as run_socket
-from consensus.events import EventLog
+from api.http.closing import Closing
+from api.http.errors import InvalidRequest
 from consensus.model.event import EventType
+from consensus.replica.events import EventLog
 
 ALL = Filter(EVERYWHERE)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.cloud_machine import CloudMachine, Joining, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.join_token import JoinToken

@@ -25,7 +25,7 @@ from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Simple
-from consensus.namespaces import check_reach
+from consensus.queries.namespaces import check_reach
 from tests.consensus.making import Feed
 
 ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply.deployment import WAITING
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app import App, Standby
 from consensus.model.app_spec import Port
 from consensus.model.autoscale import Autoscale
@@ -71,7 +71,7 @@ def test_the_oldest_deployment_that_was_never_executed_is_dropped_for_newer_ones
 
 def test_waiting_deployments_do_not_displace_ended_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client that waits for a deployment's end must still find the deployment after it has ended."""
-    monkeypatch.setattr("consensus.draft.REMEMBERED_DEPLOYMENTS", 2)
+    monkeypatch.setattr("consensus.apply.draft.REMEMBERED_DEPLOYMENTS", 2)
     feed = feed_with()
     waiting = [recorded(feed(c.CreateDeployment("web", Change(image="new")))) for _ in range(6)]
     for deployment_id in waiting[:3]:

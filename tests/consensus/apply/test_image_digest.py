@@ -11,7 +11,7 @@ from consensus.model.deployment import Change, Move
 from consensus.model.hook import Hook, Hooks
 from consensus.model.job import JobSpec
 from consensus.model.strategy import ABTesting, RollingUpdate, Simple, Variant
-from consensus.state import State
+from consensus.store.state import State
 from tests.consensus.apply.test_deployment import begin, move, of, recorded
 from tests.consensus.making import Feed, spec
 

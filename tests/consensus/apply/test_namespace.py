@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.entry import CommandId, Entry, encode
-from consensus.features import compute_level
+from consensus.log.entry import CommandId, Entry, encode
+from consensus.log.features import compute_level
 from consensus.model.deployment import Change
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply.naming import as_written
-from consensus.entry import CommandId, Entry, encode
-from consensus.features import LEVEL, compute_level
+from consensus.log.entry import CommandId, Entry, encode
+from consensus.log.features import LEVEL, compute_level
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.dependency import Dependency

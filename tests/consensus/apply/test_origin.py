@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply.origin import ONCE_TTL_S
-from consensus.digest import digest_row
-from consensus.entry import CommandId, Entry, encode
-from consensus.machine import Machine
+from consensus.encoding.digest import digest_row
+from consensus.log.entry import CommandId, Entry, encode
 from consensus.model.origin import Guard, Once, Origin
 from consensus.outcomes import AnyOutcome, Batched, Deployed, Refusal, RefusalCode
+from consensus.replica.state_machine import Machine
 from tests.consensus.making import ADMIN, CLUSTER, spec
 
 ORIGIN = Origin(user_id="u1", address="10.0.0.1", action="POST /deploy", target="/deploy")

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from consensus import commands as c
-from consensus import tables
 from consensus.model.event import EventType
 from consensus.model.network_policy import NetworkPolicy
 from consensus.outcomes import Refusal, RefusalCode
-from consensus.tables import TABLE_OF
+from consensus.store import tables
+from consensus.store.tables import TABLE_OF
 from tests.consensus.making import Feed
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply.subnets import EXHAUSTED, EXHAUSTED6
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.network import DEFAULT_RANGE, Network, OverlayMode, OverlayReport, OverlayStatus
 from consensus.outcomes import Refusal
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts

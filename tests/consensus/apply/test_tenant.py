@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.machine import Machine
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.deployment import Change
 from consensus.model.job import JobSpec
@@ -23,7 +22,8 @@ from consensus.model.strategy import BlueGreen, RollingUpdate
 from consensus.model.tenant import Defaults, Quotas, Tenant, excess
 from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal, RefusalCode
-from consensus.tenancy import use_by_namespace, use_of_tenant
+from consensus.replica.state_machine import Machine
+from consensus.store.tenancy import use_by_namespace, use_of_tenant
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
 from tests.consensus.random_commands import random_command
 

@@ -12,13 +12,13 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.errors import Unavailable
-from consensus.features import LEVEL
+from consensus.encoding.timestamp import format_utc
+from consensus.log.errors import Unavailable
+from consensus.log.features import LEVEL
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, Silence, WebhookTarget
 from consensus.outcomes import Refusal
-from consensus.proposer import Committed
-from consensus.timestamp import format_utc
+from consensus.replica.proposer import Committed
 from hivemind.alerting.notice import Notice
 from hivemind.alerting.notifier import AlertNotifier, Pace
 from hivemind.exports.delivery import TargetAway

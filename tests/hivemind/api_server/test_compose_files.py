@@ -8,12 +8,12 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from api.errors import InvalidRequest
-from api.stacks.files import ComposeFiles, LocalFile
-from hivemind.api_server.compose_files import read_project
-from hivemind.compose.loading import load
-from hivemind.compose.local_files import embed_local_files
-from hivemind.compose.sources import collect_sources
+from api.formats.compose.files import ComposeFiles, LocalFile
+from api.formats.compose.loader.loading import load
+from api.formats.compose.loader.local_files import embed_local_files
+from api.formats.compose.loader.sources import collect_sources
+from api.formats.compose.reading import read_project
+from api.http.errors import InvalidRequest
 
 
 def test_a_file_with_variables_and_a_folder() -> None:

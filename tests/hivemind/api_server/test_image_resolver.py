@@ -8,7 +8,7 @@ import trio.testing
 
 from api.deps import ImageUnresolved
 from consensus.model.image import ImageFound
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S, SILENCE_S, ImageResolver
 from runtime.engine.errors import EngineUnavailable, ImageNotFound
 from runtime.engine.registry_login import NoLogins

@@ -18,12 +18,12 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.errors import Unavailable
-from consensus.features import LEVEL
+from consensus.log.errors import Unavailable
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.certificate import Certificate
 from consensus.model.http_route import HttpRoute
-from consensus.proposer import Committed
+from consensus.replica.proposer import Committed
 from hivemind.certificates.accounts import Sources
 from hivemind.certificates.obtaining import CertificateKeeper, Pace
 from hivemind.certificates.store import opened

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
 
 from hivemind.certificates import pem
-from hivemind.cli import certificate_files
+from hivemind.cli.commands.network import certificate_files
 from tests.hivemind.certificates.making import made
 
 NOW_S = 1_750_000_000.0

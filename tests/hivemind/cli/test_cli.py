@@ -19,9 +19,9 @@ import yaml
 from click.testing import CliRunner, Result
 
 from consensus.durable import open_private_file
+from hivemind.cli.connection.session import Session
 from hivemind.cli.exits import Exit
 from hivemind.cli.main import cli
-from hivemind.cli.session import Session
 from hivemind.client import Client
 from tests.support.fake_client import connect_cli
 
@@ -291,7 +291,7 @@ def test_exec_accepts_a_command_with_and_without_dashes_before_it(
         ran.append((container_id, *command))
         return 0
 
-    monkeypatch.setattr("hivemind.cli.exec_terminal.run", run)
+    monkeypatch.setattr("hivemind.cli.commands.containers.exec_terminal.run", run)
     done = hivemind("container", "exec", "web.1", *before, "ls", "--", "-l")
     assert (done.exit_code, ran) == (0, [("web.1", "ls", "--", "-l")])
 

@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from consensus.model.app_spec import AppSpec
-from hivemind.cli.app_spec import add_settings
-from hivemind.cli.container_options import CONTAINER_OPTIONS
-from hivemind.cli.short_forms import expand_short_forms
+from hivemind.cli.specs.app_spec import add_settings
+from hivemind.cli.specs.container_options import CONTAINER_OPTIONS
+from hivemind.cli.specs.short_forms import expand_short_forms
 
 
 def body_of(flags: str, **before: Any) -> dict[str, Any]:

@@ -11,7 +11,7 @@ import click
 import pytest
 
 from api.catalog import all_routes
-from api.route import Route
+from api.resources.route import Route
 from api.routes.exec import SOCKETS
 from hivemind.cli.main import cli
 
@@ -19,7 +19,7 @@ SOURCES = (
     "".join(
         path.read_text()
         for folder in ("hivemind/cli", "hivemind/client/_async")
-        for path in sorted(Path(folder).glob("*.py"))
+        for path in sorted(Path(folder).rglob("*.py"))
     )
     + Path("hivemind/client/exec.py").read_text()
 )

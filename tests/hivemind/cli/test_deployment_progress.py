@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.cli.deployment_progress import undo_deployment
+from hivemind.cli.waits.deployment_progress import undo_deployment
 from hivemind.client import ApiError
 from hivemind.client.plain import finished
 

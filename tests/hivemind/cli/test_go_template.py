@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hivemind.cli.exits import Exit
-from hivemind.cli.go_template import render_template
+from hivemind.cli.output.go_template import render_template
 from tests.hivemind.cli.test_namespaces import Bridge, Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -250,5 +250,5 @@ async def test_errors_come_before_requests(bridge: Bridge, hivemind: Hivemind, t
 
 
 def test_other_commands_do_not_wait_for_the_engine() -> None:
-    code = "import sys, hivemind.cli.app, hivemind.cli.output, hivemind.cli.rows; sys.exit('gotpl' in sys.modules)"
+    code = "import sys, hivemind.cli.commands.apps.app; sys.exit('gotpl' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code]).returncode == 0

@@ -16,15 +16,15 @@ import trio
 from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
-from hivemind.cli.compose_words import translate_compose
+from hivemind.cli.compat.commands import ANSWERS, MEANINGS, translate_habit
+from hivemind.cli.compat.compose import translate_compose
+from hivemind.cli.compat.kubectl import translate_kubectl
+from hivemind.cli.compat.swarm import translate_swarm
 from hivemind.cli.exits import Exit
-from hivemind.cli.habits import ANSWERS, MEANINGS, translate_habit
-from hivemind.cli.kubectl_words import translate_kubectl
-from hivemind.cli.label_selector import selects
+from hivemind.cli.inputs.label_selector import selects
 from hivemind.cli.main import cli
-from hivemind.cli.rows import View
-from hivemind.cli.swarm_words import translate_swarm
-from hivemind.cli.words import canonicalise
+from hivemind.cli.synonyms import canonicalise
+from hivemind.cli.templates.rows import View
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -462,7 +462,7 @@ def test_flags_of_exec(monkeypatch: pytest.MonkeyPatch, typed: str, container: s
         called.append((container_id, list(command)))
         return 0
 
-    monkeypatch.setattr("hivemind.cli.exec_terminal.run", run)
+    monkeypatch.setattr("hivemind.cli.commands.containers.exec_terminal.run", run)
     result = CliRunner().invoke(cli, typed.split())
     assert (result.exit_code, called) == (0, [(container, command)]), result.output
 

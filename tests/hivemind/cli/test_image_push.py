@@ -11,8 +11,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from consensus.model.registry import LOOPBACK_HEADER
-from hivemind.cli.image_push import _open_registry
-from hivemind.cli.session import Session
+from hivemind.cli.commands.images.push import _open_registry
+from hivemind.cli.connection.session import Session
 from hivemind.client import Basic
 
 LOGIN = Basic("ann", "secret")

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from hivemind.cli.compat.kubectl import split_by_kind
 from hivemind.cli.exits import Exit
-from hivemind.cli.json_path import fill_template, make_cells
-from hivemind.cli.kubectl_words import split_by_kind
+from hivemind.cli.output.json_path import fill_template, make_cells
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

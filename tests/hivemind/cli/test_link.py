@@ -32,7 +32,7 @@ def hivemind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 @pytest.fixture
 def far(monkeypatch: pytest.MonkeyPatch) -> None:
     """The servers count as other machines."""
-    monkeypatch.setattr("hivemind.cli.link._is_loopback", lambda server: False)
+    monkeypatch.setattr("hivemind.cli.connection.link._is_loopback", lambda server: False)
 
 
 @pytest.fixture

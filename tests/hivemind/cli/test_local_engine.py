@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from hivemind.cli.local_engine import LocalEngine
+from hivemind.cli.commands.images.local_engine import LocalEngine
 from runtime.engine.errors import EngineError, EngineUnavailable, ImageNotFound, ImagePullFailed
 from runtime.engine.registry_login import RegistryLogin
 

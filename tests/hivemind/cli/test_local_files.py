@@ -13,8 +13,8 @@ from typing import Any
 import click
 import pytest
 
-from hivemind.cli import tar_stream
-from hivemind.cli.volume_files import write_backup
+from hivemind.cli.commands.containers import tar_stream
+from hivemind.cli.commands.volumes.files import write_backup
 from hivemind.client import Client
 from runtime.volumes.archive import read_archive
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world

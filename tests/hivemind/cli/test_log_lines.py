@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hivemind.cli.log_lines import LinesByTime, NamedLines
+from hivemind.cli.output.log_lines import LinesByTime, NamedLines
 
 
 def test_lines_of_several_containers_stay_whole() -> None:

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from consensus.commands import ClaimAnonymousVolumes
-from hivemind.cli.mount_forms import MOUNT_OPTIONS, add_mounts, expand_mounts
+from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS, add_mounts, expand_mounts
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

@@ -14,10 +14,10 @@ import pytest
 import trio
 from click.testing import CliRunner, Result
 
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
+from hivemind.cli.connection.session import Session
 from hivemind.cli.exits import Exit
 from hivemind.cli.main import cli
-from hivemind.cli.session import Session
 from hivemind.client import Client
 from tests.api.conftest import World
 from tests.api.test_names import Alike, rows
@@ -142,7 +142,7 @@ async def test_a_command_reaches_the_row_of_the_namespace(
     shop = [await Alike(world, namespace).make() for namespace in (*others, "shop")][-1]
     before = {namespace: rows(world, namespace) for namespace in others}
     world.volumes.held["node-1", "shop/db"] = b"data"
-    monkeypatch.setattr("hivemind.cli.volume_files.check_archive", lambda reader: reader.read())
+    monkeypatch.setattr("hivemind.cli.commands.volumes.files.check_archive", lambda reader: reader.read())
     (tmp_path / "data").write_bytes(b"data")
     name = "new" if command in CREATES else shop.job if command.startswith("job") else "db"
     word = f"shop/{name}" if how == "word" else name
@@ -282,7 +282,7 @@ async def test_run_deletes_only_its_own_app(world: Any, hivemind: Hivemind, monk
         raise click.ClickException("the app is gone")
 
     await world.deploy("db", namespace="shop")
-    monkeypatch.setattr("hivemind.cli.run_once._wait_for_start", removed_meanwhile)
+    monkeypatch.setattr("hivemind.cli.commands.apps.run_once._wait_for_start", removed_meanwhile)
     result = await hivemind("run", "--rm", "--name", "db", "x")
     assert [app.spec.namespace for app in world.machine.state.apps.values()] == ["shop"]
     assert "the app is gone" in result.output

@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 import pytest
 import yaml
 
-from hivemind.cli import output
-from hivemind.cli.output import show
-from hivemind.cli.table import measure_width
+from hivemind.cli.output import printing as output
+from hivemind.cli.output.printing import show
+from hivemind.cli.output.table import measure_width
 
 COLUMNS = {"ID": "id", "NAME": "about.name", "USED BY": "used_by"}
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 import pytest
 
-from hivemind.cli.data_source import encode_field, read_secret
-from hivemind.cli.secret import _names
+from hivemind.cli.commands.config.secret import _names
+from hivemind.cli.inputs.data_source import encode_field, read_secret
 
 
 @pytest.mark.parametrize(

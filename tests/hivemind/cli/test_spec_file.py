@@ -11,9 +11,9 @@ import msgspec
 import pytest
 
 from api.routes.nouns import MODULES
-from hivemind.cli.route_forms import add_domains
-from hivemind.cli.short_forms import expand_short_forms
-from hivemind.cli.spec_file import _WORD_FIELDS, read_body
+from hivemind.cli.inputs.spec_file import _WORD_FIELDS, read_body
+from hivemind.cli.specs.route_forms import add_domains
+from hivemind.cli.specs.short_forms import expand_short_forms
 
 NUMBERS = """\
 name: web

@@ -11,9 +11,9 @@ import click
 import pytest
 from msgspec import Struct
 
-from hivemind.cli.compose_files import find_default_files
-from hivemind.cli.stack_folders import fill_volumes
-from hivemind.compose.loading import Project
+from api.formats.compose.loader.loading import Project
+from hivemind.cli.commands.stacks.folders import fill_volumes
+from hivemind.cli.inputs.compose_files import find_default_files
 from runtime.volumes.archive import read_archive
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 import pytest
 
-from hivemind.cli.stack_services import scale_services, select_services
-from hivemind.compose.loading import Project
+from api.formats.compose.loader.loading import Project
+from hivemind.cli.commands.stacks.services import scale_services, select_services
 
 SERVICES = {
     "web": {"image": "nginx", "depends_on": {"api": {"condition": "service_started"}}},

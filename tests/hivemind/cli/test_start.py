@@ -28,7 +28,12 @@ SLOW = {
     "trio",
     "yaml",
 }
-SLOW |= {"encodings.idna", "hivemind.cli.app_spec", "hivemind.cli.container_options", "hivemind.client.models"}
+SLOW |= {
+    "encodings.idna",
+    "hivemind.cli.specs.app_spec",
+    "hivemind.cli.specs.container_options",
+    "hivemind.client.models",
+}
 SLOW |= {"importlib.metadata"}
 PRINTS_YAML = ("inspect web", "app info web")
 MOST = 50

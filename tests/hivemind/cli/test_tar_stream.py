@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.cli import tar_stream
+from hivemind.cli.commands.containers import tar_stream
 
 
 def opened(pieces: Iterable[bytes]) -> tuple[tarfile.TarFile, tarfile.TarInfo]:

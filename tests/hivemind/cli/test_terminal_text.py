@@ -10,19 +10,19 @@ import sys
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.cli.terminal_text import ByteOutput
+from hivemind.cli.output.terminal_text import ByteOutput
 
 TEXT = "\x1b[31mred\x1b[0m\t\x1b]0;title\x07\x1b[2J\x9b1A"
 SHOWN = "\x1b[31mred\x1b[0m\t\\x1b]0;title\\x07\\x1b[2J\\x9b1A"
 PROGRAM = f"""
 import click, sys
 from hivemind.cli import main
-from hivemind.cli.progress import bar
+from hivemind.cli.output.progress import show_bar
 
 def print_everywhere(**_):
     click.echo({TEXT!r}, color=True)
     print({TEXT!r}, file=sys.stderr)
-    with bar("starting") as progress:
+    with show_bar("starting") as progress:
         progress.update(0, 1, {TEXT!r})
         progress.say({TEXT!r})
 

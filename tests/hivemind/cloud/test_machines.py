@@ -12,8 +12,7 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
-from consensus.machine_order import JOIN_WITHIN_S, make_machine_order
+from consensus.log.features import LEVEL
 from consensus.model.cloud_instance import CloudAway, CloudError, CloudRefusal, Instance
 from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
@@ -21,7 +20,8 @@ from consensus.model.cluster_image import ImageVersion
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import LiveCopy
-from consensus.proposer import Committed
+from consensus.queries.machine_order import JOIN_WITHIN_S, make_machine_order
+from consensus.replica.proposer import Committed
 from hivemind.cloud.driver import Order
 from hivemind.cloud.machines import CloudMachines
 from hivemind.cloud.pools.spare import data_on

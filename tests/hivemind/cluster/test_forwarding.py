@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 import trio
 
-from consensus.entry import MAX_ENTRY_BYTES
-from consensus.proposer import NotAccepted
+from consensus.log.entry import MAX_ENTRY_BYTES
 from consensus.raft import Leadership, NotLeader, OutcomeUnknown, QueueFull
+from consensus.replica.proposer import NotAccepted
 from hivemind.cluster.forwarding import MAX_PIECES, SERVICE, Forwarding
 from runtime.peers.errors import PeerRefusal, PeerTimeout, PeerUnreachable
 

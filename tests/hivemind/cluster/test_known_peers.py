@@ -7,9 +7,9 @@ from pathlib import Path
 import trio
 
 from consensus.commands import AddNode, RemoveNode, StartNode
-from consensus.machine import Machine
 from consensus.model.node import NodeFacts
-from consensus.proposer import LocalProposer
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import Machine
 from hivemind.cluster import known_peers
 from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.known_peers import PeerKeeper

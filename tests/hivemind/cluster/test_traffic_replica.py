@@ -6,9 +6,9 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.machine import Machine
 from consensus.model.task import Health, TaskState, TaskStatus
-from consensus.state import State
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
 from hivemind.cluster.traffic_replica import LOOK_S, TrafficReplica, with_observations
 from tests.consensus.making import Feed, facts, spec
 

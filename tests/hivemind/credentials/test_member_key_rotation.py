@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from api.deps import KeyRoundRefused
-from consensus import sealed
 from consensus.commands import (
     AddNode,
     CreateBackupSchedule,
@@ -22,14 +21,15 @@ from consensus.commands import (
     SetNodeStatus,
     StartNode,
 )
-from consensus.features import LEVEL
-from consensus.machine import Machine
+from consensus.log.features import LEVEL
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.node import NodeStatus
 from consensus.model.secret import Secret
 from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal
-from consensus.proposer import LocalProposer
+from consensus.queries import sealed
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import Machine
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.credentials.member_key_rotation import MemberKeyRotation

@@ -6,7 +6,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
 from hivemind.credentials.mount_passwords import CHECK_S, MountPasswordSealer

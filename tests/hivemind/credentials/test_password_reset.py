@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.errors import Unavailable
-from consensus.proposer import Committed
+from consensus.log.errors import Unavailable
+from consensus.replica.proposer import Committed
 from hivemind.credentials.password_reset import PasswordReset
 from runtime.peers.errors import PeerRefusal
 from tests.consensus.making import ADMIN, Feed

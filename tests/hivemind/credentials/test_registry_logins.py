@@ -8,7 +8,7 @@ import pytest
 from immutables import Map
 
 from consensus.model.secret import Secret, SecretUnavailable
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.credentials.registry_logins import ClusterLogins
 from runtime.engine.errors import LoginUnavailable
 

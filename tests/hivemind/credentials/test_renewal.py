@@ -9,8 +9,8 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.machine import Machine
-from consensus.proposer import LocalProposer
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import Machine
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.credentials.renewal import Renewal
 from hivemind.lifecycle.founding import found_cluster

@@ -7,10 +7,10 @@ import trio
 
 from api.deps import TOKEN_LIFETIME_S
 from consensus.commands import FoundCluster
-from consensus.machine import Machine
 from consensus.model.cluster import Cluster
 from consensus.model.user import Role, User
-from consensus.proposer import LocalProposer
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import Machine
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.token_keys import CHECK_S, TokenKeyRotation
 

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from api.catalog import all_routes, all_sockets
-from api.route import RouteTable
+from api.resources.route import RouteTable
 from hivemind.dashboard import static_files
 
 FILES = static_files()

@@ -11,7 +11,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.container_access import LogLine
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.exports.log_export import LogExport

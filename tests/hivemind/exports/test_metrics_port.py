@@ -11,7 +11,7 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from hivemind.exports.metrics_port import MetricsPort
 from tests.consensus.making import ADMIN, CLUSTER, Feed
 from tests.support.addresses import free_port

@@ -18,7 +18,7 @@ from runtime.engine.process.logs import record_of
 from runtime.gateway.local import NodeContainers
 from runtime.logs.kept_logs import KeptLogs
 from tests.runtime.fake_engine import FakeEngine
-from tests.runtime.tasks.test_machine import container
+from tests.runtime.tasks.test_transitions import container
 
 LINES = [LogLine("stdout", 1e9 + number / 7, b"line %d" % number) for number in range(5)]
 

@@ -9,7 +9,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.observability_settings import TracingSettings
 from consensus.model.origin import Origin
 from consensus.model.task import Health, TaskState, TaskStatus

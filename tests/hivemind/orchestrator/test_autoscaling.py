@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus import commands as c
-from consensus.events import Gap
 from consensus.model.app_spec import AppSpec
 from consensus.model.autoscale import Autoscale
 from consensus.model.deployment import Change
 from consensus.model.event import EventType
 from consensus.model.task import Task
 from consensus.outcomes import Refusal, RefusalCode
+from consensus.replica.events import Gap
 from hivemind.orchestrator import placement, rollout
 from hivemind.orchestrator.autoscaling import Autoscaling, Recommendation, replicas_for, stabilised
 from hivemind.orchestrator.cpu_use import FRESH_S, CpuUse

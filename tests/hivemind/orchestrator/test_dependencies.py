@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from consensus import commands as c
-from consensus.drain import measure_drain_progress
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
 from consensus.model.job import JobSpec
@@ -13,6 +12,7 @@ from consensus.model.node import Taint
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.outcomes import Refusal
+from consensus.queries.drain import measure_drain_progress
 from hivemind.orchestrator import replicas, rolling
 from hivemind.orchestrator.limits import limits_of
 from tests.consensus.making import Feed, running, spec

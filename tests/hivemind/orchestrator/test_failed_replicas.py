@@ -10,7 +10,7 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.container_access import LINES, TEXT_LENGTH, shortened
 from consensus.model.deployment import Change, FailedReplica, Move
 from consensus.model.strategy import RollingUpdate

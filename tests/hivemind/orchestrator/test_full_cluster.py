@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from api.views.deployment import deployment_message
 from consensus import commands as c
+from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, DeploymentStatus, batch_size
 from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import Health
-from consensus.timestamp import format_utc
 from hivemind.orchestrator import replicas, rolling, rollout
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all

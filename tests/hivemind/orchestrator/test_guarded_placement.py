@@ -6,17 +6,17 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.events import History
-from consensus.features import LEVEL
-from consensus.fingerprint import Fingerprint
+from consensus.log.features import LEVEL
 from consensus.model.mounts import VolumeMount
 from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.tenant import Tenant
 from consensus.model.volume import Volume
-from consensus.restoring import restore_image
-from consensus.snapshot import Image
+from consensus.replica.events import History
+from consensus.replica.fingerprint import Fingerprint
+from consensus.replica.restoring import restore_image
+from consensus.replica.snapshot import Image
 from hivemind.orchestrator import global_apps, placement, replicas, unisolated
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec

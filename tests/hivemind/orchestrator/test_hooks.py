@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.hook import Hook, Hooks
 from consensus.model.mounts import VolumeMount

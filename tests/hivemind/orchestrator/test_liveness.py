@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus.commands import SetNodeStatus
 from consensus.model.node import Node, NodeStatus
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator import liveness
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState, MemberView

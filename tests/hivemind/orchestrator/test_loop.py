@@ -11,10 +11,10 @@ import trio.testing
 
 from consensus import commands as c
 from consensus.apply.app import TASKS_AT_ONCE
-from consensus.errors import OutcomeUnknown, Unavailable
+from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.model.task import Task
-from consensus.proposer import Committed
 from consensus.raft.errors import BarrierFailed, ChangeRefused
+from consensus.replica.proposer import Committed
 from hivemind.orchestrator.batches import TASKS_PER_COMMAND
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps

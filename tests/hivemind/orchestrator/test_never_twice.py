@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.drain import Remaining, measure_drain_progress
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.node import NodeStatus
 from consensus.model.strategy import Canary, RollingUpdate, Simple, Strategy
 from consensus.model.task import Task
+from consensus.queries.drain import Remaining, measure_drain_progress
 from hivemind.orchestrator import replicas, rescheduling, rolling, rollout
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply.naming import as_written
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.job import JobSpec

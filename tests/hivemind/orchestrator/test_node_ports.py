@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.deployment import Change
 from consensus.model.resources import Resources

@@ -8,7 +8,7 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.job import JobSpec
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator.agenda import Agenda
 from hivemind.orchestrator.changed_names import ChangedNames
 from hivemind.orchestrator.config import OrchestratorConfig

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL, compute_level
+from consensus.log.features import LEVEL, compute_level
 from consensus.model.wait import AwaitsRoom
 from hivemind.orchestrator import failure_alerts, placement, replicas
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics

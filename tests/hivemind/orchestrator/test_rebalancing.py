@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 
 from consensus import commands as c
 from consensus.apply import apply_command
-from consensus.draft import Draft
-from consensus.entry import CommandId
+from consensus.apply.draft import Draft
+from consensus.log.entry import CommandId
 from consensus.model.mounts import VolumeMount
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator import placement, rebalancing, replicas, rolling
 from hivemind.orchestrator.scheduler.capacity import Candidate, ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics

@@ -11,14 +11,14 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL, compute_level
+from consensus.log.features import LEVEL, compute_level
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus, Taint
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.workload import Toleration
 from consensus.outcomes import Refusal
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator import (
     failure_alerts,
     global_apps,

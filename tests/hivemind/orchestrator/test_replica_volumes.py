@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus

@@ -15,7 +15,7 @@ from consensus.model.deployment import Change, Deployment, Move
 from consensus.model.node import NodeStatus
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Strategy, Variant
 from consensus.model.task import Health
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.orchestrator import replicas, rolling, rollout
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.observer import Observer

@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.node import TENANT_LABEL
 from consensus.model.tenant import Tenant

@@ -12,8 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.drain import measure_drain_progress
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.job import JobSpec
 from consensus.model.mounts import VolumeMount
@@ -23,7 +22,8 @@ from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import Refusal
-from consensus.writers import find_contested_volume, map_blockers
+from consensus.queries.drain import measure_drain_progress
+from consensus.queries.writers import find_contested_volume, map_blockers
 from hivemind.orchestrator import global_apps, replicas, rescheduling, rolling, rollout
 from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import place_all

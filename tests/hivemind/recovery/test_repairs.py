@@ -11,18 +11,20 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from consensus import apply, features, snapshot
+from consensus import apply
 from consensus import commands as c
-from consensus.dropping import DROPPABLE, remove_row
-from consensus.entry import CommandId, Entry, encode
-from consensus.machine import Machine
+from consensus.log import features
+from consensus.log.entry import CommandId, Entry, encode
 from consensus.model.namespace import short
 from consensus.raft import offline as raft_files
 from consensus.raft.commit_mark import write_commit_mark
 from consensus.raft.journal import Journal
 from consensus.raft.record import REGULAR
 from consensus.raft.storage import create_storage, open_storage
-from hivemind.cli.admin import admin
+from consensus.replica import snapshot
+from consensus.replica.dropping import DROPPABLE, remove_row
+from consensus.replica.state_machine import Machine
+from hivemind.cli.commands.admin.admin import admin
 from hivemind.recovery import restoring
 from hivemind.recovery.offline import replay, replay_entries
 from tests import stored

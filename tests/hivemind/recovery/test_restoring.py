@@ -17,9 +17,9 @@ from consensus.model.backup import BackupResult
 from consensus.model.cluster import Cluster
 from consensus.model.node import Taint
 from consensus.raft.snapshot import SnapshotHeader, write_snapshot
-from consensus.restoring import RENEWED, restore_image
-from consensus.snapshot import KEYED_TABLES
-from consensus.state import State
+from consensus.replica.restoring import RENEWED, restore_image
+from consensus.replica.snapshot import KEYED_TABLES
+from consensus.store.state import State
 from hivemind.cli.main import cli
 from hivemind.peer.identity import Identity
 from hivemind.recovery.lacks import list_lost_with_nodes
@@ -78,7 +78,9 @@ def restore_stored(folder: Path, *, with_key: bool = True) -> tuple[Restoration,
 
 def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
     decided = sorted((*OF_THE_BACKUP, *RENEWED))
-    assert decided == sorted(Cluster.__struct_fields__), "add a new field to RENEWED in consensus/restoring.py, or here"
+    assert decided == sorted(Cluster.__struct_fields__), (
+        "add a new field to RENEWED in consensus/replica/restoring.py, or here"
+    )
     before, after = stored.read_backup(stored.NEWEST).state.cluster, restore_stored(tmp_path)[1].cluster
     assert before is not None
     assert after is not None
@@ -92,7 +94,9 @@ def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
 
 def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
     decided = sorted((*KEPT, *EMPTIED, *CHANGED))
-    assert decided == sorted(KEYED_TABLES), "decide in consensus/restoring.py what a restore does with a new table"
+    assert decided == sorted(KEYED_TABLES), (
+        "decide in consensus/replica/restoring.py what a restore does with a new table"
+    )
     before, after = stored.read_backup(stored.NEWEST).state, restore_stored(tmp_path)[1]
     assert [name for name in KEPT if getattr(after, name) != getattr(before, name)] == []
     assert [name for name in EMPTIED if getattr(after, name)] == []

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.commands import CreateJob, DeployApp, FoundCluster, PushImage, SetSetting
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.image import ImageFound

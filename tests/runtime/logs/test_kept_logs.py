@@ -24,7 +24,7 @@ from runtime.tasks.effects import Remove, Stop
 from runtime.tasks.former_container import former_container
 from runtime.tasks.inputs import Succeeded
 from tests.runtime.fake_engine import FakeEngine
-from tests.runtime.tasks.test_machine import Bench, container
+from tests.runtime.tasks.test_transitions import Bench, container
 
 
 class NoTasks:

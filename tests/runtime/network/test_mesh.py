@@ -25,12 +25,12 @@ from consensus.commands import (
     TaskReport,
     UpdateService,
 )
-from consensus.machine import Machine
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.node import NodeFacts
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import GivenEndpoint, ServicePort, Strategy
 from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.replica.state_machine import Machine
 from runtime.network.dial import Dialer
 from runtime.network.mesh import Mesh, MeshConfig
 from runtime.network.routes import Backend, service_routes

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from api import latest
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.task import Health, TaskState, TaskStatus

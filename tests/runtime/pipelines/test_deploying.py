@@ -11,7 +11,7 @@ import trio
 from consensus.commands import AnyCommand
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, PipelineRun
-from consensus.watch import Watch
+from consensus.replica.watch import Watch
 from runtime.pipelines.deploying import deploy
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.tools import StepFailed

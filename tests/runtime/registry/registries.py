@@ -12,10 +12,10 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, SetNodeStatus, StartNode
-from consensus.machine import Machine
 from consensus.model.cluster_image import ClusterImage
 from consensus.model.node import NodeStatus
-from consensus.proposer import LocalProposer
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import Machine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.node import Node, NodeFacts, NodeStatus
-from consensus.state import State
+from consensus.store.state import State
 from runtime.registry.collection import (
     COPIES,
     KEPT_S,

@@ -12,8 +12,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from consensus.machine import Machine
 from consensus.model.registry import RegistryAnswer, RegistryCaller, RegistryRequest
+from consensus.replica.state_machine import Machine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.distribution import UPLOAD_IDLE_S, Distribution

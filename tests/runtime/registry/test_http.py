@@ -14,8 +14,8 @@ import httpx2
 import trio
 import trio.testing
 
-from consensus.machine import Machine
 from consensus.model.registry import RegistryAnswer, RegistryRequest, refusal
+from consensus.replica.state_machine import Machine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.distribution import Distribution

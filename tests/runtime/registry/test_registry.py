@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.machine import Machine
 from consensus.model.node import NodeStatus
+from consensus.replica.state_machine import Machine
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError, ImagePullFailed

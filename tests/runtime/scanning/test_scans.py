@@ -14,7 +14,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import DeployApp, FoundCluster
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_scan import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest, Severity
 from runtime.engine.base import ImageRef

@@ -22,7 +22,7 @@ from runtime.tasks.inputs import (
     Seen,
     Succeeded,
 )
-from tests.runtime.tasks.test_machine import SPEC, Bench, container, died
+from tests.runtime.tasks.test_transitions import SPEC, Bench, container, died
 
 ON_FAILURE = AppSpec(name="web", image="busybox:local", restart=RestartPolicy(policy="on-failure", max_attempts=5))
 STOPPED = died(0, interrupted=True)

@@ -18,7 +18,7 @@ from runtime.engine.docker_api import Docker
 from runtime.health.plan import CommandTarget
 from runtime.tasks.container_spec import Replica, container_spec
 from runtime.tasks.effects import StartProbes
-from tests.runtime.tasks.test_machine import Bench, container
+from tests.runtime.tasks.test_transitions import Bench, container
 from tests.support.engine_api import EngineApi
 from tests.support.images import busybox_archive
 

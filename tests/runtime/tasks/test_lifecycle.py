@@ -15,7 +15,7 @@ from consensus.model.task import DesiredState, Health, TaskState, TaskStatus
 from runtime.health.plan import Action, CommandTarget, HttpTarget
 from runtime.tasks.effects import Report, RetryAt, Start, StartProbes, Stop
 from runtime.tasks.inputs import Desired, Due, Permitted, Probed, Seen, Succeeded
-from tests.runtime.tasks.test_machine import TASK, Bench, container, died
+from tests.runtime.tasks.test_transitions import TASK, Bench, container, died
 
 CHECK = HealthCheck(command=["true"])
 DONE = LifecycleAction(command=["bye", "now"])

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from consensus.commands import DeleteApp, FoundCluster, RemoveTasks, RestartApp
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import VolumeMount
 from consensus.model.restart import RestartPolicy
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Health, Task, TaskState
-from consensus.writers import awaits_end_of
+from consensus.queries.writers import awaits_end_of
 from runtime.agent import Agent
 from runtime.engine.base import HOLDER_IMAGE, ContainerState
 from tests.consensus.making import ADMIN, CLUSTER

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from consensus.commands import FoundCluster, ReportTasks
-from consensus.features import LEVEL, compute_level
+from consensus.log.features import LEVEL, compute_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter, sentence

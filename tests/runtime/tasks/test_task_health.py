@@ -12,7 +12,7 @@ from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.tasks.effects import NoteEnd, RetryAt, Start, StartProbes, Stop, StopServiceProbes
 from runtime.tasks.inputs import ContainerEvent, Desired, Due, Failed, Permitted, Probed, Seen, Succeeded
-from tests.runtime.tasks.test_machine import CHECKED, TASK, Bench, container, died
+from tests.runtime.tasks.test_transitions import CHECKED, TASK, Bench, container, died
 
 SERVICE_CHECK = ServiceCheck(protocol="tcp", interval="1s")
 

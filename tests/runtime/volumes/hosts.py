@@ -10,16 +10,16 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus import snapshot
-from consensus.errors import Unavailable
-from consensus.features import LEVEL
+from consensus.log.errors import Unavailable
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.outcomes import Refusal
-from consensus.proposer import Committed
-from consensus.restoring import restore_image
-from consensus.state import State
+from consensus.replica import snapshot
+from consensus.replica.proposer import Committed
+from consensus.replica.restoring import restore_image
+from consensus.store.state import State
 from runtime import labels
 from runtime.engine.process.engine import ProcessEngine
 from runtime.volumes.cleaner import VolumeCleaner

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.volume import Volume
 from consensus.model.volume_data import VolumeBusy, VolumeNotHere
 from runtime import labels

@@ -31,7 +31,7 @@ from consensus.model.volume_data import (
     VolumeUnreachable,
     VolumeUnsupported,
 )
-from consensus.state import State
+from consensus.store.state import State
 from runtime.peers.errors import PeerError
 from runtime.peers.nodes import Nodes
 from runtime.volumes import data as data_module

@@ -9,7 +9,7 @@ import pytest
 from immutables import Map
 
 from consensus.model.volume import ServerAccess, Volume
-from consensus.state import State
+from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
 from runtime.engine.errors import InvalidSpec
 from runtime.volumes.provider import VolumeProvider

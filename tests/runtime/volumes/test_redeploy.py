@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.mounts import VolumeMount
 from runtime import labels
 from runtime.engine.base import ContainerSpec

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import httpx2
 import pytest
 
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.volume_data import BackupStoreFailed
 from runtime.engine.errors import EngineError, InvalidSpec
 from runtime.user_urls import UserUrls

@@ -23,13 +23,13 @@ from consensus.commands import (
     SetNodeStatus,
     StartNode,
 )
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.task import TaskState
 from consensus.model.volume import Volume
-from consensus.writers import awaits_end_of
+from consensus.queries.writers import awaits_end_of
 from tests.consensus.making import ADMIN, CLUSTER
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import FACTS, NODE, LocalCluster

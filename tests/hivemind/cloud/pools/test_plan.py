@@ -10,8 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
-from consensus.machine_order import make_machine_order
+from consensus.log.features import LEVEL
 from consensus.model.cloud_instance import InstanceType
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cloud_provider import CloudProvider
@@ -20,6 +19,7 @@ from consensus.model.job import JobSpec
 from consensus.model.node import NodeStatus
 from consensus.model.node_pool import NodePool
 from consensus.model.volume import Volume
+from consensus.queries.machine_order import make_machine_order
 from hivemind.cloud.pools import trials
 from hivemind.cloud.pools.plan import Known, Memory, Plan, make_plan
 from hivemind.orchestrator import placement

@@ -8,14 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.deployment import Change
 from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.strategy import BlueGreen
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from consensus.writers import find_contested_volume
+from consensus.queries.writers import find_contested_volume
 from hivemind.orchestrator.dry_run import DryRun, dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec

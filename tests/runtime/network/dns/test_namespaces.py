@@ -9,11 +9,11 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
-from consensus.state import State
+from consensus.store.state import State
 from runtime.network.dns.clients import Client, Clients
 from runtime.network.dns.names import pointer, targets
 from runtime.network.dns.records import Answer, answer

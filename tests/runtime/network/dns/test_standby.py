@@ -19,8 +19,8 @@ from dns.exception import Timeout
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.machine import Machine
 from consensus.model.node import NodeStatus
+from consensus.replica.state_machine import Machine
 from runtime.network.dns import service, standby_keeper
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
@@ -273,4 +273,4 @@ def test_the_standby_loads_nothing_that_only_the_daemon_needs() -> None:
     """These would add about 9 MB on every node."""
     program = "import sys, runtime.network.dns.standby; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
-    assert not {"structlog", "consensus.machine", "psutil"}.intersection(loaded)
+    assert not {"structlog", "consensus.replica.state_machine", "psutil"}.intersection(loaded)

@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from consensus import commands as c
 from consensus.model.app_spec import Port
 from consensus.model.tenant import Tenant
-from consensus.state import State
-from consensus.tables import TABLES
+from consensus.store.state import State
+from consensus.store.tables import TABLES
 from runtime.network.dns import records, state_copy
 from runtime.network.dns.clients import Clients
 from runtime.network.dns.state_copy import ROW_TYPES, StateCopy

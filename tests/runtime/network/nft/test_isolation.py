@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant

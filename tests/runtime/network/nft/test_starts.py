@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.task import Health, TaskState, TaskStatus

@@ -9,10 +9,10 @@ import trio
 import trio.testing
 
 from consensus import commands as c
-from consensus.errors import Unavailable
-from consensus.machine import Machine
+from consensus.log.errors import Unavailable
 from consensus.model.backup import BackupRun, BackupSchedule
-from consensus.proposer import LocalProposer
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import Machine
 from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import FinishedBackup

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from nacl.pwhash import argon2id
 
 from consensus.commands import CreateVolume, ResetVolume
-from consensus.features import LEVEL
+from consensus.log.features import LEVEL
 from consensus.model.backup import (
     BackupResult,
     BackupRun,
@@ -31,7 +31,7 @@ from consensus.model.backup import (
 )
 from consensus.model.volume import Volume
 from consensus.model.volume_data import ArchiveRefused, BackupMissing, BackupStoreFailed, VolumeNotHere
-from consensus.state import State
+from consensus.store.state import State
 from runtime.volumes import sealing
 from runtime.volumes.backups import s3_store
 from runtime.volumes.backups.s3_store import S3Store

@@ -1,0 +1,274 @@
+"""Checks what a command asks of nodes, before it is proposed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.admission.host_access.fields import Finding, find_restricted
+from api.admission.host_access.indirect import authorise_indirect_change, refuse_inherited_commands
+from api.admission.host_access.programs import (
+    PERMISSION,
+    Author,
+    authorise_control,
+    authorise_engine,
+    authorise_program,
+    listed,
+)
+from api.admission.host_access.quota import refuse_replica_volumes
+from api.admission.host_access.values import Scene
+from api.http.errors import Conflict, PermissionDenied
+from consensus import commands
+from consensus.model.deployment import Change, DeploymentStatus
+from consensus.model.host_access import host_access
+from consensus.model.image import image_fields
+from consensus.model.namespace import short
+from consensus.model.pipeline import Pipeline
+from consensus.model.service import ServiceChange
+from consensus.model.strategy import Strategy
+from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.domains import get_domain_ports, has_domains
+from consensus.queries.namespaces import list_touched, map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+
+def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
+    """Checks `command`, whose specs must be valid.
+
+    Raises:
+        PermissionDenied: it has a value that the user may not set.
+        Conflict: it has a value that nobody may set there.
+    """
+    if isinstance(command, commands.Batch):
+        for part in command.commands:
+            admit(state, author, part)
+        return
+    check = CHECKS.get(type(command))
+    # The cluster refuses commands for other namespaces, and a refusal here would tell what is in them.
+    if check is not None and (author.reach.everywhere or all(map(author.reach.holds, list_touched(state, command)))):
+        check(state, author, command)
+
+
+def authorise_values(
+    state: State, author: Author, namespace: str, value: Struct, before: Struct | None = None, *, prefix: str = ""
+) -> None:
+    """Checks the restricted values that `value` has and `before` has not. Raises PermissionDenied, Conflict."""
+    tenant = state.find_tenant(namespace)
+    hard = tenant if tenant is not None and tenant.isolation_level == "hard" else None
+    if author.may_change_nodes and hard is None:
+        return
+    scene = Scene(state, namespace, author.reach)
+    added = list(find_restricted(value, scene, prefix))
+    if added and before is not None:
+        present = {finding.key for finding in find_restricted(before, scene, prefix)}
+        added = [finding for finding in added if finding.key not in present]
+    if added and not author.may_change_nodes:
+        raise PermissionDenied(_explain(added))
+    if hard is not None and (paths := {each.path for each in added if each.is_power} - _refused_by_cluster(value)):
+        raise Conflict(
+            f"{listed(sorted(paths))}: namespace {namespace!r} is in tenant {hard.id!r}, whose isolation_level hard"
+            " does not allow access to nodes"
+        )
+
+
+def _refused_by_cluster(value: Struct) -> set[str]:
+    """The fields that are refused in hard tenants when the command is applied, which the audit log records."""
+    if isinstance(value, WorkloadSpec):
+        return set(host_access(value))
+    return {"type"} if isinstance(value, Volume) else set()
+
+
+def _explain(findings: Iterable[Finding]) -> str:
+    by_reason: dict[str, list[str]] = {}
+    for finding in findings:
+        by_reason.setdefault(finding.reason, []).append(finding.path)
+    return "; ".join(
+        f"{listed(paths)}: {reason}, so this needs permission {PERMISSION}"
+        if reason
+        else f"{listed(paths)}: containers with access to their node need permission {PERMISSION}"
+        for reason, paths in list(by_reason.items())[:3]
+    )
+
+
+def authorise_spec(
+    state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None, strategy: Strategy | None = None
+) -> None:
+    """Checks a new app or job, or the change of a stored one. `strategy`: that of the deployment."""
+    authorise_values(state, author, spec.namespace, spec, before)
+    if before is not None:
+        authorise_program(state, author, spec, before, strategy)
+        spec = replace(spec, name=before.name)
+    else:
+        spec = replace(spec, name=find_or_make_key(map_homes(state, "apps", "jobs"), spec.namespace, short(spec.name)))
+    # The app's own hooks also run in deployments that nobody asks for, as after a new version of a secret.
+    has_hooks = any(each is not None and each.hooks for each in (strategy, getattr(spec, "update_strategy", None)))
+    authorise_engine(state, author, spec, "command", has_hooks=has_hooks)
+    refuse_inherited_commands(state, author, spec, before)
+
+
+# -- apps and jobs
+
+
+def _create(state: State, author: Author, command: commands.DeployApp | commands.CreateJob) -> None:
+    authorise_spec(state, author, command.spec, None)
+    if isinstance(command, commands.DeployApp):
+        refuse_replica_volumes(state, command.spec)
+
+
+def _scale(state: State, author: Author, command: commands.ScaleApp) -> None:
+    if (app := state.apps.get(command.name)) is not None:
+        refuse_replica_volumes(state, replace(app.spec, replicas=command.replicas))
+
+
+def _update_job(state: State, author: Author, command: commands.UpdateJob) -> None:
+    job = state.jobs.get(command.spec.name)
+    authorise_spec(state, author, command.spec, None if job is None else job.spec)
+
+
+def _change_app(state: State, author: Author, name: str, change: Change, strategy: Strategy | None) -> None:
+    app = state.apps.get(name)
+    if app is None:
+        if change.spec is not None:
+            authorise_spec(state, author, change.spec, None)
+        return
+    spec = change.spec or replace(
+        app.spec,
+        **({} if change.image is None else image_fields(change)),
+        env={**app.spec.env, **(change.environment or {})},
+        labels={**app.spec.labels, **(change.labels or {})},
+    )
+    authorise_spec(state, author, spec, app.spec, strategy or spec.update_strategy)
+    refuse_replica_volumes(state, spec if change.replicas is None else replace(spec, replicas=change.replicas))
+    # A deployment that gives the app power may end before this one is applied.
+    running = state.find_deployment(app)
+    for revision in running.new_revisions if running is not None and change.spec is None else ():
+        coming = state.specs[name, revision]
+        authorise_program(state, author, replace(coming, **image_fields(spec), env=spec.env), coming, strategy)
+
+
+def _create_deployment(state: State, author: Author, command: commands.CreateDeployment) -> None:
+    _change_app(state, author, command.app, command.change, command.strategy)
+
+
+def _execute(state: State, author: Author, command: commands.ExecuteDeployment) -> None:
+    """The app may have got power since the deployment was created."""
+    deployment = state.deployments.get(command.deployment_id)
+    if deployment is not None and deployment.status is DeploymentStatus.PENDING:
+        _change_app(state, author, deployment.app, deployment.change, deployment.strategy)
+
+
+def _roll_back(state: State, author: Author, command: commands.RollbackDeployment) -> None:
+    deployment = state.deployments.get(command.deployment_id)
+    if deployment is None or deployment.status is not DeploymentStatus.COMPLETED:
+        return
+    app, earlier = state.apps.get(deployment.app), state.specs.get((deployment.app, deployment.old_revision))
+    if app is not None and earlier is not None:
+        authorise_values(state, author, earlier.namespace, earlier, app.spec)
+        authorise_program(state, author, earlier, app.spec)
+        refuse_inherited_commands(state, author, earlier, app.spec)
+
+
+def _update_secret(state: State, author: Author, command: commands.UpdateSecret) -> None:
+    if command.value is not None:
+        _authorise_data(state, author, "secrets", command.name, "value")
+
+
+def _update_config_file(state: State, author: Author, command: commands.UpdateConfigFile) -> None:
+    if command.content is not None:
+        _authorise_data(state, author, "config_files", command.name, "content")
+
+
+def _authorise_data(state: State, author: Author, table: str, key: str, field: str) -> None:
+    """A mounted file or variable can be a script, or name a library to load."""
+    if author.may_change_nodes and author.reach.everywhere:
+        return
+    for name in data_uses.list_users(state, table, key):
+        row = state.apps.get(name) or state.jobs.get(name)
+        mounts = () if row is None else data_uses.list_data_mounts(row.spec, table)
+        if row is not None and any(mount.name == key and mount.version is None for mount in mounts):
+            authorise_control(state, author, row.spec, field)
+            authorise_indirect_change(state, author, row.spec, field)
+
+
+def _create_pipeline(state: State, author: Author, command: commands.CreatePipeline) -> None:
+    _authorise_pipeline(state, author, command.row)
+
+
+def _update_pipeline(state: State, author: Author, command: commands.UpdatePipeline) -> None:
+    if (known := state.pipelines.get(command.name)) is not None:
+        _authorise_pipeline(state, author, replace(known, spec=command.spec))
+
+
+def _authorise_pipeline(state: State, author: Author, pipeline: Pipeline) -> None:
+    authorise_values(state, author, pipeline.namespace, pipeline.spec)
+    app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
+    if app is not None and pipeline.spec.deployment_config is not None:
+        authorise_control(state, author, app.spec, "deployment_config")
+
+
+# -- volumes and services
+
+
+def _create_volume(state: State, author: Author, command: commands.CreateVolume) -> None:
+    authorise_values(state, author, command.volume.namespace, command.volume)
+
+
+def _write_schedule(
+    state: State, author: Author, command: commands.CreateBackupSchedule | commands.UpdateBackupSchedule
+) -> None:
+    """A target that stays is checked, too: other fields decide what is written there, and what is deleted."""
+    authorise_values(state, author, map_homes(state, "volumes")(command.spec.volume) or "", command.spec)
+
+
+def _write_service(state: State, author: Author, command: commands.CreateService | commands.UpdateService) -> None:
+    known = state.services.get(command.name) if isinstance(command, commands.UpdateService) else None
+    namespace = command.namespace if isinstance(command, commands.CreateService) else known.namespace if known else ""
+    change, ports = ServiceChange(**command.given()), [] if known is None else known.ports
+    before = ServiceChange(ports=ports, endpoints=None if known is None else known.endpoints)
+    if known is not None and change.ports not in (None, ports):
+        # The ports decide which ports of the endpoints are reached, and from where.
+        change = replace(change, endpoints=known.endpoints if change.endpoints is None else change.endpoints)
+        before = ServiceChange(ports=ports)
+    for i, port in enumerate(change.ports or ()):
+        is_answered = has_domains(state) and port.protocol == "tcp" and port.host_port in get_domain_ports(state)
+        if is_answered and (known is None or (port.host_port, "tcp") not in known.host_ports):
+            raise Conflict(
+                f"ports[{i}].host_port: every node answers domains at port {port.host_port}; give an app a domain"
+                " instead, or the service another port"
+            )
+    authorise_values(state, author, namespace, change, before)
+    if known is None:
+        return
+    # Checks run commands in the apps' containers, and ports publish what listens there.
+    changed = [name for name in ("health_check", "ports") if getattr(change, name) not in (None, getattr(known, name))]
+    for name in sorted(state.apps_by_service.get(known.name, ())) if changed else ():
+        authorise_control(state, author, state.apps[name].spec, listed(changed))
+        if "health_check" in changed and change.health_check and change.health_check.command:
+            authorise_indirect_change(state, author, state.apps[name].spec, "health_check")
+
+
+CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = {
+    commands.DeployApp: _create,
+    commands.CreateJob: _create,
+    commands.UpdateJob: _update_job,
+    commands.ScaleApp: _scale,
+    commands.CreateDeployment: _create_deployment,
+    commands.ExecuteDeployment: _execute,
+    commands.RollbackDeployment: _roll_back,
+    commands.UpdateSecret: _update_secret,
+    commands.UpdateConfigFile: _update_config_file,
+    commands.CreatePipeline: _create_pipeline,
+    commands.UpdatePipeline: _update_pipeline,
+    commands.CreateVolume: _create_volume,
+    commands.CreateBackupSchedule: _write_schedule,
+    commands.UpdateBackupSchedule: _write_schedule,
+    commands.CreateService: _write_service,
+    commands.UpdateService: _write_service,
+}
+"""The commands that bring specs to nodes. A test fails if a command with such a spec is missing."""

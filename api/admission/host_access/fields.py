@@ -1,0 +1,267 @@
+"""The decision for each field of the specs that nodes act on, and the search for restricted values. Pure.
+
+A test fails while a field of one of these structs, or of a struct inside them, is missing here.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from api.admission.host_access import values
+from api.admission.host_access.values import Objections, Scene
+from consensus.model.app_spec import AppSpec, Port
+from consensus.model.autoscale import Autoscale
+from consensus.model.backup import BackupSpec, DirectoryTarget, Retention, S3Target
+from consensus.model.commit_status import CommitStatus
+from consensus.model.container_settings import LogRotation, Ulimit
+from consensus.model.dependency import Dependency
+from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
+from consensus.model.hook import Hook, Hooks
+from consensus.model.http_route import HttpRoute, Redirect
+from consensus.model.image_build import BuildOptions
+from consensus.model.job import JobSpec, KeptRuns
+from consensus.model.mounts import BindMount, DataMount, ScratchMount, VolumeMount
+from consensus.model.pipeline import PipelineBuild, PipelineDeployment, PipelineRuns, PipelineSpec, PipelineTests
+from consensus.model.pipeline_cache import PipelineCache
+from consensus.model.pipeline_step import PipelineStep, StepSecret
+from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.resources import Resources
+from consensus.model.restart import RestartPolicy
+from consensus.model.service import GivenEndpoint, ServiceChange, ServiceCheck, ServicePort
+from consensus.model.side_container import SideContainer
+from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
+from consensus.model.volume import ServerAccess, Volume
+from consensus.model.workload import Toleration
+
+Check = Callable[[Any, Any, Scene], Objections]
+
+
+class Rule(Struct, frozen=True):
+    """Who may set a field. Whoever may write the object may set all values to which no check objects.
+
+    Attributes:
+        power: finds the values that amount to root on the node. They need `nodes:update`, and hard tenants get none.
+        reserved: finds other values that need `nodes:update`.
+        program: whether the field decides what containers run, where, and who reaches them. While containers have
+            power, a change of it needs `nodes:update`.
+    """
+
+    power: Check | None = None
+    reserved: Check | None = None
+    program: bool = True
+
+
+FREE = Rule(program=False)
+"""The value does not reach the node, or only as a number or a time."""
+CONFINED = Rule()
+"""The value acts only inside the containers, or the node confines it where it uses it."""
+
+
+def _all(rule: Rule, names: str) -> dict[str, Rule]:
+    return dict.fromkeys(names.split(), rule)
+
+
+_CONTAINER = {
+    **_all(Rule(power=values.any_value), "privileged devices binds"),
+    "cap_add": Rule(power=values.capabilities),
+    "security_opt": Rule(power=values.security_options, reserved=values.new_privileges),
+    "ulimits": Rule(reserved=values.ulimits),
+    "oom_score_adj": Rule(reserved=values.oom_score),
+    # Nodes ask the registry before they use an image that another namespace has pulled.
+    **_all(CONFINED, "image image_digest pull_policy"),
+    **_all(CONFINED, "entrypoint command args env env_fields working_dir user group_add read_only cap_drop"),
+    **_all(CONFINED, "stdin_open init stop_signal volumes scratch anonymous_volumes secrets configs"),
+    # Probes have no host: they go to the replica's own address.
+    **_all(CONFINED, "startup_check readiness_check post_start pre_stop"),
+    # The node's reserve bounds the resources, and the node chooses the log driver.
+    **_all(FREE, "resources pids_limit shm_size memswap_limit cpuset logging image_architectures"),
+}
+_WORKLOAD = {
+    **_CONTAINER,
+    **_all(Rule(power=values.host_mode), "network_mode pid ipc"),
+    "networks": Rule(reserved=values.networks),
+    "labels": Rule(reserved=values.labels, program=False),
+    # Validation admits only the parameters of the replica's own namespaces.
+    "sysctls": CONFINED,
+    **_all(CONFINED, "hostname extra_hosts dns dns_search dns_opt internal fs_group init_containers sidecars"),
+    **_all(CONFINED, "resolve_image node_affinity tolerations"),
+    **_all(FREE, "name namespace spread service_affinity priority_class stop_grace_period keep_lost"),
+}
+_STRATEGY = {"hooks": CONFINED, **_all(FREE, "min_healthy progress_deadline max_failure_ratio on_failure")}
+_IMAGE = {**_all(CONFINED, "image image_digest"), "image_architectures": FREE}
+
+RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
+    # -- apps and jobs
+    AppSpec: {
+        **_WORKLOAD,
+        "ports": Rule(reserved=values.host_ports),
+        **_all(CONFINED, "mode health_check service aliases routes update_strategy"),
+        **_all(FREE, "replicas restart drain_timeout depends_on min_available reschedule_after rebalance autoscale"),
+        **_all(FREE, "stable_names image_volumes"),
+    },
+    JobSpec: {
+        **_WORKLOAD,
+        **_all(FREE, "kind schedule time_zone concurrency_policy starting_deadline suspended completions parallelism"),
+        **_all(FREE, "backoff_limit retry_delay timeout history"),
+    },
+    SideContainer: {**_CONTAINER, "name": CONFINED, "health_check": CONFINED},
+    VolumeMount: {
+        "name": Rule(power=values.bound_volume),
+        "sub_path": Rule(reserved=values.host_sub_path),
+        **_all(CONFINED, "mount_path read_only per_replica"),
+        "shared": FREE,
+    },
+    BindMount: {**_all(CONFINED, "host_path mount_path read_only"), "shared": FREE},
+    ScratchMount: {**_all(CONFINED, "mount_path name"), **_all(FREE, "memory size")},
+    DataMount: {**_all(CONFINED, "name version target env mode uid gid on_change signal"), "pinned": FREE},
+    Port: _all(CONFINED, "container_port host_port protocol name service service_port host_address"),
+    HttpRoute: _all(
+        CONFINED,
+        "domain path exact port scheme tls keep_http strip_path redirect basic_auth allow_from timeout max_body sticky",
+    ),
+    Redirect: _all(CONFINED, "to status keep_path"),
+    HealthCheck: {
+        **_all(CONFINED, "command http tcp grpc"),
+        **_all(FREE, "disable interval timeout retries start_period"),
+    },
+    LifecycleAction: {**_all(CONFINED, "command http"), "timeout": FREE},
+    HttpProbe: {**_all(CONFINED, "path port scheme headers"), "status": FREE},
+    TcpProbe: {"port": CONFINED},
+    GrpcProbe: _all(CONFINED, "port service"),
+    Ulimit: _all(CONFINED, "soft hard"),
+    Toleration: _all(CONFINED, "key operator value effect"),
+    Resources: _all(FREE, "cpu memory cpu_limit memory_limit"),
+    LogRotation: _all(FREE, "max_size max_files"),
+    RestartPolicy: _all(FREE, "policy max_attempts window backoff max_backoff"),
+    Dependency: _all(FREE, "app condition restart"),
+    Autoscale: _all(FREE, "min max cpu_target tolerance up_window down_window"),
+    KeptRuns: _all(FREE, "succeeded failed"),
+    # -- deployments
+    Simple: _STRATEGY,
+    RollingUpdate: {**_STRATEGY, **_all(FREE, "max_unavailable max_surge order batch_delay monitor")},
+    BlueGreen: {**_STRATEGY, **_all(FREE, "verification_timeout keep_old promotion")},
+    Canary: {**_STRATEGY, **_all(FREE, "percentage steps interval promotion")},
+    ABTesting: {**_STRATEGY, "variants": CONFINED, **_all(FREE, "duration winner")},
+    Variant: {**_IMAGE, **_all(FREE, "percentage name")},
+    Hooks: _all(CONFINED, "pre post rollback"),
+    Hook: {**_IMAGE, **_all(CONFINED, "command env"), **_all(FREE, "timeout retries")},
+    # -- volumes and their backups
+    Volume: {
+        "type": Rule(power=values.volume_type),
+        "filesystem": Rule(power=values.filesystem),
+        "mount_options": Rule(power=values.mount_options),
+        "server": Rule(power=values.server),
+        "path": Rule(reserved=values.exported_path),
+        # The driver is always Docker's `local`, and the labels stay in the cluster.
+        **_all(FREE, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"),
+        "access": CONFINED,
+    },
+    # The API sets both. The sealed options differ from `mount_options` only in passwords without commas.
+    ServerAccess: _all(CONFINED, "options_sealed guarded"),
+    BackupSpec: {
+        "target": CONFINED,
+        **_all(FREE, "name volume schedule time_zone compression keep suspended timeout passphrase_sealed"),
+    },
+    DirectoryTarget: {"path": Rule(reserved=values.node_directory)},
+    S3Target: {
+        "bucket": Rule(reserved=values.s3_credentials),
+        "endpoint": Rule(reserved=values.s3_endpoint),
+        **_all(CONFINED, "prefix region access_key_id secret_key_sealed guarded"),
+    },
+    Retention: _all(FREE, "count age"),
+    # -- services
+    ServiceChange: {
+        "ports": Rule(reserved=values.host_ports),
+        **_all(CONFINED, "endpoints health_check"),
+        **_all(FREE, "load_balancing_strategy session_affinity session_timeout prefer proxy_protocol weights"),
+    },
+    ServicePort: _all(CONFINED, "port target_port host_port protocol"),
+    GivenEndpoint: {"ip_address": Rule(reserved=values.endpoint_address), "port": CONFINED, "weight": FREE},
+    ServiceCheck: {
+        **_all(CONFINED, "protocol path port command"),
+        **_all(FREE, "interval timeout healthy_threshold unhealthy_threshold"),
+    },
+    # -- builds and pipelines
+    BuildOptions: {
+        "network": Rule(power=values.host_mode),
+        # The building node checks the images that these lead to (runtime/builds).
+        **_all(CONFINED, "dockerfile args cache_from"),
+        **_all(CONFINED, "target labels platform extra_hosts"),
+        **_all(FREE, "no_cache pull shm_size"),
+    },
+    PipelineSpec: {
+        # Nodes refuse URLs that lead to themselves (runtime/user_urls.py). Git gets only HTTPS and checked refs.
+        **_all(CONFINED, "repository_url branch webhook_url status_config"),
+        **_all(CONFINED, "repository_secret webhook_secret build_config test_config steps cache_config"),
+        "deployment_config": CONFINED,
+        **_all(FREE, "poll_interval trigger_config run_config"),
+    },
+    PipelineBuild: _all(CONFINED, "build_command docker_image build_args dockerfile"),
+    PipelineTests: {**_all(CONFINED, "test_command reports_path"), "timeout_seconds": FREE},
+    PipelineStep: {**_all(CONFINED, "image command env secrets reports_path"), **_all(FREE, "name timeout")},
+    StepSecret: _all(CONFINED, "name env target"),
+    PipelineCache: {"paths": CONFINED, "size": FREE},
+    PipelineDeployment: {**_all(CONFINED, "strategy app"), **_all(FREE, "environment replicas")},
+    PipelineTriggers: _all(FREE, "paths tags schedule time_zone"),
+    PipelineRuns: _all(FREE, "timeout history"),
+    CommitStatus: _all(CONFINED, "type secret api_url"),
+}
+_INDEX = re.compile(r"\[[0-9]+\]")
+
+
+class Finding(Struct, frozen=True):
+    """A value that needs `nodes:update`.
+
+    Attributes:
+        path: of its field, such as ``sidecars[0].binds``.
+        item: the value, or the part of it that is restricted. It may be secret.
+        reason: for the user; "" if the name of the field says enough.
+    """
+
+    path: str
+    item: object
+    reason: str
+    is_power: bool
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """The same for a value that only has another place in its list."""
+        return _INDEX.sub("", self.path), repr(self.item)
+
+
+def find_restricted(value: Struct, scene: Scene, prefix: str = "") -> Iterator[Finding]:
+    """The restricted values in `value`, which must be valid. Raises KeyError for a struct or field without a rule."""
+    rules = RULES[type(value)]
+    for name in value.__struct_fields__:
+        rule, inner = rules[name], getattr(value, name)
+        if not inner:
+            continue
+        for check, is_power in ((rule.power, True), (rule.reserved, False)):
+            for item, reason in () if check is None else check(inner, value, scene):
+                yield Finding(prefix + name, item, reason, is_power)
+        if isinstance(inner, Struct):
+            yield from find_restricted(inner, scene, f"{prefix}{name}.")
+        elif isinstance(inner, list) and _may_be_restricted(type(inner[0])):
+            for i, item in enumerate(inner):
+                yield from find_restricted(item, scene, f"{prefix}{name}[{i}].")
+
+
+def _may_be_restricted(kind: type) -> bool:
+    """Whether the items of a list need a look. An app may have thousands of ports and routes."""
+    return issubclass(kind, Struct) and kind not in (Port, ServicePort, HttpRoute)
+
+
+def describe_program(value: object, path: str = "") -> dict[str, object]:
+    """The values in a spec that decide what its containers run, by the paths of their fields."""
+    if isinstance(value, Struct):
+        rules, prefix = RULES[type(value)], f"{path}." if path else ""
+        parts = [(prefix + name, getattr(value, name)) for name in value.__struct_fields__ if rules[name].program]
+    elif isinstance(value, list) and value and isinstance(value[0], Struct):
+        parts = [(f"{path}[{i}]", item) for i, item in enumerate(value)]
+    else:
+        return {} if value is None else {path: value}
+    return {key: leaf for where, part in parts for key, leaf in describe_program(part, where).items()}

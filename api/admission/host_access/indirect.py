@@ -1,0 +1,79 @@
+"""Commands that reach containers without a change of their spec: by mounted files, and by the checks of services.
+
+A member who writes a spec confines it, which keeps it off the process engine. These ways do not confine it. And a
+service may exist before its app, with a command that the app's author has never seen.
+"""
+
+from __future__ import annotations
+
+from api.admission.host_access.programs import Author, find_powers
+from api.http.errors import Conflict, PermissionDenied
+from consensus.model.app_spec import AppSpec
+from consensus.model.engine_support import process_lacks
+from consensus.model.host_access import TRUST_LABEL, is_delegated, is_open_to_roles
+from consensus.model.namespace import short
+from consensus.model.node import Node, NodeStatus
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.confinement import is_confined
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+
+def authorise_indirect_change(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+    """Raises PermissionDenied if a member changes `what`, and the stored `spec` may get onto the process engine."""
+    if not author.reach.everywhere and (node := _find_untrusting_node(state, spec)) is not None:
+        raise PermissionDenied(
+            f"{what}: {short(spec.name)!r} may be placed on node {node.id}, which has the process engine. Update"
+            f" {short(spec.name)!r} yourself first, which keeps it off that node, or ask an admin for"
+            f" `hivemind node label {node.id} {TRUST_LABEL}={spec.namespace}`"
+        )
+
+
+def refuse_inherited_commands(state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None) -> None:
+    """Raises Conflict if the change from `before` to `spec` gives the command of a service's check power over a node.
+
+    Services do not record who has written their checks, so an admin's own are refused, too.
+    """
+    if not isinstance(spec, AppSpec) or not (services := _find_services_with_commands(state, spec)):
+        return
+    present = _find_services_with_commands(state, before) if isinstance(before, AppSpec) else set()
+    if find_powers(state, spec) and not is_delegated(spec):
+        added = services - present if before is not None and find_powers(state, before) else services
+        where = "with this app's access to its node"
+    elif author.reach.everywhere and _has_members(state, spec.namespace) and _find_untrusting_node(state, spec):
+        added, where = services - present, "as the daemon's user on nodes with the process engine"
+    else:
+        return
+    if added:
+        raise Conflict(
+            f"service {short(min(added))!r} has a health check with a command, which other users may have written and"
+            f" which would run {where}: delete the service or give it a check without a command, and set the command"
+            " again afterwards if you trust it"
+        )
+
+
+def _find_services_with_commands(state: State, spec: AppSpec) -> set[str]:
+    """The keys of the app's services whose health checks run a command in its containers."""
+    names = {spec.service or spec.name, *spec.aliases, *filter(None, spec.ports_by_service)}
+    found = (
+        state.services.get(find_or_make_key(map_homes(state, "services"), spec.namespace, short(name)))
+        for name in names
+    )
+    return {each.name for each in found if each and each.health_check and each.health_check.command}
+
+
+def _find_untrusting_node(state: State, spec: WorkloadSpec) -> Node | None:
+    """A node with the process engine that may get replicas of `spec`, although it does not trust their namespace."""
+    if is_confined(state, spec.name) or state.is_isolated(spec.namespace) or process_lacks(spec):
+        return None
+    tenant = state.find_node_tenant(spec.namespace)
+    nodes = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant))
+    closed = {node.id: node for node in nodes if not is_open_to_roles(node, spec.namespace)}
+    return closed[min(closed)] if closed else None
+
+
+def _has_members(state: State, namespace: str) -> bool:
+    """Whether a tenant or a role gives rights that are limited to `namespace`."""
+    scopes = (permission.scope for role in state.roles.values() for permission in role.permissions)
+    return state.find_tenant(namespace) is not None or f"namespace/{namespace}" in scopes

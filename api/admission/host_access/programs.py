@@ -1,0 +1,168 @@
+"""Who may change or enter containers that have power over their node.
+
+Whoever chooses the program of such a container has its power. There are two kinds: containers with settings such as
+`privileged`, and all replicas on the process engine, which are processes of the daemon's user.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.admission.host_access.fields import describe_program, find_restricted
+from api.admission.host_access.values import Scene
+from api.auth.access import Access, Need
+from api.auth.identity import Identity
+from api.auth.reach import EVERYWHERE, Reach
+from api.http.errors import PermissionDenied
+from consensus.apply.naming import as_written
+from consensus.log.features import CONFINED_WORKLOADS
+from consensus.model.app_spec import AppSpec
+from consensus.model.engine_support import PROCESS, process_lacks
+from consensus.model.host_access import DELEGATED_LABEL, TRUST_LABEL, is_delegated, is_open_to_roles
+from consensus.model.namespace import short
+from consensus.model.node import Node, NodeStatus
+from consensus.model.strategy import Strategy
+from consensus.model.task import Task
+from consensus.model.workload import WorkloadSpec
+from consensus.store.state import State
+
+CHANGE_NODES = Need(Access.ADMIN, "nodes:update")
+PERMISSION = f"{CHANGE_NODES.permission}, which role {CHANGE_NODES.access.role} has"
+_SHOWN = 5
+
+
+class Author(Struct, frozen=True):
+    """The user of a request. `reach`: the namespaces in which they may perform its operation."""
+
+    identity: Identity
+    reach: Reach
+
+    @property
+    def may_change_nodes(self) -> bool:
+        return not self.identity.reach(CHANGE_NODES).nowhere
+
+
+def listed(paths: Iterable[str]) -> str:
+    """The first few of `paths`, each once."""
+    names = list(dict.fromkeys(paths))
+    return ", ".join(names[:_SHOWN]) + (f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else "")
+
+
+def find_powers(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
+    """The paths of the settings that give the containers power over their node, by `Finding.key`."""
+    found = find_restricted(spec, Scene(state, spec.namespace, EVERYWHERE))
+    return {finding.key: finding.path for finding in found if finding.is_power}
+
+
+def authorise_program(
+    state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec, strategy: Strategy | None = None
+) -> None:
+    """Raises PermissionDenied if the change from `before` to `spec` runs something new with power over the node.
+
+    `strategy` is that of the deployment. Its hooks run with the settings of either spec.
+    """
+    if author.may_change_nodes or is_delegated(before):
+        return
+    powers = find_powers(state, before)
+    if not powers:
+        return
+    known = [_describe(state, each) for each in (before, *_approved(state, before, powers))]
+    hooks = describe_program(strategy, "update_strategy")
+    changed = [path for path, value in hooks.items() if known[0].get(path) != value]
+    if find_powers(state, spec) and (wanted := _describe(state, spec)) not in known:
+        changed += [path for path in {**wanted, **known[0]} if wanted.get(path) != known[0].get(path)]
+    if changed:
+        raise _guarded(listed(changed), before, powers.values())
+
+
+def _approved(state: State, spec: WorkloadSpec, powers: dict[tuple[str, str], str]) -> Iterator[WorkloadSpec]:
+    """The app's earlier revisions that had the same power. Only who may give it can have written them."""
+    app = state.apps.get(spec.name)
+    for entry in () if app is None else app.history:
+        earlier = state.specs.get((spec.name, entry.revision))
+        if earlier is not None and not is_delegated(earlier) and find_powers(state, earlier).keys() == powers.keys():
+            yield earlier
+
+
+def _describe(state: State, spec: WorkloadSpec) -> dict[str, object]:
+    """The same for a stored spec, which has keys for names, and for the request that wrote it."""
+    written = as_written(state, spec)
+    if isinstance(written, AppSpec):
+        written = replace(written, service=written.service or short(spec.name))
+    return describe_program(written)
+
+
+def authorise_control(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+    """Raises PermissionDenied unless the user may change, by `what`, what the containers of a stored spec run."""
+    _authorise_power(state, author, spec, what)
+    authorise_engine(state, author, spec, what)
+
+
+def authorise_entry(state: State, author: Author, task: Task, what: str) -> None:
+    """Raises PermissionDenied unless the user may run commands in the containers of `task`, copy files or connect."""
+    spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
+    _authorise_power(state, author, spec, what)
+    if not author.reach.everywhere and node is not None and not is_open_to_roles(node, spec.namespace):
+        raise _unconfined(what, node, spec.namespace)
+
+
+def _authorise_power(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+    if not author.may_change_nodes and not is_delegated(spec) and (powers := find_powers(state, spec)):
+        raise _guarded(what, spec, powers.values())
+
+
+def _guarded(what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
+    return PermissionDenied(
+        f"{what}: {short(spec.name)!r} has access to its node ({listed(powers)}), so this needs permission"
+        f" {PERMISSION}; an admin can allow it to others with its label {DELEGATED_LABEL}=true"
+    )
+
+
+def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str, *, has_hooks: bool = False) -> None:
+    """Raises PermissionDenied if a user of some namespaces writes `spec`, and the process engine would run it.
+
+    Where other nodes can run it, the scheduler keeps it off the process engine (`App.confined`).
+    """
+    if author.reach.everywhere:
+        return
+    namespace, tenant = spec.namespace, state.find_node_tenant(spec.namespace)
+    nodes = [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant)]
+    closed = {node.id: node for node in nodes if not is_open_to_roles(node, namespace)}
+    if not closed:
+        return
+    tasks = (task for task in state.list_app_tasks(spec.name) if not task.ended) if _is_stored(state, spec) else ()
+    used = next((closed[task.node_id] for task in tasks if task.node_id in closed), None)
+    # Older leaders do not keep it off these nodes.
+    may_get_there = state.feature_level < CONFINED_WORKLOADS and not state.is_isolated(namespace)
+    if used or len(closed) == len(nodes) or (may_get_there and (has_hooks or not process_lacks(spec))):
+        raise _unconfined(what, used or closed[min(closed)], namespace)
+
+
+def explain_engines(state: State, namespaces: Collection[str]) -> str:
+    """What nodes with the process engine mean for the users of `namespaces`, as sentences; "" if there are none."""
+    nodes = [
+        node for node in state.nodes.values() if node.facts.engine == PROCESS and node.status is not NodeStatus.LEFT
+    ]
+    if not nodes or not namespaces:
+        return ""
+    return (
+        f"On nodes with the process engine ({listed(sorted(node.id for node in nodes))}), commands have all rights of"
+        " the daemon's user. Its users run commands there only if the node has their namespace in a label, as in"
+        f" {TRUST_LABEL}={'+'.join(sorted(namespaces))}"
+    )
+
+
+def _is_stored(state: State, spec: WorkloadSpec) -> bool:
+    row = state.apps.get(spec.name) or state.jobs.get(spec.name)
+    return row is not None and row.spec.namespace == spec.namespace
+
+
+def _unconfined(what: str, node: Node, namespace: str) -> PermissionDenied:
+    return PermissionDenied(
+        f"{what}: node {node.id} has the process engine, where commands have all rights of the daemon's user; an admin"
+        f" can allow that to the users of namespace {namespace!r} with"
+        f" `hivemind node label {node.id} {TRUST_LABEL}={namespace}`"
+    )

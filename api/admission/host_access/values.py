@@ -1,0 +1,280 @@
+"""The allowed values of restricted fields. Pure.
+
+Each check takes a field's value, the struct that has the field, and the `Scene`. It yields what is off the allow-list,
+as pairs of the item and the reason. Reasons never repeat values that may be secret.
+
+Sources: nfs(5), mount.cifs(8), getrlimit(2), and Kubernetes' Pod Security Standard "baseline".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
+from urllib.parse import urlsplit
+
+from msgspec import Struct
+
+from api.auth.reach import Reach
+from consensus.model.app_spec import Port
+from consensus.model.backup import S3Target
+from consensus.model.container_settings import Ulimit
+from consensus.model.container_values import security_option
+from consensus.model.host_access import DELEGATED_LABEL, added_capabilities, loosening_options
+from consensus.model.mounts import VolumeMount, normal
+from consensus.model.namespace import short
+from consensus.model.network import Network, in_ranges
+from consensus.model.service import ServicePort
+from consensus.model.urls import server_problems
+from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.domains import get_domain_ports
+from consensus.queries.namespaces import map_homes, resolve_scope
+from consensus.queries.node_addresses import is_of_node
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+Objections = Iterator[tuple[object, str]]
+
+_ANY_MOUNT = (
+    "ro rw sync async dirsync atime noatime nodiratime relatime norelatime strictatime nodev noexec exec nosuid "
+    "defaults hard soft port rsize wsize vers actimeo acregmax acdirmax sharesock nosharesock sec"
+)
+_NFS = frozenset(
+    f"{_ANY_MOUNT} ac noac acl noacl acregmin acdirmin bg fg cto nocto intr nointr local_lock lock nolock lookupcache "
+    "minorversion mountport mountproto mountvers namlen nconnect nfsvers proto rdirplus nordirplus resvport noresvport "
+    "retrans retry sharecache nosharecache softerr softreval tcp udp timeo".split()
+)
+_CIFS = frozenset(
+    f"{_ANY_MOUNT} username user password pass password2 domain dom workgroup guest uid gid forceuid forcegid "
+    "noforceuid noforcegid file_mode dir_mode iocharset cache brl nobrl perm noperm serverino noserverino mfsymlinks "
+    "unix nounix mapchars nomapchars mapposix nocase seal sign nostrictsync nolease noblocksend nohandlecache nodfs "
+    "persistenthandles resilienthandles multichannel max_channels echo_interval handletimeout closetimeo bsize "
+    "user_xattr nouser_xattr cifsacl noacl".split()
+)
+MOUNT_OPTIONS: Mapping[str, frozenset[str]] = {"nfs": _NFS, "nfs4": _NFS, "cifs": _CIFS, "smb3": _CIFS}
+"""The file systems that only talk to a server, with their options."""
+_OWN_LABELS = frozenset(("hivemind.stack", "hivemind.release", "hivemind.hook"))
+"""The labels with Hivemind's prefix that stacks and charts set in the name of their users."""
+_MOST_ULIMITS = {"rtprio": 0, "nice": 20}
+"""Higher values let processes take the processors from the daemon. A limit `nice` of 20 is the usual niceness 0."""
+_NODE_PORTS = {(22, "tcp"): "SSH", (4484, "tcp"): "the registry", (4789, "udp"): "VXLAN", (51842, "udp"): "WireGuard"}
+
+
+class Scene(Struct, frozen=True):
+    """Where a spec is written. `reach`: the namespaces in which its author may write such specs."""
+
+    state: State
+    namespace: str
+    reach: Reach
+
+    def is_foreign(self, namespace: str) -> bool:
+        """Whether `namespace` is neither the author's nor one of the same tenant."""
+        if namespace == self.namespace or self.reach.holds(namespace):
+            return False
+        tenant = self.state.find_tenant(self.namespace)
+        return tenant is None or namespace not in tenant.namespaces
+
+
+# -- containers
+
+
+def any_value(value: object, owner: object, scene: Scene) -> Objections:
+    yield from ((item, "") for item in (value if isinstance(value, list) else [value]))
+
+
+def host_mode(value: str, owner: object, scene: Scene) -> Objections:
+    if value == "host":
+        yield value, ""
+
+
+def capabilities(names: Sequence[str], owner: object, scene: Scene) -> Objections:
+    yield from ((name, "") for name in added_capabilities(names))
+
+
+def security_options(options: Sequence[str], owner: object, scene: Scene) -> Objections:
+    yield from ((option, "") for option in loosening_options(options))
+
+
+def new_privileges(options: Sequence[str], owner: object, scene: Scene) -> Objections:
+    if any(security_option(option) == ("no-new-privileges", "false") for option in options):
+        yield False, "no-new-privileges=false overrides a restriction of the node's engine"
+
+
+def ulimits(limits: Mapping[str, int | Ulimit], owner: object, scene: Scene) -> Objections:
+    for name, most in _MOST_ULIMITS.items():
+        limit = limits.get(name, 0)
+        hard = limit.hard if isinstance(limit, Ulimit) else limit
+        if not 0 <= hard <= most:
+            yield (name, hard), f"{name} above {most} lets containers run before the node's own programs"
+
+
+def oom_score(score: int, owner: object, scene: Scene) -> Objections:
+    if score < 0:
+        yield score, "below 0, the node kills other programs first when it lacks memory"
+
+
+def labels(given: Mapping[str, str], owner: object, scene: Scene) -> Objections:
+    for name, value in given.items():
+        if name == DELEGATED_LABEL:
+            yield (name, value), f"{name} lets others change containers that have access to their node"
+        elif name.startswith("hivemind.") and name not in _OWN_LABELS:
+            yield (name, value), f"nodes trust labels that begin with `hivemind.`, such as {name[:100]!r}"
+
+
+def bound_volume(name: str, mount: VolumeMount, scene: Scene) -> Objections:
+    """Earlier versions let every user create such volumes, so their existence proves no admin's consent."""
+    volume = _volume(name, scene)
+    if volume is not None and volume.is_disguised_bind:
+        yield volume.name, ""
+
+
+def host_sub_path(path: str, mount: VolumeMount, scene: Scene) -> Objections:
+    """Another container can replace the directory by a link between the node's check and the engine's mount."""
+    volume = _volume(mount.name, scene)
+    if volume is not None and volume.type == "hostpath":
+        yield (volume.name, path), "in a volume of type hostpath, a symbolic link can lead it to any file of the node"
+
+
+def _volume(name: str, scene: Scene) -> Volume | None:
+    return scene.state.volumes.get(find_or_make_key(map_homes(scene.state, "volumes"), scene.namespace, short(name)))
+
+
+# -- networks
+
+
+def networks(names: Sequence[str], owner: object, scene: Scene) -> Objections:
+    """Names of networks are those of the whole cluster, except in tenants that are isolated.
+
+    A namespace may stay in a network that it is in, so an admin admits it by deploying one app there.
+    """
+    state = scene.state
+    if scene.reach.everywhere or state.is_isolated(scene.namespace):
+        return
+    users: dict[str, set[str]] = {name: set() for name in names}
+    for spec in _workloads(state):
+        for name in spec.networks:
+            if name in users and not state.is_isolated(spec.namespace):
+                users[name].add(spec.namespace)
+    for name, namespaces in users.items():
+        if scene.namespace in namespaces:
+            continue
+        # A stack's networks begin with its namespace, and are kept for it before its first deploy.
+        prefix = name.partition("_")[0] if "_" in name else scene.namespace
+        is_kept = not namespaces and scene.is_foreign(prefix) and _is_known(state, prefix)
+        if is_kept or any(map(scene.is_foreign, namespaces)):
+            yield name, f"network {name!r} belongs to another namespace"
+
+
+def _workloads(state: State) -> Iterator[WorkloadSpec]:
+    yield from (row.spec for row in state.apps.values())
+    yield from (row.spec for row in state.jobs.values())
+    for name in state.changing_apps:
+        deployment = state.find_deployment(state.apps[name])
+        yield from (state.specs[name, revision] for revision in (deployment.new_revisions if deployment else ()))
+
+
+def _is_known(state: State, namespace: str) -> bool:
+    scopes = (permission.scope for role in state.roles.values() for permission in role.permissions)
+    return (
+        namespace in state.tenant_by_namespace
+        or namespace in state.use_by_namespace
+        or any(namespace in (resolve_scope(state, scope) or ()) for scope in scopes)
+    )
+
+
+def host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: Scene) -> Objections:
+    """After a reboot, a published port may be opened before the program that it is meant for."""
+    state, kept = scene.state, dict(_NODE_PORTS)
+    for facts in (node.facts for node in state.nodes.values()):
+        kept[facts.api_port, "tcp"] = "the API"
+        kept[facts.peer_port, "tcp"] = kept[facts.peer_port, "udp"] = "the cluster"
+    # Once there are domains, their ports are refused to everybody.
+    if not scene.reach.everywhere and not state.apps_by_domain:
+        kept |= {(number, "tcp"): "the domains of all namespaces" for number in get_domain_ports(state)}
+    for port in ports:
+        if (key := (port.host_port or 0, port.protocol)) in kept:
+            yield key, f"nodes keep host_port {port.host_port}/{port.protocol} for {kept[key]}"
+
+
+def endpoint_address(address: str, owner: Struct, scene: Scene) -> Objections:
+    state = scene.state
+    network = Network() if state.cluster is None else state.cluster.network
+    if in_ranges(network.ranges, address):
+        yield owner, f"{address} is an address of containers; give their app this service instead"
+    elif is_of_node(state, address):
+        yield owner, f"{address} leads to a node itself or to its link"
+
+
+# -- volumes
+
+
+def volume_type(kind: str, owner: object, scene: Scene) -> Objections:
+    if kind == "hostpath":
+        yield kind, ""
+
+
+def filesystem(name: str, owner: object, scene: Scene) -> Objections:
+    if name not in MOUNT_OPTIONS:
+        yield name, f"file systems other than {', '.join(MOUNT_OPTIONS)} can mount files and disks of the node"
+
+
+def mount_options(text: str, volume: Volume, scene: Scene) -> Objections:
+    kind = volume.filesystem or "nfs"
+    follows_password = False
+    for number, option in enumerate(text.split(","), 1):
+        name, _, value = option.partition("=")
+        if name not in MOUNT_OPTIONS.get(kind, ()):
+            # After a password with a comma, the name is a part of the password.
+            which = f"option {number}" if follows_password else f"option {name[:40]!r}"
+            yield option, f"{which} is not among those that only concern the server"
+        elif name == "sec" and "krb5" in value:
+            yield option, "Kerberos uses the node's own credentials"
+        follows_password |= name.startswith("pass")
+
+
+def server(host: str, volume: Volume, scene: Scene) -> Objections:
+    bare = host.strip("[]")
+    # It becomes a part of the options, and of the device's path.
+    if any(server_problems("", f"[{bare}]" if ":" in bare else host)):
+        yield host, "other text than a host name or an IP address can add options of the mount"
+    elif is_of_node(scene.state, host):
+        yield host, f"{host} leads to a node itself or to its link"
+
+
+def exported_path(path: str, volume: Volume, scene: Scene) -> Objections:
+    """An NFS server trusts the node, so it does not keep the namespaces apart."""
+    if scene.reach.everywhere or not _is_nfs(volume):
+        return
+    wanted = PurePosixPath(normal(path))
+    for other in scene.state.volumes.values():
+        if _is_nfs(other) and _host(other) == _host(volume) and scene.is_foreign(other.namespace):
+            taken = PurePosixPath(normal(other.path or ""))
+            if wanted.is_relative_to(taken) or taken.is_relative_to(wanted):
+                yield path, "a volume of another namespace has files in this directory of the server"
+                return
+
+
+def _is_nfs(volume: Volume) -> bool:
+    return volume.is_remote and (volume.filesystem or "nfs").startswith("nfs")
+
+
+def _host(volume: Volume) -> str:
+    return (volume.server or "").rstrip(".").lower()
+
+
+# -- backups
+
+
+def node_directory(path: str, owner: object, scene: Scene) -> Objections:
+    yield path, "it is a directory of the node"
+
+
+def s3_credentials(bucket: str, target: S3Target, scene: Scene) -> Objections:
+    if target.access_key_id is None:
+        yield bucket, "without access_key_id, requests have the node's own credentials"
+
+
+def s3_endpoint(url: str, owner: object, scene: Scene) -> Objections:
+    host = urlsplit(url).hostname or ""
+    if is_of_node(scene.state, host):
+        yield url, f"{host} leads to a node itself or to its link"

@@ -1,0 +1,96 @@
+"""Asks the security policies about the images of a request, before its command is proposed.
+
+The cluster refuses images when it applies the command. Here, images without a result are scanned first if a policy
+could refuse them, and the warnings for the answer are collected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import trio
+
+from api.deps import Deps
+from api.http.errors import SCANNER_RETRY_S, ApiError, Conflict, Unavailable
+from consensus.commands import AnyCommand, Batch
+from consensus.model.container_access import GatewayError
+from consensus.model.image_scan import ImageNotScanned, ImageScan, ScannerMissing, scan_key
+from consensus.model.namespace import Reach
+from consensus.model.security_policy import SecurityPolicy
+from consensus.queries import image_policy
+from consensus.queries.image_policy import Brought
+from consensus.store.state import State
+from runtime.scanning.gateway import ScanGateway
+
+WAIT_S = 20.0
+"""For scans. Clients wait 30 s for an answer, and repeat requests that get status 503."""
+AGAIN_S = 5.0
+
+
+async def check(
+    deps: Deps, state: State, reach: Sequence[Reach | None], command: AnyCommand, *, may_wait: bool = True
+) -> list[str]:
+    """The warnings of the policies. With `may_wait`, missing results are waited for.
+
+    `reach`: the namespaces whose logins and policies serve the command, or each command of a batch; None: all. The
+    cluster refuses commands for others.
+
+    Raises Unavailable if a policy requires a result that there is not yet, and Conflict if there cannot be one.
+    """
+    if not state.image_scans and not state.image_policies:
+        return []
+    commands = command.commands if isinstance(command, Batch) else [command]
+    reaches = reach if len(reach) == len(commands) else [reach[0]] * len(commands)
+    parts = [
+        part
+        for each, allowed in zip(commands, reaches, strict=True)
+        for part in image_policy.list_brought_images(state, each)
+        if allowed is None or part.namespace in allowed.namespaces
+    ]
+    scans = await _scan_missing(deps.scans, state, parts) if may_wait else {}
+    return [
+        image_policy.describe_objection(image, objection)
+        for part in parts
+        for image, objection in image_policy.judge_images(state, part.images, part.namespace, deps.now_s(), scans=scans)
+        if not objection.blocks
+    ]
+
+
+async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[Brought]) -> dict[str, ImageScan]:
+    """Scans the images without a result where a policy is enforced. Returns the results by `scan_key`."""
+    scans: dict[str, ImageScan] = {}
+    problems: dict[str, GatewayError] = {}
+    wanted: dict[tuple[str, str], SecurityPolicy | None] = {}
+    for part in parts:
+        enforced = [policy for policy in image_policy.list_policies(state, part.namespace) if policy.enforce]
+        strict = next((policy for policy in enforced if policy.unscanned == "block"), None)
+        missing = [image for image in part.images if enforced and scan_key(image) not in state.image_scans]
+        wanted |= {(image, part.namespace): strict for image in missing}
+
+    async def scan(image: str, namespace: str) -> None:
+        try:
+            report = await gateway.scan(image, namespace)
+        except GatewayError as error:
+            problems[image] = error
+        else:
+            scans[scan_key(image)] = report.scan
+
+    with trio.move_on_after(WAIT_S):
+        async with trio.open_nursery() as nursery:
+            for image, namespace in wanted:
+                nursery.start_soon(scan, image, namespace)
+    for (image, _), policy in wanted.items():
+        if policy is not None and scan_key(image) not in scans:
+            raise _make_unscanned_error(policy, image.partition("@")[0], problems.get(image))
+    return scans
+
+
+def _make_unscanned_error(policy: SecurityPolicy, image: str, problem: GatewayError | None) -> ApiError:
+    """`problem`: why there is no result; None while the scan goes on."""
+    text = f"security policy {policy.id!r} requires a scan of image {image}"
+    if problem is None:
+        return Unavailable(f"{text}, which goes on; try again", retry_after_s=AGAIN_S)
+    if isinstance(problem, ImageNotScanned):
+        return Conflict(f"{text}: {problem}")
+    again_s = SCANNER_RETRY_S if isinstance(problem, ScannerMissing) else AGAIN_S
+    return Unavailable(f"{text}: {problem}", retry_after_s=again_s)

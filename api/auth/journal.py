@@ -1,0 +1,100 @@
+"""Audit records of requests that propose no command: logins, denials, uses of API keys.
+
+The log entry of a command writes its own audit record (consensus/apply/origin.py). The records here are collected and
+proposed in batches.
+"""
+
+from __future__ import annotations
+
+import structlog
+import trio
+
+from api.deps import Deps
+from consensus.commands import RecordAccess
+from consensus.log.errors import ConsensusError
+from consensus.log.features import BOUND_CREDENTIALS
+from consensus.model.audit import AuditNote
+from consensus.outcomes import Refusal
+
+log = structlog.get_logger()
+
+MAX_WAITING = 2000
+MAX_BATCH = 200
+PAUSE_S = 1.0
+KEY_USE_PRECISION_S = 60.0
+_MAX_TEXT = 200
+
+
+class Journal:
+    """Collects notes until `run` proposes them. Beyond `MAX_WAITING`, new ones go only to the node's own log."""
+
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
+        self._notes: list[AuditNote] = []
+        self._key_uses: dict[str, float] = {}
+        self._news = trio.Event()
+
+    def note(
+        self,
+        *,
+        user_id: str,
+        address: str,
+        action: str,
+        target: str,
+        outcome: str,
+        message: str = "",
+        key_id: str | None = None,
+    ) -> None:
+        """Adds a note. `key_id`: the API key of the request, if it had one."""
+        state = self._deps.replica.state
+        key_id = key_id if key_id is not None and state.feature_level >= BOUND_CREDENTIALS else ""
+        key = state.api_keys.get(key_id)
+        note = AuditNote(
+            time_s=self._deps.now_s(),
+            user_id=user_id[:_MAX_TEXT],
+            address=address,
+            action=action,
+            target=target[:_MAX_TEXT],
+            outcome=outcome,
+            message=message[:_MAX_TEXT],
+            key_id=key_id,
+            key_name="" if key is None else key.name,
+        )
+        if len(self._notes) >= MAX_WAITING:
+            log.warning("audit_note_dropped", user_id=note.user_id, address=address, action=action, outcome=outcome)
+            return
+        self._notes.append(note)
+        self._news.set()
+
+    def note_key_use(self, key_id: str) -> None:
+        key, now_s = self._deps.replica.state.api_keys.get(key_id), self._deps.now_s()
+        if key is None or now_s - max(key.last_used_s or 0, self._key_uses.get(key_id, 0)) < KEY_USE_PRECISION_S:
+            return
+        self._key_uses[key_id] = now_s
+        self._news.set()
+
+    async def run(self) -> None:
+        while True:
+            await self._news.wait()
+            await trio.sleep(PAUSE_S)
+            await self.flush()
+
+    async def flush(self) -> None:
+        """Proposes the waiting notes. If the cluster cannot commit them now, they wait for the next call."""
+        batch = MAX_BATCH
+        while self._notes or self._key_uses:
+            notes, uses = self._notes[:batch], dict(self._key_uses)
+            try:
+                committed = await self._deps.proposer.propose(RecordAccess(notes=notes, key_uses=uses))
+            except ConsensusError as error:
+                log.info("audit_notes_wait", notes=len(self._notes), error=str(error))
+                return
+            if isinstance(committed.outcome, Refusal):
+                # Go on one by one, and give up only the note that cannot be stored.
+                if len(notes) > 1:
+                    batch = 1
+                    continue
+                self._deps.contain("a note of the audit log", ValueError(committed.outcome.message))
+            del self._notes[: len(notes)]
+            self._key_uses = {key: used_s for key, used_s in self._key_uses.items() if uses.get(key) != used_s}
+        self._news = trio.Event()

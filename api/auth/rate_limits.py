@@ -1,0 +1,68 @@
+"""The rate limits: per IP address and minute, and per user or API key and hour."""
+
+from __future__ import annotations
+
+from api.auth.identity import Identity
+from api.deps import Settings
+from api.http.errors import RateLimited
+from api.http.sliding_window import Budget, SlidingWindow
+
+MINUTE_S = 60.0
+HOUR_S = 3600.0
+KEY_BUDGETS_PER_USER = 10
+"""All API keys of a user together get this many budgets, so that making keys is no way around the limit."""
+
+
+def _make_window(limit: int | None, window_s: float) -> SlidingWindow | None:
+    return None if limit is None else SlidingWindow(limit, window_s)
+
+
+class RateLimits:
+    """Counts requests. A limit that is None in the settings is not enforced."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._per_ip = _make_window(settings.requests_per_ip_per_minute, MINUTE_S)
+        per_hour = settings.requests_per_user_per_hour
+        self._per_user = _make_window(per_hour, HOUR_S)
+        self._per_key = _make_window(per_hour, HOUR_S)
+        self._per_key_owner = _make_window(None if per_hour is None else per_hour * KEY_BUDGETS_PER_USER, HOUR_S)
+
+    def charge_address(self, address: str, now_s: float, *, cost: int = 1) -> Budget | None:
+        return None if self._per_ip is None else self._per_ip.spend(address, now_s, cost=cost)
+
+    def charge_identity(self, identity: Identity, now_s: float, *, cost: int = 1) -> Budget | None:
+        """Counts a request against the budget of its API key or, without one, against the budget of its user."""
+        if self._per_user is None or self._per_key is None or self._per_key_owner is None:
+            return None
+        if identity.key_id is None:
+            return self._per_user.spend(identity.user_id, now_s, cost=cost)
+        shared = self._per_key_owner.spend(identity.user_id, now_s, cost=cost)
+        if not shared.allowed:
+            return shared
+        own = self._per_key.spend(identity.key_id, now_s, cost=cost)
+        if not own.allowed:
+            # A key that keeps trying must not use up the budget of the other keys.
+            self._per_key_owner.refund(identity.user_id, cost)
+        return pick_tighter(own, shared)
+
+
+def pick_tighter(one: Budget | None, other: Budget | None) -> Budget | None:
+    """The budget that refuses the request, or has less left."""
+    if one is None or other is None:
+        return one or other
+    return min(one, other, key=lambda budget: (budget.allowed, budget.remaining))
+
+
+def make_limit_headers(budget: Budget, now_s: float) -> dict[str, str]:
+    """`X-RateLimit-Reset` is unix time in seconds."""
+    return {
+        "X-RateLimit-Limit": str(budget.limit),
+        "X-RateLimit-Remaining": str(budget.remaining),
+        "X-RateLimit-Reset": str(round(now_s + budget.reset_s)),
+    }
+
+
+def enforce(budget: Budget | None) -> None:
+    """Raises RateLimited where the budget is spent."""
+    if budget is not None and not budget.allowed:
+        raise RateLimited(budget.retry_after_s)

@@ -1,0 +1,193 @@
+"""The merged logs of all containers of an app or of a run. Each line has the name of its container."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.container_access import ContainerGone, GatewayError, LogLine, LogSearch
+from consensus.model.run import Run
+from consensus.model.task import Task, TaskState
+from consensus.replica.state_machine import Machine
+from consensus.store.state import State
+from runtime.gateway.client import ContainerGateway
+
+AT_ONCE = 64
+"""The number of containers whose logs are read at the same time; the others wait until one of these ends."""
+
+
+class LogQuery(Struct, frozen=True, kw_only=True):
+    """See `ContainerGateway.logs`. `tail` counts lines of each container.
+
+    With `container`, only the init containers or sidecars of that name are read.
+    """
+
+    tail: int | None
+    since_s: float | None
+    until_s: float | None
+    follow: bool
+    search: LogSearch | None = None
+    container: str = ""
+
+
+class LogSource(Struct, frozen=True):
+    """Whose logs are read.
+
+    Attributes:
+        tasks: the tasks of the app or run in a state.
+        over: whether the app is deleted or the run has finished, so that no more tasks are created.
+    """
+
+    tasks: Callable[[State], list[Task]]
+    over: Callable[[State], bool]
+
+    def list_readable(self, state: State) -> list[Task]:
+        """The tasks that have a log, because a node has started them."""
+        return [
+            task for task in self.tasks(state) if task.node_id is not None and task.status.state >= TaskState.STARTING
+        ]
+
+
+def make_app_source(name: str) -> LogSource:
+    return LogSource(lambda state: state.list_app_tasks(name), lambda state: name not in state.apps)
+
+
+def make_run_source(run: Run) -> LogSource:
+    def over(state: State) -> bool:
+        present = state.runs.get(run.id)
+        return present is None or present.status.finished
+
+    return LogSource(lambda state: state.list_run_tasks(run), over)
+
+
+@asynccontextmanager
+async def merge_logs(
+    machine: Machine,
+    containers: ContainerGateway,
+    source: LogSource,
+    query: LogQuery,
+    *,
+    now_s: float,
+    former: Sequence[Task] = (),
+    notices: Sequence[LogLine] = (),
+) -> AsyncIterator[AsyncIterator[list[LogLine]]]:
+    """Lines of all containers in order of arrival. With `follow`, containers that are created later are included.
+
+    If a log cannot be read, for example because its node does not answer, a line says so.
+
+    `former`: containers that were removed. Their lines begin with the container's id, because others have the name now.
+    `notices`: lines that come first.
+    """
+    send, receive = trio.open_memory_channel[list[LogLine]](0)
+    reader = _Reader(machine, containers, source, query, now_s, former)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(reader.run, send, list(notices))
+        async with receive:
+            yield receive
+        nursery.cancel_scope.cancel()
+
+
+class _Reader:
+    def __init__(
+        self,
+        machine: Machine,
+        containers: ContainerGateway,
+        source: LogSource,
+        query: LogQuery,
+        now_s: float,
+        former: Sequence[Task],
+    ) -> None:
+        self._machine = machine
+        self._containers = containers
+        self._source = source
+        self._query = query
+        self._now_s = now_s
+        self._former = {task.id: task for task in former if query.container in ("", *task.containers)}
+        self._limiter = trio.CapacityLimiter(AT_ONCE)
+
+    async def run(self, send: trio.MemorySendChannel[list[LogLine]], notices: list[LogLine]) -> None:
+        known: set[str] = set()
+        async with send, trio.open_nursery() as nursery:
+            if notices:
+                await send.send(notices)
+            for task in self._former.values():
+                nursery.start_soon(self._read, task, replace(self._query, follow=False), send)
+            while True:
+                index = self._machine.watch.index
+                readable = [
+                    task for task in self._source.list_readable(self._machine.state) if self._has_container(task)
+                ]
+                over = self._source.over(self._machine.state)
+                for task in readable:
+                    if task.id not in known:
+                        # `tail` limits only the history: a container that starts later is read from its first line.
+                        query = self._query if not known or not self._query.follow else replace(self._query, tail=None)
+                        nursery.start_soon(self._read, task, query, send)
+                known |= {task.id for task in readable}
+                if not self._query.follow or over:
+                    break
+                await self._machine.watch.wait_past(index)
+
+    def _has_container(self, task: Task) -> bool:
+        name, spec = self._query.container, self._machine.state.resolve_spec(task)
+        return not name or any(side.name == name for side in spec.side_containers)
+
+    async def _read(self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]]) -> None:
+        """Reads the log of `task`. With `follow`, continues when the container starts for the first time or again."""
+        async with self._limiter:
+            with suppress(trio.BrokenResourceError):  # The reader has gone.
+                last_s = await self._read_once(task, query, send)
+                while query.follow and (task_now := await self._wait_for_change(task)) is not None:
+                    task = task_now
+                    last_s = await self._read_once(task, query, send, after_s=last_s)
+
+    async def _wait_for_change(self, seen: Task) -> Task | None:
+        """Waits until the row of the task differs from `seen`, and returns it; None if no more lines can follow."""
+        while True:
+            index, state = self._machine.watch.index, self._machine.state
+            task = state.tasks.get(seen.id)
+            if task is None or task.status.final or self._source.over(state):
+                return None
+            if task is not seen:
+                return task
+            await self._machine.watch.wait_past(index)
+
+    async def _read_once(
+        self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]], *, after_s: float | None = None
+    ) -> float | None:
+        """Reads until the container's log ends. Returns the time of the last line, or `after_s` if there was none."""
+        if after_s is not None:
+            query = replace(query, tail=None, since_s=after_s)
+        last_s = after_s
+        source = task.id if task.id in self._former else task.name
+        try:
+            async with self._containers.logs(
+                task,
+                tail=query.tail,
+                since_s=query.since_s,
+                until_s=query.until_s,
+                follow=query.follow,
+                search=query.search,
+                container=query.container,
+            ) as lines:
+                async for batch in lines:
+                    named = [
+                        LogLine(line.stream, line.timestamp_s, line.text, source)
+                        for line in batch
+                        if after_s is None or line.timestamp_s > after_s
+                    ]
+                    if named:
+                        last_s = named[-1].timestamp_s
+                        await send.send(named)
+        except GatewayError as error:
+            if last_s is not None and isinstance(error, ContainerGone):
+                return last_s  # its log was read before the container was removed
+            notice = LogLine(
+                "stderr", self._now_s, f"cannot read the log of this container: {error}".encode(), source=source
+            )
+            await send.send([notice])
+        return last_s

@@ -1,0 +1,58 @@
+"""Asks one node or all of them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+import trio
+from msgspec import Struct
+
+from api.http.errors import InvalidRequest
+from consensus.model.container_access import GatewayError
+from consensus.model.node import NodeStatus
+from consensus.store.state import State
+from runtime.peers.nodes import Nodes, Service
+
+Q = TypeVar("Q")
+T = TypeVar("T")
+
+
+class NodeProblem(Struct, frozen=True):
+    """A node that did not do what was asked, and why."""
+
+    node_id: str
+    message: str
+
+
+async def call_nodes(
+    state: State, nodes: Nodes, node_id: str | None, service: Service[Q, T], request: Q
+) -> tuple[dict[str, T], list[NodeProblem]]:
+    """Call a service at one node or at all, and return the results as `ask_nodes` does."""
+    return await ask_nodes(state, node_id, lambda each: nodes.call(each, service, request))
+
+
+async def ask_nodes(
+    state: State, node_id: str | None, ask: Callable[[str], Awaitable[T]]
+) -> tuple[dict[str, T], list[NodeProblem]]:
+    """The answers of one node or of all, and the reasons of those without one. Raises InvalidRequest."""
+    nodes = state.nodes
+    if node_id is not None and node_id not in nodes:
+        raise InvalidRequest(f"node: there is no node {node_id!r}")
+    asked = [node_id] if node_id is not None else sorted(i for i in nodes if nodes[i].status is not NodeStatus.LEFT)
+    answers: dict[str, T] = {}
+    problems: dict[str, str] = {}
+
+    async def ask_one(node_id: str) -> None:
+        if nodes[node_id].status is NodeStatus.LOST:
+            problems[node_id] = "the node is lost"
+            return
+        try:
+            answers[node_id] = await ask(node_id)
+        except GatewayError as error:
+            problems[node_id] = str(error)
+
+    async with trio.open_nursery() as nursery:
+        for each in asked:
+            nursery.start_soon(ask_one, each)
+    return {i: answers[i] for i in asked if i in answers}, [NodeProblem(i, problems[i]) for i in sorted(problems)]

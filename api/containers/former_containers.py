@@ -1,0 +1,43 @@
+"""Finds containers that were removed, and whose logs their nodes keep for a while. The replicated state has forgotten
+them, so all nodes are asked."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from api.containers.each_node import ask_nodes
+from api.dispatch.call import Call
+from consensus.model.container_access import LogLine
+from consensus.model.former_container import FormerContainer
+from consensus.model.task import Task
+from runtime.gateway.local import FORMER, FormerRequest
+
+
+async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:
+    """The removed containers of `apps`, pairs of a namespace and a bare name, and lines about nodes that are silent."""
+    tasks: list[Task] = []
+    silent: dict[str, str] = {}
+    for namespace, app in apps:
+
+        async def ask(node_id: str, namespace: str = namespace, app: str = app) -> list[FormerContainer]:
+            return await call.deps.nodes.call(node_id, FORMER, FormerRequest(namespace=namespace, app=app))
+
+        found, problems = await ask_nodes(call.state, None, ask)
+        tasks += [former.task for each in found.values() for former in each if former.task.id not in call.state.tasks]
+        silent.update({problem.node_id: problem.message for problem in problems})
+    notices = [
+        LogLine("stderr", call.now_s, f"[hivemind: the removed containers of {node_id} are missing: {why}]".encode())
+        for node_id, why in silent.items()
+    ]
+    return sorted(tasks, key=lambda task: (task.created_at_s, task.id)), notices
+
+
+async def find_by_id(call: Call, container_id: str) -> Task | None:
+    """The removed container; None if no node has its log any more, or the client may not read it."""
+
+    async def ask(node_id: str) -> list[FormerContainer]:
+        return await call.deps.nodes.call(node_id, FORMER, FormerRequest(container_id=container_id))
+
+    found, _ = await ask_nodes(call.state, None, ask)
+    visible = (former.task for each in found.values() for former in each if call.reach.holds(former.namespace))
+    return next(visible, None)

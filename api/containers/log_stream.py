@@ -1,0 +1,142 @@
+"""Streams log lines from any node as plain text, Server-Sent Events or multiplexed frames."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import AbstractAsyncContextManager
+from operator import attrgetter
+from types import TracebackType
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.http.closing import Closing
+from api.http.responses import encode
+from consensus.encoding.timestamp import format_utc
+from consensus.model.container_access import LogLine
+
+MULTIPLEXED = "application/vnd.docker.multiplexed-stream"
+"""stdout and stderr in one stream of frames: Docker Engine API, "Attach to a container", stream format."""
+_STREAM_NUMBERS = {"stdout": b"\1\0\0\0", "stderr": b"\2\0\0\0"}
+
+
+class _LogEvent(Struct, frozen=True, omit_defaults=True):
+    stream: str
+    timestamp: str
+    message: str
+    container: str = ""
+
+
+def format_text(lines: Iterable[LogLine]) -> str:
+    """The lines, each with its source as a prefix if it has one. Bytes that are not UTF-8 become U+FFFD."""
+    rows = [b"%b | %b\n" % (line.source.encode(), line.text) if line.source else line.text + b"\n" for line in lines]
+    return b"".join(rows).decode(errors="replace")
+
+
+def prefix_times(lines: Iterable[LogLine]) -> list[LogLine]:
+    """The lines with their times as prefixes of their texts."""
+    return [replace(line, text=b"%b %b" % (format_utc(line.timestamp_s).encode(), line.text)) for line in lines]
+
+
+def add_times(form: LogForm) -> LogForm:
+    """The format with the time of each line, which Server-Sent Events have anyway."""
+    if form is EVENTS:
+        return form
+    return replace(form, render=lambda lines: form.render(prefix_times(lines)))
+
+
+def _encode_plain(lines: Iterable[LogLine]) -> bytes:
+    return format_text(lines).encode()
+
+
+def encode_sse(lines: Iterable[LogLine]) -> bytes:
+    return b"".join(
+        b"event: log\ndata: %b\n\n"
+        % encode(_LogEvent(line.stream, format_utc(line.timestamp_s), line.text.decode(errors="replace"), line.source))
+        for line in lines
+    )
+
+
+def encode_frames(lines: Iterable[LogLine]) -> bytes:
+    """One frame for each sequence of lines from the same stream."""
+    return b"".join(
+        itertools.starmap(
+            _encode_frame, ((stream, _encode_plain(run)) for stream, run in itertools.groupby(lines, _STREAM))
+        )
+    )
+
+
+_STREAM = attrgetter("stream")
+
+
+def _encode_frame(stream: str, payload: bytes) -> bytes:
+    return _STREAM_NUMBERS[stream] + len(payload).to_bytes(4, "big") + payload
+
+
+class LogForm(Struct, frozen=True):
+    """A format of logs. Readers ignore `heartbeat`, which is sent while there are no lines; plain text has none."""
+
+    content_type: str
+    render: Callable[[Iterable[LogLine]], bytes]
+    heartbeat: bytes = b""
+
+
+TEXT = LogForm("text/plain; charset=utf-8", _encode_plain)
+EVENTS = LogForm("text/event-stream; charset=utf-8", encode_sse, b": heartbeat\n\n")
+FRAMES = LogForm(MULTIPLEXED, encode_frames, _encode_frame("stdout", b""))
+
+
+class LogBody:
+    """A streamed log. It ends with `lines`, when the server shuts down, and when the client's credentials end.
+
+    `still_allowed` is called every `check_s`. While there are no lines, a heartbeat is sent at the same interval.
+    """
+
+    def __init__(
+        self,
+        lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]],
+        form: LogForm,
+        closing: Closing,
+        *,
+        check_s: float,
+        still_allowed: Callable[[], bool],
+    ) -> None:
+        self._lines = lines
+        self._form = form
+        self._closing = closing
+        self._check_s = check_s
+        self._still_allowed = still_allowed
+        self._checked_s = trio.current_time()
+        self._iterator: AsyncIterator[list[LogLine]] | None = None
+
+    async def __aenter__(self) -> LogBody:
+        self._iterator = await self._lines.__aenter__()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self._lines.__aexit__(kind, error, trace)
+
+    def __aiter__(self) -> LogBody:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if self._iterator is None:
+            raise RuntimeError("enter the body before reading it")
+        while True:
+            lines: list[LogLine] = []
+            with self._closing.wait_scope(self._check_s):
+                lines = await anext(self._iterator)
+            if self._closing.closed and not lines:
+                raise StopAsyncIteration
+            if trio.current_time() - self._checked_s >= self._check_s:
+                self._checked_s = trio.current_time()
+                if not self._still_allowed():
+                    raise StopAsyncIteration
+            if lines:
+                return self._form.render(lines)
+            if self._form.heartbeat:
+                return self._form.heartbeat

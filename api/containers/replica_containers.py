@@ -1,0 +1,25 @@
+"""Chooses a container of a replica: the main one, an init container or a sidecar."""
+
+from __future__ import annotations
+
+from api.http.errors import InvalidRequest
+from api.http.parameter import Parameter
+from consensus.model.namespace import short
+from consensus.model.workload import WorkloadSpec
+
+CONTAINER = Parameter("container", description="the name of an init container or a sidecar; by default the main one")
+
+
+def choose_container(spec: WorkloadSpec, name: str | None) -> str:
+    """The init container or sidecar that `name` means, or "" for the main container. Raises InvalidRequest.
+
+    The main container has the name of its app or job.
+    """
+    main = short(spec.name)
+    if name is None or name == main:
+        return ""
+    others = [side.name for side in spec.side_containers]
+    if name not in others:
+        expected = ", ".join([main, *others])
+        raise InvalidRequest(f"parameter 'container': expected one of {expected}, got {name!r}")
+    return name

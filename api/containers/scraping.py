@@ -1,0 +1,56 @@
+"""Gets a page over HTTP from a port of a container."""
+
+from __future__ import annotations
+
+from contextlib import AbstractAsyncContextManager
+
+import h11
+import trio
+
+from api.http.errors import Unavailable
+from api.http.responses import Raw
+from consensus.model.container_access import ExecStream
+
+MOST_BYTES = 64 * 1024 * 1024
+TIMEOUT_S = 30.0
+
+
+async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: str, accept: str) -> Raw:
+    """The successful answer to a GET request. Raises Unavailable, GatewayErrors.
+
+    Args:
+        accept: the media types that the client takes.
+    """
+    http = h11.Connection(h11.CLIENT)
+    headers = [("Host", "localhost"), ("Accept", accept), ("Connection", "close")]
+    request = http.send(h11.Request(method="GET", target=path, headers=headers)) or b""
+    body, content_type = bytearray(), "text/plain; charset=utf-8"
+    with trio.move_on_after(TIMEOUT_S):
+        async with connection as stream:
+            await stream.send(request + (http.send(h11.EndOfMessage()) or b""))
+            ended = False
+            while True:
+                try:
+                    event = http.next_event()
+                    if event is h11.NEED_DATA:
+                        _, data = await stream.receive()
+                        ended = not data
+                        http.receive_data(data)
+                        continue
+                except h11.RemoteProtocolError as error:
+                    if ended:
+                        raise Unavailable("the container closed the connection before the end of its answer") from None
+                    raise Unavailable(f"the container does not answer in HTTP: {error}") from None
+                match event:
+                    case h11.Response(status_code=200):
+                        types = [value.decode("latin-1") for name, value in event.headers if name == b"content-type"]
+                        content_type = types[0] if types else content_type
+                    case h11.Response():
+                        raise Unavailable(f"the container answers {event.status_code} at {path}")
+                    case h11.Data():
+                        body += event.data
+                        if len(body) > MOST_BYTES:
+                            raise Unavailable(f"the container answers with more than {MOST_BYTES >> 20} MiB")
+                    case h11.EndOfMessage():
+                        return Raw(bytes(body), content_type)
+    raise Unavailable(f"the container did not answer within {TIMEOUT_S:g} s")

@@ -1,0 +1,274 @@
+"""Several operations in one request: either one after the other, each with its own result, or atomically.
+
+An atomic batch runs every handler up to the command that it would propose, proposes all commands as one log entry, and
+then resumes each handler with its outcome. Until it proposes, a handler sees the state that the commands before its own
+will leave, to which its command is then applied (consensus/apply/batch.py).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import weakref
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+import trio
+from msgspec import UNSET, Struct, UnsetType
+
+from api.admission import image_checks
+from api.auth.access import Access
+from api.auth.reach import EVERYWHERE
+from api.dispatch.call import Call, Propose
+from api.dispatch.dispatcher import authorise, format_target, read_query, take_namespace
+from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, translate, translate_refusal
+from api.http.parameter import NAMESPACE
+from api.http.query import Query
+from api.http.responses import JSON, Answer, encode
+from api.resources.names import Names
+from api.resources.route import Route
+from consensus.apply import apply_command
+from consensus.apply.draft import Draft
+from consensus.apply.origin import apply_entry
+from consensus.commands import AnyCommand, Batch
+from consensus.log.entry import CommandId, Entry
+from consensus.model.expansion import MAX_ANSWER_BYTES
+from consensus.model.namespace import Reach
+from consensus.model.origin import Origin
+from consensus.outcomes import AnyOutcome, Batched, Refusal
+from consensus.steps import run_steps
+from consensus.store.state import State
+
+
+class Operation(Struct, frozen=True, forbid_unknown_fields=True):
+    """An operation of a batch.
+
+    Attributes:
+        path: below ``/api``; it may have a query.
+    """
+
+    method: str
+    path: str
+    body: Any = None
+
+
+class Result(Struct, frozen=True, kw_only=True):
+    """The result of an operation of a batch: its `data`, or an `error`."""
+
+    success: bool
+    status: int
+    data: Any = UNSET
+    error: ErrorBody | UnsetType = UNSET
+
+
+def make_failure(error: ApiError) -> Result:
+    return Result(success=False, status=error.status, error=ErrorBody(error.code, error.message))
+
+
+async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
+    """Runs the operations in order; a failed one does not stop the ones after it.
+
+    Once the results exceed the limit of an answer, the remaining operations fail without being run.
+    """
+    results: list[Result] = []
+    size = 0
+    for number, operation in enumerate(operations):
+        # Reads never wait, and a hundred of them would be one step of the event loop.
+        await trio.lowlevel.checkpoint()
+        try:
+            if size > MAX_ANSWER_BYTES:
+                raise InvalidRequest(f"not run: the earlier results exceed the limit of {MAX_ANSWER_BYTES >> 20} MiB")
+            route, call = _prepare(batch, operation, number)
+            results.append(await _finish(route, call))
+            size += len(encode(results[-1]))
+        except Exception as error:
+            results.append(make_failure(translate(error)))
+    return results
+
+
+async def run_atomically(batch: Call, operations: Sequence[Operation], *, titles: Sequence[str] = ()) -> list[Result]:
+    """Runs all operations as one change. In errors, they have the names in `titles`, by default ``operation 0``.
+
+    Raises:
+        ApiError: an operation failed, and nothing was changed.
+    """
+    titles = titles or [f"operation {number}" for number in range(len(operations))]
+    async with trio.open_nursery() as nursery:
+        prepared = await _prepare_all(batch, operations, titles, nursery)
+        target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
+        outcome = await batch.submit_batch([(one.call, one.require_command()) for one in prepared], target=target)
+        if isinstance(outcome, Refusal):
+            raise _make_batch_error(translate_refusal(outcome), titles[outcome.operation or 0])
+        if not isinstance(outcome, Batched):
+            raise TypeError(f"expected Batched as the outcome of a batch, got {type(outcome).__name__}")
+        for one, its_outcome in zip(prepared, outcome.outcomes, strict=True):
+            one.resume(its_outcome)
+    return [one.result for one in prepared]
+
+
+async def rehearse(batch: Call, operations: Sequence[Operation], titles: Sequence[str], *, applied: bool) -> None:
+    """Raises the ApiError that `run_atomically` would, and changes nothing.
+
+    `applied`: whether to look for the cluster's refusals, too, and not only for those of the handlers.
+    """
+    async with trio.open_nursery() as nursery:
+        prepared = await _prepare_all(batch, operations, titles, nursery)
+        nursery.cancel_scope.cancel()
+    if not applied:
+        return
+    command, reach = Batch(commands=[one.require_command() for one in prepared]), tuple(one.reach for one in prepared)
+    batch.image_warnings += await image_checks.check(batch.deps, batch.state, reach, command)
+    origin = Origin(
+        user_id=batch.identity.user_id,
+        address=batch.address,
+        action=batch.route.name,
+        reach=reach if any(reach) else (),
+    )
+    entry = Entry(id=CommandId("dry-run", 1), time_s=batch.now_s, command=command, origin=origin)
+    steps = apply_entry(Draft(batch.state, index=0, time_s=entry.time_s, command_id=entry.id), entry)
+    # In a thread, because hundreds of commands take longer than the event loop may be held.
+    _, outcome = await trio.to_thread.run_sync(run_steps, steps)
+    if isinstance(outcome, Refusal):
+        raise _make_batch_error(translate_refusal(outcome), titles[outcome.operation or 0])
+
+
+async def _prepare_all(
+    batch: Call, operations: Sequence[Operation], titles: Sequence[str], nursery: trio.Nursery
+) -> list[_Prepared]:
+    """Runs each handler in `nursery` up to its command. Raises ApiError."""
+    prepared, after = [], batch.state
+    for number, operation in enumerate(operations):
+        one = _Prepared(batch, operation, number, after, titles[number])
+        prepared.append(one)
+        nursery.start_soon(one.run)
+        await one.stopped.wait()
+        after = _preview_command(after, one.require_command(), number, batch.now_s)
+    return prepared
+
+
+def _make_batch_error(error: ApiError, title: str) -> ApiError:
+    return type(error).from_message(f"{title}: {error.message}; nothing was done", error.headers)
+
+
+def _preview_command(state: State, command: AnyCommand, number: int, now_s: float) -> State:
+    """`state` after `command`, which is number `number` of a batch. If it is refused, `state` itself: the whole batch
+    will be refused."""
+    draft = Draft(state, index=0, time_s=now_s, command_id=CommandId("batch", number))
+    return state if isinstance(apply_command(draft, command), Refusal) else draft.state
+
+
+class _Prepared:
+    """One operation of an atomic batch. Its handler pauses when it proposes its command.
+
+    Names in the operation can also be those of rows in `after`, the state after the operations before it.
+    """
+
+    def __init__(self, batch: Call, operation: Operation, number: int, after: State, title: str) -> None:
+        self.command: AnyCommand | None = None
+        self.stopped = trio.Event()
+        self._title = title
+        self._outcome: AnyOutcome | None = None
+        self._resumed = trio.Event()
+        self._result: Result | None = None
+        self._error: ApiError | None = None
+        try:
+            # A reference cycle would keep the call, and the state in it, until a garbage collection.
+            propose = partial(_Prepared._propose, weakref.proxy(self))
+            self._route, self.call = _prepare(batch, operation, number, propose=propose, after=after)
+            if self._route.reads or not self._route.replicated:
+                raise InvalidRequest(f"{self._route.name} cannot be part of an atomic batch")
+        except ApiError as error:
+            raise _make_batch_error(error, title) from None
+
+    @property
+    def reach(self) -> Reach | None:
+        return self.call.origin_reach
+
+    @property
+    def result(self) -> Result:
+        if self._result is None:
+            return make_failure(self._error or InvalidRequest("no answer"))
+        return self._result
+
+    async def run(self) -> None:
+        try:
+            self._result = await _finish(self._route, self.call)
+        except Exception as error:
+            self._error = translate(error)
+        finally:
+            self.stopped.set()
+
+    async def _propose(self, command: AnyCommand, origin: Origin) -> AnyOutcome:
+        self.command = command
+        self.stopped.set()
+        await self._resumed.wait()
+        if self._outcome is None:
+            raise RuntimeError("resumed without an outcome")
+        return self._outcome
+
+    def require_command(self) -> AnyCommand:
+        """The command that the handler proposed. Raises ApiError if the handler ended without proposing one."""
+        if self._error is not None:
+            raise _make_batch_error(self._error, self._title)
+        if self.command is None:
+            raise _make_batch_error(InvalidRequest("the operation changes nothing"), self._title)
+        return self.command
+
+    def resume(self, outcome: AnyOutcome) -> None:
+        self._outcome = outcome
+        self._resumed.set()
+
+
+def _prepare(
+    batch: Call, operation: Operation, number: int, *, propose: Propose | None = None, after: State | None = None
+) -> tuple[Route[Call], Call]:
+    """Raises ApiError."""
+    parts = urlsplit(operation.path)
+    match = batch.services.table.find(operation.method.upper(), parts.path)
+    if match is None:
+        raise NotFound(f"there is no {operation.method[:10]} {parts.path[:200]}; paths are relative to /api")
+    route, path = match
+    if not route.batchable or route.media_type != JSON:
+        raise InvalidRequest(f"{route.name} cannot be part of a batch")
+    query = Query(parse_qsl(parts.query, keep_blank_values=True))
+    namespace = take_namespace(route, query)
+    target = format_target(parts.path, namespace)
+    variables: Mapping[str, str] = {name: unquote(value) for name, value in path.items()}
+    names, reach = None, EVERYWHERE
+    if route.access is not Access.PUBLIC:
+        names = Names(batch.identity, route.need, namespace or query.text(NAMESPACE.name), after)
+        variables, reach = authorise(batch.services, names, route, path=variables, target=target, address=batch.address)
+    body = b"" if operation.body is None else encode(operation.body)
+
+    async def read_body() -> bytes:
+        return body
+
+    headers = {"content-type": JSON}
+    key = batch.idempotency_key
+    if key is not None:
+        headers["idempotency-key"] = hashlib.blake2b(f"{number}/{key}".encode(), digest_size=16).hexdigest()
+    call = Call(
+        services=batch.services,
+        route=route,
+        path=variables,
+        target=target,
+        address=batch.address,
+        query=read_query(route, query),
+        headers=headers,
+        identity=batch.identity,
+        names=names,
+        reach=reach,
+        still_allowed=batch.still_allowed,
+        read_body=read_body,
+        propose=propose,
+        state_before=after,
+    )
+    return route, call
+
+
+async def _finish(route: Route[Call], call: Call) -> Result:
+    answer = await route.handler(call)
+    if not isinstance(answer, Answer):
+        raise InvalidRequest(f"{route.name} returns a stream, which cannot be part of a batch")
+    return Result(success=True, status=answer.status, data=answer.data)

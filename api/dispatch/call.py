@@ -1,0 +1,440 @@
+"""A request as handlers see it."""
+
+from __future__ import annotations
+
+import copy
+import hashlib
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, Protocol, TypeVar, cast
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.admission import image_checks
+from api.admission.host_access.admission import admit
+from api.admission.host_access.programs import Author
+from api.auth.authenticator import Authenticator
+from api.auth.identity import Identity
+from api.auth.journal import Journal
+from api.auth.rate_limits import RateLimits
+from api.auth.reach import Reach
+from api.catch_up import CatchUp
+from api.deps import Deps
+from api.dispatch.background import Background
+from api.events.frames import Frames
+from api.http import body as bodies
+from api.http.closing import Closing
+from api.http.errors import InvalidRequest, NotFound, UnsupportedMediaType, translate_refusal
+from api.http.parameter import NAMESPACE
+from api.http.query import Query
+from api.http.responses import Answer, Raw
+from api.resources import etags
+from api.resources import listing as lists
+from api.resources.memo import Memo
+from api.resources.names import Names, Selector
+from api.resources.noun import Noun, ReadContext
+from api.resources.route import Route, RouteTable
+from api.views.container import ContainerItem
+from consensus.commands import AnyCommand, Batch
+from consensus.log.features import TRACES
+from consensus.model.namespace import DEFAULT, short, split
+from consensus.model.namespace import Reach as OriginReach
+from consensus.model.origin import Guard, Once, Origin
+from consensus.model.task import Task
+from consensus.outcomes import AnyOutcome, Refusal
+from consensus.store.state import State
+
+
+class _Named(Protocol):
+    @property
+    def name(self) -> str: ...
+    @property
+    def namespace(self) -> str: ...
+
+
+class _BodyNamespace(Struct, frozen=True):
+    """The namespace in a body, if the client gives one."""
+
+    namespace: str | None = None
+
+
+N = TypeVar("N", bound=_Named)
+S = TypeVar("S")
+T = TypeVar("T")
+SLICE_S = 0.002
+"""Lists are converted in slices of time, not of rows: a row may have thousands of ports."""
+INLINE_BODY_BYTES = 64 * 1024
+"""Checking the values of a larger body takes longer than the event loop may be held."""
+MAX_KEY_LENGTH = 255
+KEYED_FINGERPRINTS = 3
+"""The feature level from which on all nodes use the same secret for the fingerprints of requests."""
+MAX_TARGET_LENGTH = 500
+
+
+class Services(Struct, frozen=True):
+    """The objects that all requests share."""
+
+    deps: Deps
+    table: RouteTable[Call]
+    authenticator: Authenticator
+    closing: Closing
+    journal: Journal
+    catch_up: CatchUp
+    background: Background
+    limits: RateLimits
+    frames: Frames
+    items: Memo[Task, ContainerItem]
+    order: Memo[object, list[Task]]
+    answers: Memo[State, Raw]
+    shared: dict[object, Any] = {}
+
+    def get_shared(self, make: Callable[[Deps], T]) -> T:
+        """Return this API's only object of a class that belongs to higher modules. The first call makes it."""
+        if make not in self.shared:
+            self.shared[make] = make(self.deps)
+        return cast("T", self.shared[make])
+
+
+Propose = Callable[[AnyCommand, Origin], Awaitable[AnyOutcome]]
+
+
+class Call:
+    """The argument of a handler: an authorised request, and the services that handlers need.
+
+    Attributes:
+        path: the path's variables; names of resources are replaced by the keys of their rows.
+        target: the requested path below ``/api``, with the namespace that the client gave.
+        address: the client's IP address.
+        identity: the authenticated user; not available on PUBLIC routes.
+        reach: the namespaces in which the user may perform the operation.
+        still_allowed: whether the credentials are still valid and allow as much as before. Long responses call it
+            regularly.
+        headers: by lowercase name.
+        image_warnings: those of security policies about the images of the proposed commands.
+        span: names the span of the request; "" if it is not traced.
+    """
+
+    def __init__(
+        self,
+        *,
+        services: Services,
+        route: Route[Call],
+        path: Mapping[str, str],
+        target: str,
+        address: str,
+        query: Query,
+        headers: Mapping[str, str],
+        identity: Identity | None,
+        names: Names | None,
+        reach: Reach,
+        still_allowed: Callable[[], bool],
+        read_body: Callable[[], Awaitable[bytes]],
+        is_head: bool = False,
+        propose: Propose | None = None,
+        pieces: AsyncIterator[bytes] | None = None,
+        state_before: State | None = None,
+    ) -> None:
+        self.is_head = is_head
+        self.services = services
+        self.deps = services.deps
+        self.route = route
+        self.path = path
+        self.target = target
+        self.address = address
+        self.query = query
+        self.headers = headers
+        self.reach = reach
+        self.still_allowed = still_allowed
+        self._identity = identity
+        self._names = names
+        self._read_body = read_body
+        self._propose = propose
+        self._pieces = pieces
+        self._has_large_body = False
+        self._state_before = state_before
+        self._own_guard: Guard | None = None
+        self.image_warnings: list[str] = []
+        self.span = ""
+
+    @property
+    def identity(self) -> Identity:
+        if self._identity is None:
+            raise RuntimeError(f"{self.route.name} is public, so it has no identity")
+        return self._identity
+
+    @property
+    def pieces(self) -> AsyncIterator[bytes]:
+        """The body of an upload, piece by piece."""
+        if self._pieces is None:
+            raise RuntimeError(f"{self.route.name} is not declared as an upload")
+        return self._pieces
+
+    @property
+    def state(self) -> State:
+        """The state of this node; in an atomic batch, the state that the operations before this one will leave."""
+        return self._state_before or self.deps.replica.state
+
+    @property
+    def now_s(self) -> float:
+        return self.deps.now_s()
+
+    async def decode_body(self, kind: type[T], *, answer: type[Struct] | None = None) -> T:
+        """The JSON body. Fields that only `answer` has are ignored: see `api.http.body.decode`.
+
+        Raises InvalidRequest, UnsupportedMediaType, PayloadTooLarge.
+        """
+        media_type = self.headers.get("content-type", "application/json").partition(";")[0].strip().lower()
+        # `curl -d` sends JSON as x-www-form-urlencoded by default. A real form fails in the decoder.
+        if media_type != "application/json" and not media_type.endswith(("+json", "/x-www-form-urlencoded")):
+            raise UnsupportedMediaType(f"expected a body of type application/json, got {media_type[:80]!r}")
+        data = await self._read_body()
+        self._has_large_body = len(data) > INLINE_BODY_BYTES
+        decode = partial(bodies.decode, data, kind, answer=answer)
+        return await trio.to_thread.run_sync(decode) if self._has_large_body else decode()
+
+    async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
+        """As `refuse_problems`, for a generator of the problems of the body. A large body is checked in a thread."""
+        if self._has_large_body:
+            await trio.to_thread.run_sync(refuse_problems, problems)
+        else:
+            refuse_problems(problems)
+
+    async def place_new_row(self, body: N) -> N:
+        """`body`, the declaration of a new row, with the prefix of its `name` removed and its `namespace` set.
+
+        The namespace comes from the name (``shop/web``), the body or the query, in this order. Without any, it is the
+        only namespace that the client may use, or `default`. Raises InvalidRequest if name and body contradict.
+        """
+        prefix, name = split(body.name)
+        in_body = bodies.decode(await self._read_body(), _BodyNamespace).namespace
+        if prefix is not None and in_body not in (None, prefix):
+            raise InvalidRequest(f"namespace: expected {prefix!r}, as in the name, got {in_body!r}")
+        namespace = prefix or in_body or self.usual_namespace
+        return cast("N", replace(cast("Any", body), name=name, namespace=namespace))
+
+    @property
+    def usual_namespace(self) -> str:
+        """The namespace of a new row for which the client names none."""
+        if self._names is not None and self._names.namespace is not None:
+            return self._names.namespace
+        allowed = self.reach.namespaces
+        return next(iter(allowed)) if allowed is not None and len(allowed) == 1 else DEFAULT
+
+    async def place_replacement(self, body: N, variable: str, before: N | None) -> N:
+        """`body`, which replaces `before`, the row that the path's `variable` names, with key and namespace set.
+
+        If neither name nor body gives a namespace, the row keeps its own. Raises InvalidRequest if the names differ.
+        """
+        key = self.path[variable]
+        prefix, name = split(body.name)
+        given = prefix or bodies.decode(await self._read_body(), _BodyNamespace).namespace
+        if name != short(key):
+            raise InvalidRequest(f"name: expected {short(key)!r}, as in the path, got {name!r}")
+        # A missing row is refused as such, wherever the client may change rows, and not for the body's namespace.
+        namespace = (split(key)[0] if before is None else None) or given or (before or body).namespace
+        return cast("N", replace(cast("Any", body), name=key, namespace=namespace))
+
+    def resolve_key(self, table: str, name: str) -> str:
+        """The key of the row of `table` that the client means by `name`. Raises InvalidRequest, NotFound."""
+        if self._names is None:
+            raise RuntimeError(f"{self.route.name} is public, so it cannot resolve names")
+        return self._names.key(self.deps.replica.state, table, name)
+
+    async def read_raw_body(self) -> bytes:
+        """The body as it was sent, for signatures."""
+        return await self._read_body()
+
+    async def has_body(self) -> bool:
+        """Whether the request has a body, for routes where it is optional."""
+        return bool((await self._read_body()).strip())
+
+    async def propose(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
+        """Proposes `command` and returns its outcome when this node has applied it.
+
+        `about`: table and key of the row that If-Match refers to; by default the route's subject.
+        Raises the ApiError of a Refusal, and consensus.errors.Unavailable and OutcomeUnknown.
+        """
+        outcome = await self.submit(command, about=about)
+        if isinstance(outcome, Refusal):
+            raise translate_refusal(outcome)
+        return outcome
+
+    def add_guard(self, guard: Guard, *, is_first: bool = False) -> Call:
+        """The same request for a command that is refused unless `guard` holds. `is_first`: whether it is the first one,
+        which the Idempotency-Key is for."""
+        call = copy.copy(self)
+        call._own_guard = guard
+        if not is_first:
+            call.headers = {name: text for name, text in self.headers.items() if name != "idempotency-key"}
+        return call
+
+    def follow_up(self) -> Call:
+        """The same request for a further command, to which its Idempotency-Key and If-Match do not apply."""
+        call = copy.copy(self)
+        call.headers = {
+            name: text for name, text in self.headers.items() if name not in ("idempotency-key", "if-match")
+        }
+        return call
+
+    async def submit(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
+        """Propose `command` as `propose` does, but return a Refusal instead of raising it."""
+        admit(self.state, self.author, command)
+        return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
+
+    async def submit_batch(self, parts: Sequence[tuple[Call, AnyCommand]], *, target: str) -> AnyOutcome:
+        """Propose as one entry the commands that the calls of an atomic batch have submitted.
+
+        `submit` has admitted each of them, in the state before it. `target` is for the audit log.
+        """
+        command = Batch(commands=[command for _, command in parts])
+        reach = tuple(call.origin_reach for call, _ in parts)
+        return await self._commit(command, about=None, target=target, reach=reach)
+
+    async def _commit(
+        self, command: AnyCommand, *, about: tuple[str, str] | None, target: str, reach: tuple[OriginReach | None, ...]
+    ) -> AnyOutcome:
+        origin = Origin(
+            user_id=self.identity.user_id,
+            address=self.address,
+            action=self.route.name,
+            target=target[:MAX_TARGET_LENGTH],
+            once=await self._make_once(),
+            guard=self._make_guard(about),
+            reach=reach if any(reach) else (),
+            trace=self.span if self.state.feature_level >= TRACES else "",
+        )
+        # The operations of an atomic batch are proposed together, and then wait together, too.
+        may_wait = self._propose is None
+        self.image_warnings += await image_checks.check(self.deps, self.state, reach, command, may_wait=may_wait)
+        with self.deps.tracer.span("commit", self.span):
+            outcome = await (self._propose or self._propose_now)(command, self.identity.bind(origin, self.state))
+        self._state_before = None
+        return outcome
+
+    @property
+    def author(self) -> Author:
+        return Author(self.identity, self.reach)
+
+    @property
+    def origin_reach(self) -> OriginReach | None:
+        """`reach` in the form that the log entry of a command has; None if it is unlimited."""
+        namespaces = self.reach.namespaces
+        return None if namespaces is None else OriginReach(self.route.permission, tuple(sorted(namespaces)))
+
+    async def _propose_now(self, command: AnyCommand, origin: Origin) -> AnyOutcome:
+        timeout_s = self.deps.settings.propose_timeout_s
+        return (await self.deps.proposer.propose(command, timeout_s=timeout_s, origin=origin)).outcome
+
+    @property
+    def idempotency_key(self) -> str | None:
+        """The Idempotency-Key header. Raises InvalidRequest if it is malformed."""
+        key = self.headers.get("idempotency-key")
+        if key is not None and not (0 < len(key) <= MAX_KEY_LENGTH and key.isascii() and key.isprintable()):
+            raise InvalidRequest(f"header Idempotency-Key: expected 1 to {MAX_KEY_LENGTH} printable ASCII characters")
+        return key
+
+    async def _make_once(self) -> Once | None:
+        key = self.idempotency_key
+        if key is None:
+            return None
+        request = f"{self.route.method} {self.target}\n".encode() + await self._read_body()
+        # The fingerprint is stored. Without a secret in it, a password in the request could be guessed from it.
+        secret = self.deps.fingerprint_key() if self.state.feature_level >= KEYED_FINGERPRINTS else b""
+        return Once(key, hashlib.blake2b(request, digest_size=12, key=secret).hexdigest())
+
+    def _make_guard(self, about: tuple[str, str] | None) -> Guard | None:
+        if_match, subject = self.headers.get("if-match"), self.route.subject
+        if if_match is None:
+            return self._own_guard
+        if about is None:
+            if subject is None:
+                raise InvalidRequest("header If-Match: this operation does not change a single resource")
+            about = (subject.table, self.path[subject.variable])
+        return etags.parse_if_match(if_match, *about)
+
+    def require_row(self, rows: Mapping[str, T], variable: str, noun: str) -> T:
+        """The row of `rows` that the path's `variable` names. Raises NotFound."""
+        row = rows.get(self.path[variable])
+        if row is None:
+            raise NotFound(f"there is no {noun} {self.path[variable]!r}")
+        return row
+
+    async def list_rows(self, noun: Noun) -> Answer:
+        """The page of the noun's list that the query selects."""
+        context = self.read_context
+        keys = [key for key in noun.keys(context.state) if noun.shows(context, key)]
+        return await self.paginate(keys, partial(noun.item, context))
+
+    def show_details(self, noun: Noun) -> Answer:
+        """The details of the row that the path names. Raises NotFound."""
+        context, subject = self.read_context, self.route.subject
+        if subject is None:
+            raise RuntimeError(f"{self.route.name} is not declared as being about one row")
+        key = self.path[subject.variable]
+        if not noun.exists(context.state, key):
+            raise NotFound(f"there is no {noun.words} {key!r}")
+        return Answer(noun.details(context, key))
+
+    @property
+    def read_context(self) -> ReadContext:
+        return ReadContext(self.deps, self.identity)
+
+    def require(self, namespace: str) -> None:
+        """Checks the permission for an action in `namespace` that proposes no command. Raises PermissionDenied."""
+        if not self.reach.holds(namespace):
+            self.identity.authorise_in(self.route.need, namespace)
+
+    def note(self, message: str = "") -> None:
+        """Adds an action that proposes no command to the audit log."""
+        self.services.journal.note(
+            user_id=self.identity.user_id,
+            key_id=self.identity.key_id,
+            address=self.address,
+            action=self.route.name,
+            target=self.target,
+            outcome="done",
+            message=message,
+        )
+
+    def _is_within_reach(self, item: Any) -> bool:
+        return self.reach.holds(item.namespace)
+
+    async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Answer:
+        """Converts `sources` with `show`, and returns the page that the query selects.
+
+        The conversion runs in slices, so that other requests are not delayed. Without filters and sorting, only the
+        requested page is converted. `sources` must not change meanwhile, so they come from a single State.
+        """
+        listing = self.route.listing
+        if listing is None:
+            raise RuntimeError(f"{self.route.name} is not declared as a list")
+        selector = Selector(self.state, self.reach, self.query.text(NAMESPACE.name))
+        request = lists.read(self.query, listing, selector)
+        if self.route.place is None and not self.reach.everywhere:
+            request = replace(request, filters=(self._is_within_reach, *request.filters))
+        total = len(sources)
+        if request.as_they_come:
+            sources = sources[request.offset : request.offset + request.limit]
+        items: list[Struct] = []
+        deadline_s = time.perf_counter() + SLICE_S
+        for source in sources:
+            if request.wants(item := show(source)):
+                items.append(item)
+            if time.perf_counter() >= deadline_s:
+                await trio.lowlevel.checkpoint()
+                deadline_s = time.perf_counter() + SLICE_S
+        await trio.lowlevel.checkpoint()
+        if request.as_they_come:
+            return Answer(lists.make_page(items, total, request, listing))
+        page = lists.sort_items(items, request)[request.offset : request.offset + request.limit]
+        return Answer(lists.make_page(page, len(items), request, listing))
+
+
+def refuse_problems(problems: Iterable[tuple[str, str]]) -> None:
+    """Raises InvalidRequest if there are `problems`, which are pairs of a field's path and the expected value."""
+    lines = [f"{path}: {expected}" for path, expected in problems]
+    if lines:
+        raise InvalidRequest("; ".join(lines))

@@ -1,0 +1,342 @@
+"""The steps from request to reply: rate limits, authentication, authorisation, parameters, handler, reply."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Protocol
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.auth.access import SEE_ENV, Access, Need
+from api.auth.authenticator import bearer
+from api.auth.identity import Identity
+from api.auth.rate_limits import enforce, make_limit_headers, pick_tighter
+from api.auth.reach import EVERYWHERE, Reach
+from api.auth.revocable import RevocableBody, RevocablePieces
+from api.dispatch.call import Call, Services
+from api.http import compression, versions
+from api.http.byte_body import ByteBody
+from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
+from api.http.longpoll import LongPoll
+from api.http.parameter import NAMESPACE
+from api.http.query import COMMON, Query
+from api.http.request import Request
+from api.http.responses import Answer, Raw, Reply, Stream, encode_response, make_reply
+from api.http.sliding_window import Budget
+from api.resources import etags
+from api.resources.names import Names
+from api.resources.route import Route
+from api.resources.subject import Subject
+from consensus.log.errors import Unavailable
+from consensus.model.namespace import NAME_PATTERN
+from consensus.store.state import State
+from consensus.store.tables import TABLES, find_namespace
+
+INDEX = "X-Hivemind-Index"
+BARRIER_PAUSE_S = 0.1
+
+
+class _AccessChanged(Exception):
+    """The credentials or the permissions of a request have changed while it waited."""
+
+
+class Caller:
+    """The client's IP address, and the rest of its rate limit once a request was counted."""
+
+    def __init__(self, address: str) -> None:
+        self.address = address
+        self.budget: Budget | None = None
+
+
+class Dispatcher(Struct, frozen=True):
+    """The steps that every request goes through."""
+
+    services: Services
+
+    def admit(self, caller: Caller, *, cost: int = 1) -> None:
+        """Counts a request against the address's rate limit, before any other check. Raises RateLimited."""
+        caller.budget = self.services.limits.charge_address(caller.address, self.services.deps.now_s(), cost=cost)
+        enforce(caller.budget)
+
+    def require_fit(self) -> None:
+        """Raises Unavailable while this node must not answer from its replica."""
+        reason = self.services.deps.cluster.unfit
+        if reason is not None:
+            raise Unavailable(reason)
+
+    def charge(self, caller: Caller, identity: Identity, *, cost: int = 1) -> None:
+        """Counts a request against the rate limit of its user or API key. Raises RateLimited."""
+        budget = self.services.limits.charge_identity(identity, self.services.deps.now_s(), cost=cost)
+        caller.budget = pick_tighter(caller.budget, budget)
+        enforce(budget)
+
+    async def dispatch(
+        self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool = False
+    ) -> Reply:
+        """`free`: whether the request counts for no rate limit of its user."""
+        if not route.reads:
+            await self.services.catch_up.prepare_write()
+        elif not route.probe:
+            await self.services.catch_up.prepare_read()
+        while True:
+            with suppress(_AccessChanged):
+                return await self._dispatch_once(request, caller, route, path, free=free)
+
+    async def _dispatch_once(
+        self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool
+    ) -> Reply:
+        address = caller.address
+        versions.check(request.headers.get("accept"))
+        query = request.parse_query()
+        namespace = take_namespace(route, query)
+        target = format_target(request.path.removeprefix("/api"), namespace)
+        identity, names, reach, still_allowed = None, None, EVERYWHERE, lambda: True
+        pieces: AsyncIterator[bytes] | None = None
+        if route.access is not Access.PUBLIC:
+            self.require_fit()
+            authorization = request.headers.get("authorization")
+            identity = await self.services.authenticator.identify(authorization, address)
+            if route.counted:
+                self.charge(caller, identity, cost=0 if route.probe or free else 1)
+            names = Names(identity, route.need, namespace or query.text(NAMESPACE.name))
+            path, reach = await self._authorise(names, route, path=path, target=target, address=address)
+            still_allowed = self.services.authenticator.watch(identity, bearer(authorization), route.need)
+            if route.upload:
+                pieces = RevocablePieces(request.body, identity, self.services.deps.replica)
+        call = Call(
+            services=self.services,
+            route=route,
+            path=path,
+            target=target,
+            address=address,
+            query=read_query(route, query),
+            headers=request.headers,
+            identity=identity,
+            names=names,
+            reach=reach,
+            still_allowed=still_allowed,
+            read_body=partial(
+                request.body.read_all, route.body_limit_bytes or self.services.deps.settings.body_limit_bytes
+            ),
+            is_head=request.method == "HEAD",
+            pieces=pieces,
+        )
+        state = self.services.deps.replica.state
+        try:
+            return await self._respond(call)
+        except (Conflict, InvalidRequest, NotFound):
+            # The query may name rows, too, and the parts of a row, such as the runs of a job, may be newer than it.
+            if not route.reads or identity is None or _lacks(state, route.place, path):
+                raise
+            if await self.services.catch_up.find_newer(state) is None:
+                raise
+        return await self._respond(call)
+
+    async def _authorise(
+        self, names: Names, route: Route[Call], *, path: Mapping[str, str], target: str, address: str
+    ) -> tuple[Mapping[str, str], Reach]:
+        """Authorise a request as `authorise` does. Before a read is refused, the replica catches up."""
+        if route.reads:
+            state = self.services.deps.replica.state
+            with suppress(InvalidRequest, NotFound, PermissionDenied):
+                keys, reach = _check_permission(state, names, route, path)
+                if not _lacks(state, route.place, keys):
+                    return keys, reach
+            await self.services.catch_up.find_newer(state)
+        return authorise(self.services, names, route, path=path, target=target, address=address)
+
+    async def _respond(self, call: Call) -> Reply:
+        if not call.route.reads:
+            with self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
+                return await render(await call.route.handler(call), call)
+        if call.query.boolean("consistent"):
+            await self._confirm()
+        poll = LongPoll(call.query, call.deps.replica, self.services.closing)
+        await poll.wait_for_index()
+        while True:
+            if poll.waits and not call.still_allowed():
+                raise _AccessChanged
+            reply = await render(await self._run_read(call), call)
+            if reply.status != 304 or not await poll.wait_for_change():
+                # With a later index, a client that waits for the next one would miss a change.
+                reply.headers[INDEX] = str(poll.index)
+                return reply
+
+    async def _run_read(self, call: Call) -> Answer | Raw | Stream:
+        """The result of a read. If it depends on the State alone (`Route.of_state`), it is cached for that State."""
+        if not call.route.of_state:
+            return await call.route.handler(call)
+        answers, state = self.services.answers, call.state
+        key = (call.target, call.reach, call.identity.reach(SEE_ENV), *call.path.values(), *call.query.values.items())
+        known = answers.find(key, state)
+        if known is None:
+            made = await call.route.handler(call)
+            if not isinstance(made, Answer):
+                return made
+            raw = encode_response(made)
+            known = answers.keep(key, state, replace(raw, digest=etags.digest_body(raw.body)))
+        return known
+
+    async def _confirm(self) -> None:
+        """Waits until the replica is up to date. Raises Unavailable if no leader confirms that in `leader_wait_s`."""
+        deps = self.services.deps
+        deadline_s = trio.current_time() + deps.settings.leader_wait_s
+        while True:
+            try:
+                await deps.cluster.read_barrier()
+                return
+            except Unavailable:
+                if trio.current_time() + BARRIER_PAUSE_S > deadline_s:
+                    raise
+            await trio.sleep(BARRIER_PAUSE_S)
+
+    def make_headers(self, caller: Caller | None) -> dict[str, str]:
+        """The headers of every reply: the leader, this node's log index, and the rest of the caller's rate limit."""
+        deps = self.services.deps
+        cluster = deps.cluster
+        common = {"X-Hivemind-Leader": cluster.leader_id or "", INDEX: str(deps.replica.index)}
+        contact_s = cluster.last_leader_contact_s
+        if contact_s is not None:
+            common["X-Hivemind-Last-Contact-Ms"] = str(round(contact_s * 1000))
+        if caller is not None and caller.budget is not None:
+            common |= make_limit_headers(caller.budget, deps.now_s())
+        return common
+
+
+class _Operation(Protocol):
+    @property
+    def name(self) -> str: ...
+    @property
+    def path(self) -> str: ...
+    @property
+    def need(self) -> Need: ...
+    @property
+    def place(self) -> Subject | None: ...
+    @property
+    def sifted(self) -> bool: ...
+
+
+def take_namespace(route: Route[Call], query: Query) -> str | None:
+    """Removes the namespace for the names in a request from `query` and returns it.
+
+    None for routes that take none, such as lists: there the parameter stays in `query` as a filter.
+    Raises InvalidRequest.
+    """
+    namespace = query.take(NAMESPACE.name) if route.takes_namespace else None
+    # Writes that read the parameter themselves create something in that namespace.
+    given = namespace if route.takes_namespace or route.reads else query.text(NAMESPACE.name) or None
+    if given is not None and not re.fullmatch(NAME_PATTERN, given):
+        raise InvalidRequest(f"parameter {NAMESPACE.name!r}: expected a name, got {given[:70]!r}")
+    return namespace
+
+
+def format_target(path: str, namespace: str | None) -> str:
+    """The target of a request in the audit log: the `path` below ``/api`` and the namespace that the client gave."""
+    return path if namespace is None else f"{path}?{NAMESPACE.name}={namespace}"
+
+
+def _lacks(state: State, place: Subject | None, path: Mapping[str, str]) -> bool:
+    return place is not None and path[place.variable] not in getattr(state, place.table)
+
+
+def authorise(
+    services: Services, names: Names, route: _Operation, *, path: Mapping[str, str], target: str, address: str
+) -> tuple[Mapping[str, str], Reach]:
+    """Resolves the names in `path` to keys, and checks the client's permission.
+
+    Returns the variables with keys, and the namespaces in which the client may perform the operation.
+
+    Raises:
+        PermissionDenied: the client may not perform the operation at all, or not in the namespace of the row that the
+            path names, although it may see that row.
+        InvalidRequest: a name in the path exists in several namespaces.
+        NotFound: the client may not see the row that the path names, or the row that an id names is not in the
+            namespace that the client gave.
+    """
+    with _audit_refusals(services, names, route, target=target, address=address):
+        return _check_permission(services.deps.replica.state, names, route, path)
+
+
+def _check_permission(
+    state: State, names: Names, route: _Operation, path: Mapping[str, str]
+) -> tuple[Mapping[str, str], Reach]:
+    """`authorise` without the audit log."""
+    place, identity = route.place, names.identity
+    reach = identity.authorise(route.need)
+    keys = names.keys(state, route.path, path, place)
+    if place is None:
+        return keys, reach & Reach(frozenset({names.namespace})) if route.sifted and names.namespace else reach
+    key = keys[place.variable]
+    if key not in getattr(state, place.table):
+        return keys, reach
+    namespace = find_namespace(state, place.table, key)
+    if not reach.everywhere:
+        identity.authorise_in(route.need, namespace)
+    if names.namespace not in (None, namespace):
+        raise NotFound(f"there is no {TABLES[place.table].kind} {key!r} in namespace {names.namespace!r}")
+    return keys, reach
+
+
+@contextmanager
+def _audit_refusals(
+    services: Services, names: Names, route: _Operation, *, target: str, address: str
+) -> Iterator[None]:
+    """The audit log gets a record of refusals, but none of reads that find nothing: whether it grows must not depend on
+    rows that the client may not see."""
+    try:
+        yield
+    except (PermissionDenied, NotFound) as error:
+        if isinstance(error, PermissionDenied) or route.need.access is not Access.VIEW:
+            services.journal.note(
+                user_id=names.identity.user_id,
+                key_id=names.identity.key_id,
+                address=address,
+                action=route.name,
+                target=target,
+                # As in the records of commands.
+                outcome="not_found" if isinstance(error, NotFound) else error.code,
+                message=error.message,
+            )
+        raise
+
+
+def read_query(route: Route[Call], query: Query) -> Query:
+    """`query`, without changes. Raises InvalidRequest if it has parameters that `route` does not take."""
+    if route.listing is None:
+        known = (*route.parameters, NAMESPACE) if route.takes_namespace else route.parameters
+        query.refuse_unknown((*known, *COMMON) if route.reads else known)
+    return query
+
+
+async def render(answer: Answer | Raw | Stream, call: Call) -> Reply:
+    """The reply for `answer`, the result of the handler of `call`: with an ETag, and compressed if that pays."""
+    if isinstance(answer, Stream):
+        headers = {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+        stream = answer.body
+        # Streams of events and logs watch the credentials themselves, because they tell the client why they end.
+        if isinstance(stream, ByteBody):
+            stream = RevocableBody(stream, call.identity, call.deps.replica)
+        return Reply(200, headers, b"" if call.is_head else stream)
+    raw = encode_response(answer) if isinstance(answer, Answer) else answer
+    body, status = raw.body, raw.status
+    added: dict[str, str] = {}
+    if call.route.reads and status == 200:
+        row = etags.digest_subject(call.route, call.path, call.state)
+        tag = etags.make_etag(raw.digest or etags.digest_body(body), row)
+        if etags.matches(call.headers.get("if-none-match"), tag):
+            return Reply(304, {"ETag": tag}, b"")
+        added["ETag"] = tag
+    if len(body) >= compression.LEAST_BYTES:
+        added["Vary"] = "Accept-Encoding"
+        coding = compression.choose(call.headers.get("accept-encoding"))
+        if coding is not None:
+            body = await compression.compress(body, coding)
+            added["Content-Encoding"] = coding
+            if "ETag" in added:
+                added["ETag"] = "W/" + added["ETag"]
+    return make_reply(status, body, raw.content_type, added)

@@ -1,0 +1,185 @@
+"""Nouns whose rows are created, replaced and deleted as a whole. Their routes and CLI commands follow from the type."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from api.auth.access import Access
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import InvalidRequest
+from api.http.responses import Answer, Message
+from api.resources.listing import Listing
+from api.resources.noun import Noun, ReadContext
+from api.resources.route import Route
+from api.resources.subject import Subject
+from consensus.commands import AnyCommand
+from consensus.store.tables import get_row_table
+
+R = TypeVar("R", bound=Struct)
+
+
+class PlainNoun(Noun, frozen=True, kw_only=True):
+    """A noun with the routes of `make_plain_routes`, and with a CLI command group that calls them.
+
+    Attributes:
+        row: the type of the rows, and of the body that creates a row.
+        replacement: the type of the body that replaces a row. Its `name` is optional, because the path has it.
+        path: the path of the REST list.
+        about: the help text of the command group.
+        columns: header → field of the CLI table; ``containers.count`` is the length of the list `containers`.
+        has_own_commands: whether a file in `hivemind/cli` has the command group instead.
+    """
+
+    row: type[Struct]
+    replacement: type[Struct]
+    path: str
+    about: str
+    columns: Mapping[str, str]
+    has_own_commands: bool = False
+
+    @property
+    def key(self) -> str:
+        """The field of a row that is its key: `name` or `id`."""
+        return get_row_table(self.row).key
+
+    @property
+    def variable(self) -> str:
+        """The variable in the path of a single row, such as ``policy_name``."""
+        return f"{self.single.rpartition('_')[2]}_{self.key}"
+
+    @property
+    def path_of_one(self) -> str:
+        return f"{self.path}/{{{self.variable}}}"
+
+    @property
+    def many(self) -> str:
+        """As in "list the network policies"."""
+        return self.plural.replace("_", " ")
+
+    @property
+    def one(self) -> str:
+        """As in "create a network policy"."""
+        return f"{'an' if self.words[0] in 'aeiou' else 'a'} {self.words}"
+
+
+def declare_plain_noun(
+    row: type[R],
+    *,
+    about: str,
+    columns: Mapping[str, str],
+    plural: str = "",
+    path: str = "",
+    listing: Listing | None = None,
+    item: Callable[[ReadContext, R], Any] = lambda context, row: row,
+) -> PlainNoun:
+    """The noun for the rows of type `row`. `item` converts a row for clients; by default they get the row itself.
+
+    `plural`: by default the name of the table.
+    """
+    table = get_row_table(row).name
+    plural = plural or table
+    resource = plural.replace("_", "-")
+    return PlainNoun(
+        name=row.__name__,
+        plural=plural,
+        permission=f"{resource}:read",
+        table=table,
+        item=lambda context, key: item(context, getattr(context.state, table)[key]),
+        listing=listing or Listing(plural, row),
+        row=row,
+        replacement=msgspec.defstruct(
+            f"{row.__name__}Body",
+            [(get_row_table(row).key, str, "")],
+            bases=(row,),
+            module=row.__module__,
+            namespace={"__doc__": "Replaces all fields: those that are left out get their defaults."},
+            frozen=True,
+            kw_only=True,
+        ),
+        path=path or f"/{resource}",
+        about=about,
+        columns=columns,
+    )
+
+
+def make_plain_routes(
+    noun: PlainNoun,
+    creation: Callable[[Any], AnyCommand],
+    replacement: Callable[[Any], AnyCommand],
+    deletion: Callable[[str], AnyCommand],
+    *,
+    changes: Access = Access.OPERATE,
+    check: Callable[[Call, Any], Awaitable[None]] | None = None,
+) -> tuple[Route[Call], ...]:
+    """The routes that list, create, get, replace and delete rows.
+
+    `creation` and `replacement` make the command from a row, `deletion` from a name. A row's optional method `problems`
+    reports invalid values that its type cannot exclude. `changes`: who may create, replace and delete rows.
+    `check`: awaited before a row is created or replaced; raises if it must not be.
+    """
+    resource, variable, key = noun.permission.partition(":")[0], noun.variable, noun.key
+
+    async def list_rows(call: Call) -> Answer:
+        return await call.list_rows(noun)
+
+    async def get_row(call: Call) -> Answer:
+        return call.show_details(noun)
+
+    async def create(call: Call) -> Answer:
+        row: Any = await call.decode_body(noun.row)
+        _refuse_problems(row)
+        if check is not None:
+            await check(call, row)
+        await call.propose(creation(row))
+        return done(getattr(row, key), "created", status=201)
+
+    async def update(call: Call) -> Answer:
+        name, body = call.path[variable], await call.decode_body(noun.replacement, answer=noun.detail_type)
+        fields = msgspec.structs.asdict(body)
+        if fields[key] not in ("", name):
+            raise InvalidRequest(f"{key}: expected {name!r}, as in the path, or none; got {fields[key]!r}")
+        _refuse_problems(body)
+        row = noun.row(**{**fields, key: name})
+        if check is not None:
+            await check(call, row)
+        await call.propose(replacement(row))
+        return done(name, "updated")
+
+    async def delete(call: Call) -> Answer:
+        name = call.path[variable]
+        await call.propose(deletion(name))
+        return done(name, "deleted")
+
+    def done(name: str, change: str, *, status: int = 200) -> Answer:
+        return Answer(Message(name=name, message=f"{noun.words.capitalize()} {change} successfully"), status=status)
+
+    def route(
+        method: str, verb: str, handler: Callable[[Call], Awaitable[Answer]], text: str, **more: Any
+    ) -> Route[Call]:
+        """Sets the handler's module and docstring, which the OpenAPI document and the clients are generated from."""
+        handler.__module__, handler.__doc__ = f"api.routes.{noun.plural}", text
+        access = Access.VIEW if verb == "read" else changes
+        return Route(method=method, access=access, permission=f"{resource}:{verb}", handler=handler, **more)
+
+    list_rows.__name__, get_row.__name__ = f"list_{noun.listing.key}", f"get_{variable.removesuffix(f'_{key}')}"
+    all_of_them: dict[str, Any] = {"path": noun.path}
+    one: dict[str, Any] = {"path": noun.path_of_one, "subject": Subject(noun.table, variable)}
+    return (
+        route("GET", "read", list_rows, f"List the {noun.many}.", listing=noun.listing, **all_of_them),
+        route(
+            "POST", "create", create, f"Create {noun.one}.", body=noun.row, answer=Message, status=201, **all_of_them
+        ),
+        route("GET", "read", get_row, f"Get {noun.one}.", answer=noun.detail_type, **one),
+        route("PUT", "update", update, f"Replace {noun.one}.", body=noun.replacement, answer=Message, **one),
+        route("DELETE", "delete", delete, f"Delete {noun.one}.", answer=Message, **one),
+    )
+
+
+def _refuse_problems(row: Struct) -> None:
+    """Raises InvalidRequest."""
+    if (problems := getattr(row, "problems", None)) is not None:
+        refuse_problems(problems())

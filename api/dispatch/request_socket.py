@@ -1,0 +1,248 @@
+"""Requests over one WebSocket, which the dashboard uses for everything that it reads and changes.
+
+A browser opens few connections to a server, and rate limits count its requests. Here a connection has up to
+MAX_REQUESTS at a time, and reads count for no limit. Every request takes the same steps as one of its own connection.
+
+The client sends ``{"id": 1, "method": "GET", "path": "/apps?limit=10"}``, with `body` for changes and `headers` by
+lowercase name, or ``{"id": 1, "cancel": true}``, which is always answered, with status 0.
+
+The node answers ``{"id": 1, "status": 200, "tag": …, "index": …, "body": …}``, where `body` is the JSON of the answer,
+`tag` its ETag and `index` that of `X-Hivemind-Index`. A stream comes as ``{"id": 1, "piece": "text"}``, and ends with
+``{"id": 1, "status": 200}``.
+
+The first message, and another one after each change, is a `Greeting`.
+"""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Mapping, Sequence
+from typing import Any, Protocol
+from urllib.parse import unquote, urlsplit
+
+import msgspec
+import trio
+from msgspec import Struct, field
+
+from api.auth.identity import Identity
+from api.dispatch.dispatcher import INDEX, Caller, Dispatcher
+from api.dispatch.sockets import SocketRoute
+from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason
+from api.http.cors import list_member_origins
+from api.http.errors import ApiError, InvalidRequest, NotFound, RateLimited, translate
+from api.http.request import Request
+from api.http.responses import JSON, Reply, encode, make_error_reply
+
+MAX_REQUESTS = 100
+_UNREADABLE = 1003
+_PASSED_ON = ("if-none-match", "if-match", "idempotency-key", "accept")
+
+
+class Socket(Protocol):
+    """An accepted WebSocket."""
+
+    async def send(self, data: str) -> None: ...
+    async def receive(self) -> str | bytes: ...
+    async def close(self, code: int, reason: str = ...) -> None: ...
+
+
+class Greeting(Struct, frozen=True, kw_only=True):
+    """What the dashboard knows about its user and the cluster.
+
+    Attributes:
+        operations: what the user may do, as ``GET /apps``, with the namespaces, or null for everywhere.
+        servers: the URLs of all nodes.
+    """
+
+    user_id: str
+    username: str
+    role: str
+    operations: Mapping[str, Sequence[str] | None]
+    node: str
+    version: str
+    servers: Sequence[str]
+
+
+class _Message(Struct, frozen=True):
+    id: int
+    method: str = "GET"
+    path: str = ""
+    body: Any = None
+    headers: dict[str, str] = field(default_factory=dict)
+    cancel: bool = False
+
+
+_messages = msgspec.json.Decoder(_Message)
+
+
+class Conversation:
+    """The requests of one client. The server cancels `run` when the client disconnects."""
+
+    def __init__(
+        self,
+        socket: Socket,
+        dispatcher: Dispatcher,
+        sockets: Sequence[SocketRoute],
+        *,
+        scope: Mapping[str, Any],
+        authorization: str,
+        address: str,
+    ) -> None:
+        """Prepare the conversation of an authorised WebSocket.
+
+        Args:
+            sockets: the routes of WebSockets that the greeting names beside those of requests.
+            scope: the ASGI scope of the WebSocket.
+            authorization: the credentials of all requests, as in the header Authorization.
+        """
+        self._socket = socket
+        self._dispatcher = dispatcher
+        self._services = dispatcher.services
+        self._sockets = sockets
+        self._scope = scope
+        self._authorization = authorization
+        self._address = address
+        self._running: dict[int, trio.CancelScope] = {}
+        self._sending = trio.Lock()
+        self._greeted: bytes = b""
+
+    async def run(self) -> None:
+        reason = GOING_AWAY
+        async with trio.open_nursery() as nursery:
+
+            async def end(why: CloseReason) -> None:
+                nonlocal reason
+                reason = why
+                nursery.cancel_scope.cancel()
+
+            async def watch() -> None:
+                await end(await self._watch())
+
+            nursery.start_soon(watch)
+            try:
+                while True:
+                    self._take(await self._socket.receive(), nursery)
+            except (msgspec.MsgspecError, InvalidRequest) as error:
+                await end(CloseReason(_UNREADABLE, str(error)[:100]))
+        await self._socket.close(reason.code, reason.reason)
+
+    async def _watch(self) -> CloseReason:
+        """Greets the client, again after each change, until the credentials end or the server shuts down."""
+        while True:
+            try:
+                identity = await self._services.authenticator.identify(self._authorization, self._address)
+                greeting = encode(self._make_greeting(identity))
+            except ApiError:
+                return UNAUTHENTICATED
+            if greeting != self._greeted:
+                self._greeted = greeting
+                await self._send(b'{"greeting":' + greeting + b"}")
+            closing = self._services.closing
+            with closing.wait_scope(self._services.deps.settings.heartbeat_s):
+                await trio.sleep_forever()
+            if closing.closed:
+                return GOING_AWAY
+
+    def _make_greeting(self, identity: Identity) -> Greeting:
+        deps = self._services.deps
+        needs = {route.name: route.need for route in self._services.table.routes}
+        needs |= {route.name: route.need for route in self._sockets}
+        reaches = {name: identity.reach(need) for name, need in needs.items()}
+        return Greeting(
+            user_id=identity.user_id,
+            username=identity.username,
+            role=identity.role,
+            operations={
+                name: None if reach.namespaces is None else sorted(reach.namespaces)
+                for name, reach in reaches.items()
+                if not reach.nowhere
+            },
+            node=deps.cluster.node_id,
+            version=deps.settings.version,
+            servers=sorted(list_member_origins(deps.replica.state, self._scope)),
+        )
+
+    def _take(self, data: str | bytes, nursery: trio.Nursery) -> None:
+        message = _messages.decode(data)
+        if message.cancel:
+            if message.id in self._running:
+                self._running[message.id].cancel()
+            else:
+                nursery.start_soon(self._send, encode({"id": message.id, "status": 0}))
+            return
+        if message.id in self._running:
+            raise InvalidRequest(f"request {message.id} is still running")
+        self._running[message.id] = trio.CancelScope()
+        nursery.start_soon(self._respond, message)
+
+    async def _respond(self, message: _Message) -> None:
+        with self._running[message.id] as scope:
+            try:
+                if len(self._running) > MAX_REQUESTS:
+                    raise RateLimited(1)
+                await self._send_reply(message.id, await self._dispatch(message))
+            except (Exception, BaseExceptionGroup) as error:
+                await self._send_reply(message.id, make_error_reply(translate(error)))
+        del self._running[message.id]
+        if scope.cancelled_caught:
+            await self._send(encode({"id": message.id, "status": 0}))
+
+    async def _dispatch(self, message: _Message) -> Reply:
+        """Raises ApiError."""
+        parts = urlsplit(message.path)
+        match = self._services.table.find(message.method, parts.path)
+        if match is None:
+            raise NotFound(f"there is no {message.method[:10]} {parts.path[:200]}; paths are relative to /api")
+        route, variables = match
+        if route.upload:
+            raise InvalidRequest(f"{route.name} needs a connection of its own")
+        caller = Caller(self._address)
+        if not route.reads:
+            self._dispatcher.admit(caller)
+        request = self._request(message, parts.path, parts.query)
+        path = {name: unquote(value) for name, value in variables.items()}
+        return await self._dispatcher.dispatch(request, caller, route, path, free=route.reads)
+
+    def _request(self, message: _Message, path: str, query: str) -> Request:
+        body = b"" if message.body is None else encode(message.body)
+        passed_on = {name: value for name, value in message.headers.items() if name in _PASSED_ON}
+        headers = {**passed_on, "authorization": self._authorization, "content-type": JSON}
+        scope = {
+            **self._scope,
+            "type": "http",
+            "method": message.method,
+            "path": f"/api{unquote(path)}",
+            "query_string": query.encode(),
+            "headers": [(name.encode(), value.encode("latin1", "replace")) for name, value in headers.items()],
+        }
+
+        async def receive() -> Any:
+            return {"type": "http.request", "body": body, "more_body": False}
+
+        return Request(scope, receive)
+
+    async def _send_reply(self, request_id: int, reply: Reply) -> None:
+        if not isinstance(reply.body, bytes):
+            decoder = codecs.getincrementaldecoder("utf-8")("replace")
+            async with reply.body as pieces:
+                async for piece in pieces:
+                    await self._send(encode({"id": request_id, "piece": decoder.decode(piece)}))
+            await self._send(encode({"id": request_id, "status": reply.status}))
+            return
+        head = {
+            "id": request_id,
+            "status": reply.status,
+            "tag": reply.headers.get("ETag"),
+            "index": int(reply.headers.get(INDEX, self._services.deps.replica.index)),
+        }
+        if not reply.body:
+            body = b"null"
+        elif reply.headers.get("Content-Type", "").startswith(JSON):
+            body = reply.body
+        else:
+            body = encode(reply.body.decode(errors="replace"))
+        await self._send(encode(head)[:-1] + b',"body":' + body + b"}")
+
+    async def _send(self, data: bytes) -> None:
+        async with self._sending:
+            await self._socket.send(data.decode())

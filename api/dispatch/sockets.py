@@ -1,0 +1,124 @@
+"""The routes of WebSockets, and the checks before a WebSocket is accepted."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, cast
+
+from msgspec import Struct
+from quart import g, websocket
+from quart.wrappers import Websocket
+
+from api.auth.access import Access, Need
+from api.auth.authenticator import bearer
+from api.auth.identity import Identity
+from api.auth.reach import Reach
+from api.dispatch.call import Services
+from api.dispatch.dispatcher import Caller, Dispatcher, authorise
+from api.http.hypercorn_fixes.early_answers import SEND_RAW
+from api.http.parameter import NAMESPACE, Parameter
+from api.http.query import Query
+from api.resources.names import Names
+from api.resources.subject import Subject
+
+TOKEN = Parameter("token", description="a token or an API key, for clients that cannot set an Authorization header")
+
+
+class SocketCall(Struct, frozen=True, kw_only=True):
+    """An authorised WebSocket, which the handler has yet to accept.
+
+    Attributes:
+        path: the path's variables; names of resources are replaced by the keys of their rows.
+        headers: by lowercase name.
+        reach: the namespaces in which the client may perform the operation.
+        still_allowed: whether the credentials are still valid and allow as much as before.
+    """
+
+    services: Services
+    socket: Websocket
+    path: Mapping[str, str]
+    query: Query
+    headers: Mapping[str, str]
+    identity: Identity
+    reach: Reach
+    address: str
+    still_allowed: Callable[[], bool]
+
+    @property
+    def send_raw(self) -> Callable[[bytes], Awaitable[None]] | None:
+        """Writes encoded frames to the connection; None if the server does not support that, as in tests."""
+        state = cast("dict[str, Any]", self.socket.scope.get("state") or {})
+        send: Callable[[bytes], Awaitable[None]] | None = state.get(SEND_RAW)
+        return send
+
+
+class SocketRoute(Struct, frozen=True, kw_only=True):
+    """The route of a WebSocket.
+
+    Attributes:
+        path: below ``/api``.
+        place: the row whose namespace determines the permission.
+
+    The other attributes are as in `api.resources.route.Route`.
+    """
+
+    path: str
+    access: Access
+    permission: str
+    handler: Callable[[SocketCall], Awaitable[None]]
+    parameters: tuple[Parameter, ...] = ()
+    place: Subject | None = None
+    sifted: bool = False
+
+    @property
+    def name(self) -> str:
+        return f"WS {self.path}"
+
+    @property
+    def need(self) -> Need:
+        return Need(self.access, self.permission)
+
+    @property
+    def rule(self) -> str:
+        return "/api" + re.sub(r"\{(\w+)\}", r"<\1>", self.path)
+
+
+def make_view(dispatcher: Dispatcher, route: SocketRoute) -> Callable[..., Awaitable[None]]:
+    """The function that Quart calls for a WebSocket on `route`."""
+
+    async def run(**path: str) -> None:
+        services = dispatcher.services
+        caller: Caller = g.caller
+        address = caller.address
+        dispatcher.require_fit()
+        await services.catch_up.prepare_write()
+        query = Query(websocket.args.items(multi=True))
+        query.refuse_unknown((*route.parameters, NAMESPACE, TOKEN))
+        authorization = websocket.headers.get("Authorization")
+        token = query.text("token") or bearer(authorization)
+        if token is not None:
+            identity = await services.authenticator.identify_bearer(token)
+        else:
+            identity = await services.authenticator.identify(authorization, address)
+        dispatcher.charge(caller, identity)
+        # The audit log gets the path without the query, which may contain the token.
+        target = websocket.path.removeprefix("/api")
+        names = Names(identity, route.need, query.text(NAMESPACE.name))
+        variables, reach = authorise(services, names, route, path=path, target=target, address=address)
+        headers = {name.lower(): value for name, value in websocket.headers.items()}
+        await route.handler(
+            SocketCall(
+                services=services,
+                socket=websocket._get_current_object(),  # type: ignore[attr-defined]
+                path=variables,
+                query=query,
+                headers=headers,
+                identity=identity,
+                reach=reach,
+                address=address,
+                still_allowed=services.authenticator.watch(identity, token, route.need),
+            )
+        )
+
+    return run

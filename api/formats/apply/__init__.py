@@ -1,0 +1,7 @@
+"""The engine that deploys compose projects, Kubernetes manifests and Helm releases, each as one change.
+
+changes.py    the operations that turn the stack that the cluster has into the wanted one
+deploying.py  carries out what a stack or manifests ask for, as one change
+notes.py      what a file asks for and Hivemind does otherwise
+wanted.py     the objects that a stack or manifests ask for
+"""

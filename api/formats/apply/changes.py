@@ -1,0 +1,353 @@
+"""The operations that turn the stack that the cluster has into the wanted one. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import Any, Literal, TypeVar
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.dispatch.batch import Operation
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import HOOK, ComposeContent, Owner, Wanted
+from consensus.apply.naming import as_written
+from consensus.apply.rollout import target_spec
+from consensus.model.anonymous_volume import upgraded
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.config_file import ConfigFile
+from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.job import JobSpec
+from consensus.model.mount_passwords import hide_passwords
+from consensus.model.namespace import short
+from consensus.model.strategy import ABTesting
+from consensus.model.versions import version_id, written
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+_POLICY, _POLICIES = "network-policy", "/security/network-policies"
+W = TypeVar("W", bound=WorkloadSpec)
+Verb = Literal["create", "update", "run", "delete", "none"]
+
+
+class Planned(Struct, frozen=True):
+    """What a deploy does with one object.
+
+    Attributes:
+        kind: app, job, volume, secret, config-file, certificate or network-policy.
+        operation: None where nothing changes.
+        spec: that of a created or updated app or job. It becomes the body of `operation` when its images are known.
+        deployment_id: the running deployment that already leads to what is wanted.
+    """
+
+    kind: str
+    name: str
+    verb: Verb
+    operation: Operation | None = None
+    spec: AppSpec | JobSpec | None = None
+    deployment_id: str | None = None
+
+    def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> Planned:
+        """With the result of `complete` for `spec` as the body of the operation."""
+        if self.operation is None or self.spec is None:
+            return self
+        return replace(self, operation=replace(self.operation, body=_make_body(complete(self.spec))))
+
+
+class Misplaced(Exception):
+    """The namespace of the stack has an object of another origin. The text names it."""
+
+
+def plan_changes(
+    state: State,
+    namespace: str,
+    wanted: Wanted,
+    *,
+    owner: Owner | None = None,
+    prune: bool = False,
+    same_secrets: Collection[str] = (),
+) -> Iterator[Planned]:
+    """The changes in the order in which they are made.
+
+    An app whose secrets or configs change is updated, too, so that the user sees its rollout.
+
+    Args:
+        prune: whether to delete the apps and jobs of `owner` that are not wanted any more. Volumes, secrets and configs
+            stay.
+        same_secrets: the secrets that have the wanted value already.
+
+    Raises:
+        Misplaced: an app or job of the same name does not belong to `owner`, or an external volume does not exist.
+    """
+    present = {
+        short(app.name): app
+        for app in state.apps.values()
+        if app.spec.namespace == namespace and (owner is None or app.spec.labels.get(owner.label) == owner.name)
+    }
+    if prune:
+        # First, because another app may take over a published port.
+        for name in present.keys() - wanted.apps.keys():
+            if HOOK not in present[name].spec.labels:
+                yield Planned("app", name, "delete", _make_operation("DELETE", f"/apps/{name}", namespace))
+    yield from _plan_volumes(state, namespace, wanted)
+    contents = list(_plan_contents(state, namespace, wanted, same_secrets))
+    yield from contents
+    yield from _plan_certificates(state, namespace, wanted)
+    renewed = {(each.kind, each.name) for each in contents if each.verb == "update"}
+    yield from _plan_policies(state, namespace, wanted, owner, prune=prune)
+
+    def keeps_routes(name: str) -> bool:
+        return name not in present or present[name].spec.route_keys <= wanted.apps[name].route_keys
+
+    # Apps that give up a domain come first, because another one may take it over.
+    for name in sorted(_sort_by_dependency(wanted.apps), key=keeps_routes):
+        spec = wanted.apps[name]
+        app = present.get(name)
+        if app is None:
+            if _find_key(state, "apps", namespace, name) in state.apps:
+                raise Misplaced(f"app {name!r} of namespace {namespace!r} does not belong to the {owner}")
+            yield Planned("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
+            continue
+        deployment, is_unsized = _find_running_deployment(state, app), name in wanted.unsized
+        coming = find_coming_spec(state, app)
+        if _is_present(state, coming, spec, is_unsized=is_unsized) and not _uses(spec, renewed):
+            yield Planned("app", name, "none", deployment_id=None if deployment is None else deployment.id)
+        elif deployment is not None and _is_present(state, app.spec, spec, is_unsized=is_unsized):
+            path = f"/deployments/{deployment.id}/rollback"
+            yield Planned("app", name, "update", _make_operation("POST", path, namespace))
+        else:
+            spec = replace(spec, replicas=coming.replicas) if is_unsized else spec
+            yield Planned("app", name, "update", _make_operation("PUT", f"/apps/{name}", namespace), spec)
+    yield from _plan_jobs(state, namespace, wanted, owner, prune=prune)
+
+
+def _find_running_deployment(state: State, app: App) -> Deployment | None:
+    """The deployment that is changing the app, without those that only try variants or return to the present spec."""
+    deployment = state.find_deployment(app)
+    if deployment is None or isinstance(deployment.strategy, ABTesting):
+        return None
+    return None if deployment.status is DeploymentStatus.ROLLING_BACK else deployment
+
+
+def find_coming_spec(state: State, app: App) -> AppSpec:
+    """The spec to which the running deployment leads, or else the present one."""
+    deployment = _find_running_deployment(state, app)
+    return app.spec if deployment is None else target_spec(app, deployment)
+
+
+def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: bool = False) -> Iterator[Planned]:
+    """Deletes the objects of `wanted` that exist, volumes only if asked."""
+    kinds: tuple[tuple[str, str, str, Iterable[str]], ...] = (
+        ("app", "apps", "apps", wanted.apps),
+        ("job", "jobs", "jobs", wanted.jobs),
+        ("secret", "secrets", "security/secrets", wanted.secrets),
+        ("config-file", "config_files", "config-files", wanted.configs),
+        ("certificate", "certificates", "certificates", wanted.certificates),
+        ("volume", "volumes", "volumes", wanted.volumes if volumes else ()),
+    )
+    for kind, table, path, names in kinds:
+        for name in names:
+            if _find_key(state, table, namespace, name) in getattr(state, table):
+                operation = _make_operation("DELETE", f"/{path}/{name}", namespace)
+                if kind == "volume":
+                    # The containers of the apps still end.
+                    operation = replace(operation, path=f"{operation.path}&force=true")
+                yield Planned(kind, name, "delete", operation)
+    for name in wanted.policies:
+        if name in state.network_policies:
+            yield Planned(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
+
+
+def _plan_policies(
+    state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool
+) -> Iterator[Planned]:
+    """Network policies come before the apps that they protect."""
+    for name, policy in wanted.policies.items():
+        existing = state.network_policies.get(name)
+        if existing == policy:
+            yield Planned(_POLICY, name, "none")
+        elif existing is None:
+            yield Planned(_POLICY, name, "create", Operation("POST", _POLICIES, _make_body(policy)))
+        else:
+            yield Planned(_POLICY, name, "update", Operation("PUT", f"{_POLICIES}/{name}", _make_body(policy)))
+    if not prune or owner is None:
+        return
+    for name, policy in state.network_policies.items():
+        is_own = policy.namespace == namespace and policy.labels.get(owner.label) == owner.name
+        if is_own and name not in wanted.policies and HOOK not in policy.labels:
+            yield Planned(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
+
+
+def _plan_jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool) -> Iterator[Planned]:
+    present = {short(job.name): job for job in state.jobs.values() if job.spec.namespace == namespace}
+    if prune and owner is not None:
+        for name, each in present.items():
+            labels = each.spec.labels
+            if name not in wanted.jobs and labels.get(owner.label) == owner.name and HOOK not in labels:
+                yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
+    for name, spec in wanted.jobs.items():
+        job = present.get(name)
+        if job is not None and owner is not None and job.spec.labels.get(owner.label) != owner.name:
+            raise Misplaced(f"job {name!r} of namespace {namespace!r} does not belong to the {owner}")
+        if job is not None and name in wanted.repeated:
+            yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
+        if job is None or name in wanted.repeated:
+            yield Planned("job", name, "create", _make_operation("POST", "/jobs", namespace), spec)
+            continue
+        if _is_same(as_written(state, job.spec), spec):
+            yield Planned("job", name, "none")
+            continue
+        yield Planned("job", name, "update", _make_operation("PUT", f"/jobs/{name}", namespace), spec)
+        # The update itself starts a job that was suspended and never ran.
+        if not (spec.schedule or spec.suspended or job.next_number == 1):
+            yield Planned("job", name, "run", _make_operation("POST", f"/jobs/{name}/trigger", namespace))
+
+
+def _plan_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Planned]:
+    for name in sorted(wanted.external):
+        if _find_key(state, "volumes", namespace, name) not in state.volumes:
+            raise Misplaced(
+                f"volumes.{name}: external, but there is none in namespace {namespace!r}; create it with"
+                f" `hivemind volume create {name} --namespace {namespace}`"
+            )
+    for name, volume in wanted.volumes.items():
+        if _find_key(state, "volumes", namespace, name) in state.volumes:
+            yield Planned("volume", name, "none")
+        else:
+            body = {key: value for key, value in _make_body(volume).items() if key != "created_at_s"}
+            yield Planned("volume", name, "create", _make_operation("POST", "/volumes/create", namespace, body))
+
+
+def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Iterator[Note]:
+    """Notes on settings of `wanted` that volumes do not get, because they exist with other ones."""
+    for name, volume in wanted.volumes.items():
+        present = state.volumes.get(_find_key(state, "volumes", namespace, name))
+        if present is None:
+            continue
+        settings = [
+            # A file that says nothing about the type leaves it open.
+            ("type", present.type, volume.type if volume.type != "local" else None),
+            *(
+                (field, *(text and hide_passwords(text) for text in (getattr(present, field), getattr(volume, field))))
+                for field in ("server", "path", "mount_options")
+            ),
+            ("size", present.size_bytes, volume.size_bytes),
+        ]
+        kept = [f"{field} {old}" for field, old, new in settings if None not in (old, new) and old != new]
+        if kept:
+            yield Note(f"volume {name}", f"keeps its {', '.join(kept)}: it exists already")
+
+
+def _uses(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
+    """Whether replicas of `spec` get one of the new versions."""
+    return bool(renewed) and any(
+        mount.version is None and mount.on_change != "none" and (kind, mount.name) in renewed
+        for kind, table in (("secret", "secrets"), ("config-file", "config_files"))
+        for mount in data_uses.list_data_mounts(spec, table)
+    )
+
+
+def _plan_contents(state: State, namespace: str, wanted: Wanted, same_secrets: Collection[str]) -> Iterator[Planned]:
+    """Secrets and configs."""
+    kinds = (
+        ("secret", "secrets", "/security/secrets", "/security/secrets/create", "value", wanted.secrets),
+        ("config-file", "config_files", "/config-files", "/config-files", "content", wanted.configs),
+    )
+    for kind, table, path, creation, field, contents in kinds:
+        for name, content in contents.items():
+            value = {field: content.content, "encoding": content.encoding}
+            row = getattr(state, table).get(_find_key(state, table, namespace, name))
+            is_same = name in same_secrets if table == "secrets" else row is not None and _has(state, row, content)
+            if row is not None and is_same:
+                yield Planned(kind, name, "none")
+            elif row is not None:
+                operation = _make_operation("PUT", f"{path}/{name}", namespace, value)
+                yield Planned(kind, name, "update", operation)
+            else:
+                labels = {label: text or "" for label, text in content.labels.items()}
+                body = {"name": name, "namespace": namespace, "labels": labels, **value}
+                yield Planned(kind, name, "create", _make_operation("POST", creation, namespace, body))
+
+
+def _plan_certificates(state: State, namespace: str, wanted: Wanted) -> Iterator[Planned]:
+    for name, pem in wanted.certificates.items():
+        row = state.certificates.get(_find_key(state, "certificates", namespace, name))
+        body = {"certificate": pem.chain, "key": pem.key}
+        if row is None or row.source != "uploaded":
+            body |= {"name": name, "namespace": namespace}
+            yield Planned("certificate", name, "create", _make_operation("POST", "/certificates", namespace, body))
+        elif row.issued is not None and _split_pem_blocks(row.issued.chain) <= _split_pem_blocks(pem.chain):
+            yield Planned("certificate", name, "none")
+        else:
+            yield Planned(
+                "certificate", name, "update", _make_operation("PUT", f"/certificates/{name}", namespace, body)
+            )
+
+
+def _split_pem_blocks(chain: str) -> frozenset[str]:
+    """The certificates in a chain, whatever their order and line breaks."""
+    return frozenset("".join(chain.split()).split("-----ENDCERTIFICATE-----")) - {""}
+
+
+def _has(state: State, row: ConfigFile, content: ComposeContent) -> bool:
+    stored = state.config_versions[version_id(row.name, row.version)]
+    return written(stored.content) == (content.content, content.encoding)
+
+
+def _find_key(state: State, table: str, namespace: str, name: str) -> str:
+    return find_or_make_key(map_homes(state, table), namespace, name)
+
+
+def _make_operation(method: str, path: str, namespace: str, body: Mapping[str, Any] | None = None) -> Operation:
+    return Operation(method, f"{path}?namespace={namespace}", body)
+
+
+def _make_body(row: Struct) -> dict[str, Any]:
+    body: dict[str, Any] = msgspec.to_builtins(row)
+    return body
+
+
+def _sort_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:
+    """The names, each after the apps that it depends on."""
+    started: set[str] = set()
+    done: set[str] = set()
+    # Without recursion, because a chain of dependencies may be long.
+    waiting = [*apps][::-1]
+    while waiting:
+        name = waiting.pop()
+        if name in done or name not in apps:
+            continue
+        if name in started:
+            done.add(name)
+            yield name
+            continue
+        started.add(name)
+        needed = [dependency.app for dependency in apps[name].depends_on if dependency.app not in started]
+        waiting += [name, *reversed(needed)]
+
+
+def _is_present(state: State, present: AppSpec, wanted: AppSpec, *, is_unsized: bool) -> bool:
+    """`is_unsized`: whether any number of replicas will do."""
+    wanted = replace(wanted, replicas=present.replicas) if is_unsized else wanted
+    return _is_same(upgraded(as_written(state, present)), upgraded(wanted))
+
+
+def _is_same(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
+    """Digests count only where `wanted` has them, because the cluster adds the others."""
+    digests = zip(_list_digests(present), _list_digests(wanted), strict=False)
+    return _unpin(present) == _unpin(wanted) and all(new in ("", old) for old, new in digests)
+
+
+def _list_digests(spec: WorkloadSpec) -> list[str]:
+    return [spec.image_digest, *(side.image_digest for side in spec.side_containers)]
+
+
+def _unpin(spec: W) -> W:
+    """`spec` without the digests of images."""
+    spec = replace(spec, image_digest="", image_architectures=[])
+    return spec.with_sides(lambda side: replace(side, image_digest="", image_architectures=[]))

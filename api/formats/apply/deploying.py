@@ -1,0 +1,186 @@
+"""Carries out what a stack or manifests ask for, as one change."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.auth.access import SEE_ENV, Access, Need
+from api.dispatch.batch import Operation, rehearse, run_atomically
+from api.dispatch.call import Call
+from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import Owner, Wanted
+from api.http.errors import Conflict, InvalidRequest, translate_refusal
+from api.specs import data_body, image_pins
+from api.specs.anonymous_data import warn_of_loss
+from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_settings
+from api.specs.secret_values import has_value
+from api.views.guard_warnings import warn_of_placement
+from consensus.log.features import ANONYMOUS_VOLUMES, NAMES_PER_NAMESPACE
+from consensus.model.anonymous_volume import downgraded
+from consensus.outcomes import refuse_level
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+_CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
+"""Network policies belong to no namespace, so a role for a namespace lacks it."""
+
+
+class DeployedObject(Struct, frozen=True, kw_only=True):
+    """An object, and what the deploy does with it: create, update, run, delete or none.
+
+    Attributes:
+        deployment_id: the deployment that carries out the update of an app; also one that runs already.
+    """
+
+    kind: str
+    name: str
+    change: str
+    deployment_id: str | None = None
+
+
+class Deployed(Struct, frozen=True):
+    """`warnings`: what the objects do otherwise than their author may expect."""
+
+    objects: list[DeployedObject]
+    warnings: list[str]
+
+
+async def deploy(
+    call: Call,
+    namespace: str,
+    wanted: Wanted,
+    *,
+    owner: Owner | None = None,
+    prune: bool = False,
+    dry_run: bool = False,
+    follows_hooks: bool = False,
+    more: Mapping[str, Operation] = {},
+) -> Deployed:
+    """Creates, updates and deletes objects of `namespace`: all of them, or none. See `changes` for `owner` and `prune`.
+
+    `more` are further operations of the same change, by their names for messages. `follows_hooks`: whether
+    hooks, which a dry run leaves out, may first create what the objects need.
+
+    Raises:
+        ApiError: something that is wanted cannot be, or a change was refused. Nothing was done.
+    """
+    if call.state.feature_level < NAMES_PER_NAMESPACE:
+        raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
+    # The plan tells which apps there are, and whether their variables have the given values.
+    call.identity.authorise_in(SEE_ENV, namespace)
+    if wanted.refusals:
+        raise InvalidRequest("; ".join(map(str, wanted.refusals)))
+
+    if wanted.policies and not call.identity.reach(_CHANGE_POLICIES).holds(None):
+        note = Note("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")
+        wanted = replace(wanted, policies={}, notes=(*wanted.notes, note))
+
+    wanted = replace(wanted, notes=(*wanted.notes, *note_volume_differences(call.state, namespace, wanted)))
+    # A rebuilt image of the cluster is a change, although its name is the same.
+    held = image_pins.pin_held_images(call.state, (*wanted.apps.values(), *wanted.jobs.values()), namespace)
+    wanted = replace(
+        wanted,
+        apps={name: held.pin_spec(spec) for name, spec in wanted.apps.items()},
+        jobs={name: held.pin_spec(spec) for name, spec in wanted.jobs.items()},
+    )
+    if call.state.feature_level < ANONYMOUS_VOLUMES:
+        wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
+    same_secrets = await _find_same_secrets(call, namespace, wanted)
+
+    def plan() -> list[Planned]:
+        try:
+            found = plan_changes(call.state, namespace, wanted, owner=owner, prune=prune, same_secrets=same_secrets)
+            return [each for each in found if each.verb != "delete" or (each.kind, each.name) not in wanted.spared]
+        except Misplaced as error:
+            raise Conflict(str(error)) from None
+
+    # In threads, because hundreds of apps take longer than the event loop may be held.
+    planned = await trio.to_thread.run_sync(plan)
+    # Look up all images at once. Otherwise, each operation would wait for its own.
+    images = [
+        image for each in planned if each.spec is not None for image in image_pins.list_unresolved_images(each.spec)
+    ]
+    pins = await image_pins.resolve(call, images, namespace)
+
+    planned = await trio.to_thread.run_sync(lambda: [each.complete_body(pins.pin_spec) for each in planned])
+    if dry_run and (changing := [each for each in planned if each.operation is not None]):
+        operations = [each.operation for each in changing if each.operation is not None]
+        await rehearse(call, operations, [f"{each.kind} {each.name}" for each in changing], applied=not follows_hooks)
+    objects = list(map(_describe_object, planned)) if dry_run else await _carry_out(call, planned, more)
+    specs = [each.spec for each in planned if each.spec is not None]
+    # Networks that a file declares have a note; the other services are in the one of their stack.
+    ignored = [
+        *warn_of_ignored_settings(call, (replace(spec, networks=[]) for spec in specs)),
+        *warn_of_placement(call.state, specs),
+        *warn_of_domain_ports(call, specs),
+        *await warn_of_loss(call, map(pins.pin_spec, wanted.apps.values())),
+    ]
+    return Deployed(objects, [*map(str, wanted.notes), *pins.warnings, *call.image_warnings, *ignored])
+
+
+async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:
+    """The secrets that have the wanted value already."""
+    same = set()
+    for name, content in wanted.secrets.items():
+        row = call.state.secrets.get(find_or_make_key(map_homes(call.state, "secrets"), namespace, name))
+        if row is not None and content.content is not None:
+            value = await data_body.read(f"secrets.{name}", content.content, content.encoding)
+            if has_value(call, row, value):
+                same.add(name)
+    return same
+
+
+async def delete(
+    call: Call, namespace: str, unwanted: Sequence[Wanted], *, volumes: bool = False, more: Mapping[str, Operation] = {}
+) -> list[DeployedObject]:
+    """Deletes what exists of `unwanted`, all of it or nothing. Volumes stay unless asked."""
+    if not call.identity.reach(_CHANGE_POLICIES).holds(None):
+        unwanted = [replace(wanted, policies={}) for wanted in unwanted]
+    planned = [each for wanted in unwanted for each in plan_deletions(call.state, namespace, wanted, volumes=volumes)]
+    planned = list(dict.fromkeys(planned))
+    state, workloads = call.state, map_homes(call.state, "apps", "jobs")
+    refuse_other_users(
+        state,
+        [
+            find_or_make_key(map_homes(state, "volumes"), namespace, each.name)
+            for each in planned
+            if each.kind == "volume"
+        ],
+        {find_or_make_key(workloads, namespace, each.name) for each in planned if each.kind in ("app", "job")},
+    )
+    return await _carry_out(call, planned, more)
+
+
+def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
+    """Raises Conflict if containers use one of `volumes` whose app or job is not in `deleted`. Both are keys.
+
+    Volumes that are deleted together with their apps are deleted by force, because the containers still end.
+    """
+    for volume in volumes:
+        owners = {task.app for task in state.list_volume_users(volume) if not task.ended} - set(deleted)
+        if users := sorted(key for key in owners if key in state.apps or key in state.jobs):
+            raise Conflict(f"volume {volume!r} is also used by {', '.join(users[:5])}, which would lose its data")
+
+
+async def _carry_out(call: Call, planned: Sequence[Planned], more: Mapping[str, Operation]) -> list[DeployedObject]:
+    operations = [each.operation for each in planned if each.operation is not None]
+    titles = [f"{each.kind} {each.name}" for each in planned if each.operation is not None]
+    operations, titles = [*operations, *more.values()], [*titles, *more]
+    results = iter(await run_atomically(call, operations, titles=titles) if operations else ())
+    return [_describe_object(each, None if each.operation is None else next(results).data) for each in planned]
+
+
+def _describe_object(planned: Planned, done: object = None) -> DeployedObject:
+    """`done`: the answer of the operation."""
+    return DeployedObject(
+        kind=planned.kind,
+        name=planned.name,
+        change=planned.verb,
+        deployment_id=planned.deployment_id or getattr(done, "deployment_id", None),
+    )

@@ -1,0 +1,103 @@
+"""The objects that a stack or manifests ask for."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Literal, TypeVar
+
+import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from consensus.model.app_spec import AppSpec
+from consensus.model.certificate import PemBundle
+from consensus.model.job import JobSpec
+from consensus.model.network_policy import NetworkPolicy
+from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
+
+OWNER = "hivemind.release"
+"""Label of the objects that a release created; its value is the release's name."""
+HOOK = "hivemind.hook"
+"""Label of the apps and jobs that a hook of a Helm release created, which its deploys leave alone."""
+Texts = dict[str, str | None]
+T = TypeVar("T")
+W = TypeVar("W", bound=WorkloadSpec | NetworkPolicy)
+
+
+class ComposeContent(Struct, frozen=True, kw_only=True):
+    """A secret or a config. The command line replaces `file` and `environment` by `content`.
+
+    Attributes:
+        encoding: `base64` for contents that are not text.
+    """
+
+    name: str | None = None
+    external: bool = False
+    content: str | None = None
+    encoding: Literal["text", "base64"] = "text"
+    file: str | None = None
+    environment: str | None = None
+    labels: Texts = field(default_factory=dict)
+
+
+class Owner(Struct, frozen=True):
+    """What apps and jobs belong to: those whose `label` has the value `name`."""
+
+    label: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.label.rpartition('.')[2]} {self.name!r}"
+
+
+class Wanted(Struct, frozen=True, kw_only=True):
+    """The objects by their names.
+
+    Attributes:
+        external: volumes that must exist already.
+        repeated: the jobs that are deleted and created again by each deploy, so that they run again.
+        unsized: the apps whose number of replicas the file leaves open.
+        spared: the kinds and names of apps, jobs and network policies that are not wanted, but must not be deleted.
+    """
+
+    apps: Mapping[str, AppSpec]
+    volumes: Mapping[str, Volume]
+    secrets: Mapping[str, ComposeContent]
+    configs: Mapping[str, ComposeContent]
+    external: frozenset[str] = frozenset()
+    jobs: Mapping[str, JobSpec] = {}
+    repeated: frozenset[str] = frozenset()
+    unsized: frozenset[str]
+    policies: Mapping[str, NetworkPolicy] = {}
+    certificates: Mapping[str, PemBundle] = {}
+    spared: frozenset[tuple[str, str]] = frozenset()
+    notes: tuple[Note, ...]
+
+    def set_owner(self, owner: Owner) -> Wanted:
+        """With the label of `owner` on all apps, jobs and network policies."""
+        return self.add_labels({owner.label: owner.name})
+
+    def add_labels(self, labels: Mapping[str, str]) -> Wanted:
+        """With `labels` on all apps, jobs and network policies."""
+
+        def changed(rows: Mapping[str, W]) -> dict[str, W]:
+            return {name: replace(row, labels={**row.labels, **labels}) for name, row in rows.items()}
+
+        return replace(self, apps=changed(self.apps), jobs=changed(self.jobs), policies=changed(self.policies))
+
+    @property
+    def refusals(self) -> list[Note]:
+        return [note for note in self.notes if note.refused]
+
+
+def convert_or_note(value: Any, kind: type[T], place: str, notes: list[Note]) -> T | None:
+    """`value` as `kind`. If that fails, the reason is added to `notes`."""
+    try:
+        return msgspec.convert(value, kind, strict=False)
+    except msgspec.ValidationError as error:
+        message, _, path = str(error).partition(" - at `$")
+        path = path.removesuffix("`")
+        notes.append(Note(f"{place}{path}", message[:1].lower() + message[1:], refused=True))
+        return None

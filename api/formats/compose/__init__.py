@@ -1,0 +1,23 @@
+"""Compose projects as stacks: apps, volumes, secrets and configs in a namespace of their own.
+
+A stack has no row. Its apps carry the label ``hivemind.stack``, so everything that works with apps works with them.
+
+loader/              loads compose projects as ``docker compose config`` does
+aliases.py           the other names under which the services of a project find each other
+files.py             a compose file as text, with the files beside it
+model.py             the compose model
+networks.py          the networks of a compose project, and who is in them
+other_keys.py        notes on the keys of a compose service that are not honoured
+project.py           turns a compose project into the objects of a stack
+reading.py           reads a compose file that a client sent as text, with the files beside it that it sent, too
+redirect_regex.py    reads the middleware RedirectRegex of Traefik as redirects of routes
+routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
+service.py           turns a service of a compose file into an app
+shared_network.py    joins services that share one network
+stored_files.py      the files that a stack was deployed from
+traefik.py           reads the labels of Traefik on services of compose files as routes
+traefik_labels.py    groups the labels of Traefik by router, service and middleware, as Traefik does
+traefik_overlaps.py  compares the route that a request gets with the router that Traefik chooses for it
+traefik_rules.py     reads the rules of Traefik's routers as domains and paths
+traefik_static.py    reads the static configuration of a compose file's Traefik: its file, flags or variables
+"""

@@ -1,0 +1,46 @@
+"""The other names under which the services of a project find each other. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from api.formats.apply.notes import Note
+from api.formats.compose.model import ComposeService
+from consensus.model.namespace import NAME_PATTERN
+
+
+def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, list[str]]:
+    """The aliases of each service, by its name. What cannot be one is in `notes`.
+
+    As on Docker's networks, these are the name of the container, its host name, and the aliases in `networks` and
+    `links`. The name of another service means that service alone.
+    """
+    taken = {name.lower() for name in services}
+    found: dict[str, list[str]] = {}
+    for service, place, alias in _list_given(services):
+        name = alias.lower()
+        if name in taken or service not in services:
+            continue
+        if re.fullmatch(NAME_PATTERN, name) is None:
+            notes.append(Note(place, f"ignored as a name for other services: {alias!r} is none in the cluster"))
+        elif name not in found.setdefault(service, []):
+            found[service].append(name)
+    return found
+
+
+def _list_given(services: Mapping[str, ComposeService]) -> Iterator[tuple[str, str, str]]:
+    """Service, place in the file, and alias."""
+    for name, service in services.items():
+        place = f"services.{name}"
+        for key in ("container_name", "hostname"):
+            if value := getattr(service, key):
+                yield name, f"{place}.{key}", value
+        if isinstance(service.networks, dict):
+            for network, options in service.networks.items():
+                for alias in () if options is None else options.aliases:
+                    yield name, f"{place}.networks.{network}.aliases", alias
+        for link in service.links:
+            target, _, alias = link.partition(":")
+            if alias:
+                yield target, f"{place}.links", alias

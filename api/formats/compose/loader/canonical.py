@@ -1,0 +1,424 @@
+"""Writes out the short forms of a compose file, and gives values their types.
+
+The result has the shape of ``docker compose config --format json``. Keys that begin with ``x-`` are dropped, except
+`x-hivemind` of services, and unknown ones are errors.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+from api.formats.compose.loader.documents import Override, Reset
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.ports import expand_ports
+from api.formats.compose.loader.scalars import (
+    parse_command,
+    parse_flag,
+    parse_integer,
+    parse_items,
+    parse_labels,
+    parse_mapping,
+    parse_number,
+    parse_one_or_more,
+    parse_optional_text,
+    parse_pairs,
+    parse_size,
+    parse_text,
+    parse_texts,
+)
+from api.formats.compose.loader.volumes import expand_volume, resolve_path
+
+Convert = Callable[[Any, str, Path], Any]
+"""Takes a value, its place for messages, and the folder of its file."""
+
+
+def canonicalise(document: Mapping[str, Any], folder: Path) -> dict[str, Any]:
+    """`document` with long forms only. Relative paths in it are below `folder`. Raises ComposeError."""
+    return _convert_fields(document, "", folder, _PROJECT)
+
+
+def _make_scalar_converter(convert: Callable[[Any, str], Any]) -> Convert:
+    return lambda value, place, folder: convert(value, place)
+
+
+def _convert_fields(value: Any, place: str, folder: Path, known: Mapping[str, Convert]) -> dict[str, Any]:
+    given = parse_mapping(value, place or "the file")
+    result: dict[str, Any] = {}
+    for name, item in given.items():
+        where = f"{place}.{name}" if place else name
+        if name.startswith("x-") and name not in known:
+            continue
+        if name not in known:
+            raise ComposeError(f"{where}: unknown key{_suggest(name, known)}")
+        if isinstance(item, Reset):
+            result[name] = item
+        elif isinstance(item, Override):
+            result[name] = Override(known[name](item.value, where, folder))
+        elif item is not None or name in _NULLABLE:
+            result[name] = known[name](item, where, folder)
+    return result
+
+
+def _suggest(name: str, known: Iterable[str]) -> str:
+    close = difflib.get_close_matches(name, known, n=1)
+    return f"; did you mean {close[0]!r}?" if close else ""
+
+
+def _make_object_converter(**known: Convert) -> Convert:
+    return lambda value, place, folder: _convert_fields(value, place, folder, known)
+
+
+def _make_map_converter(convert: Convert) -> Convert:
+    """A mapping from names to values of one kind. A name may have no value."""
+
+    def converted(value: Any, place: str, folder: Path) -> dict[str, Any]:
+        result = {}
+        for name, item in parse_mapping(value, place).items():
+            if not name.startswith("x-"):
+                result[name] = item if isinstance(item, Reset) else convert(item, f"{place}.{name}", folder)
+        return result
+
+    return converted
+
+
+def _list(convert: Convert) -> Convert:
+    return lambda value, place, folder: [
+        convert(item, f"{place}[{i}]", folder) for i, item in enumerate(parse_items(value, place))
+    ]
+
+
+def _allow_text(field: str, long: Convert) -> Convert:
+    """An object that may also be written as the text of one of its fields."""
+    return lambda value, place, folder: long({field: value} if isinstance(value, str) else value, place, folder)
+
+
+def _convert_label_files(value: Any, place: str, folder: Path) -> list[str]:
+    return [resolve_path(path, folder) for path in parse_one_or_more(value, place)]
+
+
+def _convert_path(value: Any, place: str, folder: Path) -> str:
+    return resolve_path(parse_text(value, place), folder)
+
+
+def _convert_context(value: Any, place: str, folder: Path) -> str:
+    """A directory, or the address of a repository."""
+    context = parse_text(value, place)
+    return context if "://" in context or context.startswith("git@") else resolve_path(context, folder)
+
+
+def _accept_anything(value: Any, place: str, folder: Path) -> Any:
+    """A value that is not honoured, but may be given."""
+    return value
+
+
+def _convert_ports(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
+    ports: list[dict[str, Any]] = []
+    for i, item in enumerate(parse_items(value, place)):
+        where = f"{place}[{i}]"
+        if isinstance(item, str):
+            ports += expand_ports(item, where)
+        else:
+            ports.append({"mode": "ingress", "protocol": "tcp", **_PORT(item, where, folder)})
+    return ports
+
+
+def _convert_mounts(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
+    mounts = []
+    for i, item in enumerate(parse_items(value, place)):
+        where = f"{place}[{i}]"
+        mount = expand_volume(item, where, folder) if isinstance(item, str) else _VOLUME(item, where, folder)
+        if mount.get("type") == "bind" and not isinstance(item, str):
+            mount["source"] = resolve_path(parse_text(mount.get("source"), f"{where}.source"), folder)
+        if "target" not in mount:
+            raise ComposeError(f"{where}.target: required, but missing")
+        mounts.append(mount)
+    return mounts
+
+
+def _convert_devices(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
+    devices = []
+    for i, item in enumerate(parse_items(value, place)):
+        if isinstance(item, str):
+            source, _, rest = item.partition(":")
+            target, _, permissions = rest.partition(":")
+            devices.append({"source": source, "target": target or source, "permissions": permissions or "rwm"})
+        else:
+            devices.append(_DEVICE(item, f"{place}[{i}]", folder))
+    return devices
+
+
+def _depends_on(value: Any, place: str, folder: Path) -> dict[str, Any]:
+    if isinstance(value, list):
+        value = dict.fromkeys(parse_texts(value, place))
+    started = {"condition": "service_started", "required": True}
+    return {name: {**started, **item} for name, item in _make_map_converter(_DEPENDENCY)(value, place, folder).items()}
+
+
+def _convert_extra_hosts(value: Any, place: str, folder: Path) -> list[str]:
+    """As ``name=address``. IPv6 addresses have colons, so only the first one separates."""
+    if isinstance(value, list):
+        hosts = [item if "=" in item else item.replace(":", "=", 1) for item in parse_texts(value, place)]
+    else:
+        hosts = [
+            f"{name}={address}"
+            for name, addresses in parse_mapping(value, place).items()
+            for address in parse_one_or_more(addresses, f"{place}.{name}")
+        ]
+    return [re.sub(r"=\[(.*)\]$", r"=\1", host) for host in hosts]
+
+
+def _check_test(value: Any, place: str, folder: Path) -> list[str]:
+    return ["CMD-SHELL", value] if isinstance(value, str) else parse_texts(value, place)
+
+
+def _convert_ulimit(value: Any, place: str, folder: Path) -> Any:
+    return parse_integer(value, place) if isinstance(value, str) else _LIMITS(value, place, folder)
+
+
+def _convert_env_files(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
+    files = _list(_allow_text("path", _ENV_FILE))(
+        parse_one_or_more(value, place) if isinstance(value, str) else value, place, folder
+    )
+    return [{"required": True, **file} for file in files]
+
+
+def _convert_service_networks(value: Any, place: str, folder: Path) -> dict[str, Any]:
+    if isinstance(value, list):
+        return dict.fromkeys(parse_texts(value, place))
+    return {
+        name: None if item is None else _SERVICE_NETWORK(item, f"{place}.{name}", folder)
+        for name, item in parse_mapping(value, place).items()
+    }
+
+
+def _make_external_converter(**known: Convert) -> Convert:
+    """An object that exists outside of the project if it is `external`, where old files have its name."""
+    convert = _make_object_converter(name=_TEXT, external=_FLAG, labels=_LABELS, **known)
+
+    def converted(value: Any, place: str, folder: Path) -> Any:
+        if isinstance(value, dict) and isinstance(value.get("external"), dict):
+            value = {
+                **value,
+                **_convert_fields(value["external"], f"{place}.external", folder, {"name": _TEXT}),
+                "external": "true",
+            }
+        return convert(value, place, folder)
+
+    return converted
+
+
+_TEXT, _OPTIONAL, _FLAG, _INTEGER, _NUMBER, _SIZE = map(
+    _make_scalar_converter, (parse_text, parse_optional_text, parse_flag, parse_integer, parse_number, parse_size)
+)
+_TEXTS, _ONE_OR_MORE, _PAIRS, _LABELS, _COMMAND = map(
+    _make_scalar_converter, (parse_texts, parse_one_or_more, parse_pairs, parse_labels, parse_command)
+)
+_PORT = _make_object_converter(
+    name=_TEXT, mode=_TEXT, host_ip=_TEXT, target=_INTEGER, published=_TEXT, protocol=_TEXT, app_protocol=_TEXT
+)
+_VOLUME = _make_object_converter(
+    type=_TEXT,
+    source=_TEXT,
+    target=_TEXT,
+    read_only=_FLAG,
+    consistency=_TEXT,
+    bind=_make_object_converter(propagation=_TEXT, create_host_path=_FLAG, selinux=_TEXT, recursive=_TEXT),
+    volume=_make_object_converter(nocopy=_FLAG, subpath=_TEXT, labels=_LABELS),
+    tmpfs=_make_object_converter(size=_SIZE, mode=_INTEGER),
+    image=_make_object_converter(subpath=_TEXT),
+)
+_DEVICE = _make_object_converter(source=_TEXT, target=_TEXT, permissions=_TEXT)
+_DEPENDENCY = _make_object_converter(condition=_TEXT, restart=_FLAG, required=_FLAG)
+_LIMITS = _make_object_converter(soft=_INTEGER, hard=_INTEGER)
+_ENV_FILE = _make_object_converter(path=_convert_path, required=_FLAG, format=_TEXT)
+_SERVICE_NETWORK = _make_object_converter(
+    aliases=_TEXTS,
+    interface_name=_TEXT,
+    ipv4_address=_TEXT,
+    ipv6_address=_TEXT,
+    link_local_ips=_TEXTS,
+    mac_address=_TEXT,
+    driver_opts=_LABELS,
+    priority=_INTEGER,
+    gw_priority=_INTEGER,
+)
+_FILE = _make_object_converter(source=_TEXT, target=_TEXT, uid=_TEXT, gid=_TEXT, mode=_TEXT)
+_HEALTHCHECK = _make_object_converter(
+    test=_check_test,
+    interval=_TEXT,
+    timeout=_TEXT,
+    start_period=_TEXT,
+    start_interval=_TEXT,
+    retries=_INTEGER,
+    disable=_FLAG,
+)
+_HOOK = _make_object_converter(command=_COMMAND, user=_TEXT, privileged=_FLAG, working_dir=_TEXT, environment=_PAIRS)
+_RESOURCES = _make_object_converter(
+    cpus=_NUMBER, memory=_SIZE, pids=_INTEGER, devices=_accept_anything, generic_resources=_accept_anything
+)
+_UPDATE = _make_object_converter(
+    parallelism=_INTEGER, delay=_TEXT, failure_action=_TEXT, monitor=_TEXT, max_failure_ratio=_NUMBER, order=_TEXT
+)
+_DEPLOY = _make_object_converter(
+    mode=_TEXT,
+    replicas=_INTEGER,
+    labels=_LABELS,
+    endpoint_mode=_TEXT,
+    resources=_make_object_converter(limits=_RESOURCES, reservations=_RESOURCES),
+    restart_policy=_make_object_converter(condition=_TEXT, delay=_TEXT, max_attempts=_INTEGER, window=_TEXT),
+    update_config=_UPDATE,
+    rollback_config=_UPDATE,
+    placement=_make_object_converter(
+        constraints=_TEXTS, preferences=_list(_make_object_converter(spread=_TEXT)), max_replicas_per_node=_INTEGER
+    ),
+)
+_BUILD = _make_object_converter(
+    context=_convert_context,
+    dockerfile=_TEXT,
+    dockerfile_inline=_TEXT,
+    args=_PAIRS,
+    target=_TEXT,
+    labels=_LABELS,
+    cache_from=_TEXTS,
+    cache_to=_TEXTS,
+    no_cache=_FLAG,
+    pull=_FLAG,
+    network=_TEXT,
+    platforms=_TEXTS,
+    privileged=_FLAG,
+    shm_size=_SIZE,
+    tags=_TEXTS,
+    extra_hosts=_convert_extra_hosts,
+    additional_contexts=_PAIRS,
+    isolation=_TEXT,
+    entitlements=_TEXTS,
+    secrets=_accept_anything,
+    ssh=_accept_anything,
+    ulimits=_accept_anything,
+    provenance=_accept_anything,
+    sbom=_accept_anything,
+)
+_SERVICE = _make_object_converter(
+    annotations=_LABELS,
+    attach=_FLAG,
+    build=_allow_text("context", _BUILD),
+    blkio_config=_accept_anything,
+    cap_add=_TEXTS,
+    cap_drop=_TEXTS,
+    cgroup=_TEXT,
+    cgroup_parent=_TEXT,
+    command=_COMMAND,
+    configs=_list(_allow_text("source", _FILE)),
+    container_name=_TEXT,
+    cpu_count=_INTEGER,
+    cpu_percent=_NUMBER,
+    cpu_period=_TEXT,
+    cpu_quota=_TEXT,
+    cpu_rt_period=_TEXT,
+    cpu_rt_runtime=_TEXT,
+    cpu_shares=_INTEGER,
+    cpus=_NUMBER,
+    cpuset=_TEXT,
+    credential_spec=_accept_anything,
+    depends_on=_depends_on,
+    deploy=_DEPLOY,
+    develop=_accept_anything,
+    device_cgroup_rules=_TEXTS,
+    devices=_convert_devices,
+    dns=_ONE_OR_MORE,
+    dns_opt=_TEXTS,
+    dns_search=_ONE_OR_MORE,
+    domainname=_TEXT,
+    entrypoint=_COMMAND,
+    env_file=_convert_env_files,
+    environment=_PAIRS,
+    expose=_TEXTS,
+    extends=_allow_text("service", _make_object_converter(service=_TEXT, file=_TEXT)),
+    external_links=_TEXTS,
+    extra_hosts=_convert_extra_hosts,
+    gpus=_accept_anything,
+    group_add=_TEXTS,
+    healthcheck=_HEALTHCHECK,
+    hostname=_TEXT,
+    image=_TEXT,
+    init=_FLAG,
+    ipc=_TEXT,
+    isolation=_TEXT,
+    label_file=_convert_label_files,
+    labels=_LABELS,
+    links=_TEXTS,
+    logging=_make_object_converter(driver=_TEXT, options=_PAIRS),
+    mac_address=_TEXT,
+    mem_limit=_SIZE,
+    mem_reservation=_SIZE,
+    mem_swappiness=_INTEGER,
+    memswap_limit=_SIZE,
+    models=_accept_anything,
+    network_mode=_TEXT,
+    networks=_convert_service_networks,
+    oom_kill_disable=_FLAG,
+    oom_score_adj=_INTEGER,
+    pid=_TEXT,
+    pids_limit=_INTEGER,
+    platform=_TEXT,
+    ports=_convert_ports,
+    post_start=_list(_HOOK),
+    pre_stop=_list(_HOOK),
+    privileged=_FLAG,
+    profiles=_TEXTS,
+    provider=_accept_anything,
+    pull_policy=_TEXT,
+    pull_refresh_after=_TEXT,
+    read_only=_FLAG,
+    restart=_TEXT,
+    runtime=_TEXT,
+    scale=_INTEGER,
+    secrets=_list(_allow_text("source", _FILE)),
+    security_opt=_TEXTS,
+    shm_size=_SIZE,
+    stdin_open=_FLAG,
+    stop_grace_period=_TEXT,
+    stop_signal=_TEXT,
+    storage_opt=_accept_anything,
+    sysctls=_PAIRS,
+    tmpfs=_ONE_OR_MORE,
+    tty=_FLAG,
+    ulimits=_make_map_converter(_convert_ulimit),
+    use_api_socket=_FLAG,
+    user=_TEXT,
+    userns_mode=_TEXT,
+    uts=_TEXT,
+    volumes=_convert_mounts,
+    volumes_from=_TEXTS,
+    working_dir=_TEXT,
+    **{"x-hivemind": _accept_anything},
+)
+_CONTENT = {"file": _convert_path, "environment": _TEXT, "content": _TEXT, "template_driver": _TEXT}
+_NULLABLE = frozenset({"command", "entrypoint"})
+_PROJECT: Mapping[str, Convert] = {
+    "name": _TEXT,
+    "version": _TEXT,
+    "include": _list(
+        _allow_text("path", _make_object_converter(path=_ONE_OR_MORE, project_directory=_TEXT, env_file=_ONE_OR_MORE))
+    ),
+    "services": _make_map_converter(_SERVICE),
+    "networks": _make_map_converter(
+        _make_external_converter(
+            driver=_TEXT,
+            driver_opts=_LABELS,
+            attachable=_FLAG,
+            enable_ipv4=_FLAG,
+            enable_ipv6=_FLAG,
+            internal=_FLAG,
+            ipam=_accept_anything,
+        )
+    ),
+    "volumes": _make_map_converter(_make_external_converter(driver=_TEXT, driver_opts=_LABELS)),
+    "secrets": _make_map_converter(_make_external_converter(**_CONTENT, driver=_TEXT, driver_opts=_LABELS)),
+    "configs": _make_map_converter(_make_external_converter(**_CONTENT)),
+    "models": _accept_anything,
+}

@@ -1,0 +1,101 @@
+"""Parses the YAML of compose files.
+
+Scalars stay text as it was written, so that a variable may be ``0755`` or ``1.10``; their fields give them a type later
+(canonical.py). The tags ``!reset`` and ``!override`` become values that merging.py obeys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import yaml
+
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.text_files import decode_file
+from consensus.encoding import bounded_yaml
+from consensus.model.expansion import Allowance, TooLarge
+
+_NULL = "tag:yaml.org,2002:null"
+
+
+class Reset:
+    """`!reset`: removes the value of an earlier file."""
+
+
+class Override:
+    """`!override`: replaces the value of an earlier file, where it would be merged otherwise."""
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+
+
+def parse_documents(data: bytes, allowance: Allowance | None = None) -> list[dict[str, Any]]:
+    """The documents in `data`: mappings of text to mappings, lists, texts and None. Raises ComposeError."""
+    text = ""
+    try:
+        text = decode_file(data)
+        nodes = list(bounded_yaml.compose_all(text, allowance or Allowance()))
+    except TooLarge as error:
+        raise ComposeError(str(error)) from None
+    except yaml.MarkedYAMLError as error:
+        raise ComposeError(_describe_syntax_error(text, error)) from None
+    except (yaml.YAMLError, ValueError) as error:
+        raise ComposeError(f"neither YAML nor JSON: {error}") from None
+    builder = _Builder()
+    documents = [builder.value(node) for node in nodes]
+    for document in documents:
+        if not isinstance(document, dict):
+            raise ComposeError("expected a mapping with `services`")
+    return documents
+
+
+def _describe_syntax_error(text: str, error: yaml.MarkedYAMLError) -> str:
+    """The error with its line, and with characters there that look like spaces."""
+    mark = error.problem_mark or error.context_mark
+    if mark is None:
+        return f"neither YAML nor JSON: {error}"
+    # A line with a no-break space is text, at which only the next line fails.
+    for number, line in list(enumerate(text.split("\n"), 1))[max(0, mark.line - 1) : mark.line + 1]:
+        if "\t" in line[: len(line) - len(line.lstrip())]:
+            return f"line {number}: expected spaces before the text, got a tab"
+        if "\u00a0" in line:
+            return f"line {number}: expected a plain space, got a no-break space"
+    return f"line {mark.line + 1}: neither YAML nor JSON: {error.problem or error.context}"
+
+
+class _Builder:
+    def value(self, node: yaml.Node) -> Any:
+        if node.tag == "!reset":
+            return Reset()
+        if node.tag == "!override":
+            return Override(self._build_plain(node))
+        return self._build_plain(node)
+
+    def _build_plain(self, node: yaml.Node) -> Any:
+        if isinstance(node, yaml.MappingNode):
+            return self._build_mapping(node)
+        if isinstance(node, yaml.SequenceNode):
+            return [self.value(item) for item in node.value]
+        return None if node.tag == _NULL else node.value
+
+    def _build_mapping(self, node: yaml.MappingNode) -> dict[str, Any]:
+        own: dict[str, Any] = {}
+        others: list[dict[str, Any]] = []
+        for key, value in node.value:
+            name = str(key.value)
+            if key.tag == "tag:yaml.org,2002:merge":
+                others += self._list_merged(value)
+            elif name in own:
+                raise ComposeError(f"line {key.start_mark.line + 1}: duplicate key {name!r}")
+            else:
+                own[name] = self.value(value)
+        return {name: value for mapping in (*reversed(others), own) for name, value in mapping.items()}
+
+    def _list_merged(self, node: yaml.Node) -> Iterator[dict[str, Any]]:
+        """The mappings that `<<` adds; earlier ones win."""
+        for item in node.value if isinstance(node, yaml.SequenceNode) else [node]:
+            value = self.value(item)
+            if not isinstance(value, dict):
+                raise ComposeError(f"line {item.start_mark.line + 1}: expected a mapping after `<<`")
+            yield value

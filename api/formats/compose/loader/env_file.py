@@ -1,0 +1,170 @@
+"""Reads files with environment variables: ``.env``, those that `env_file` names, and those that people import.
+
+The syntax is that of Docker Compose. A line is ``NAME=value``, also after ``export``, or ``NAME: value``. Values in
+quotes may span lines. Double quotes allow escapes such as ``\\n``, and single quotes only ``\\'``. ``#`` after a space
+begins a comment.
+
+All functions raise ComposeError. Its message begins with ``line 3:`` and never has a value.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import ChainMap
+from collections.abc import Iterator, Mapping
+from typing import cast
+
+from msgspec import Struct
+
+from api.formats.compose.loader.errors import ComposeError, MalformedVariable
+from api.formats.compose.loader.interpolation import interpolate
+from consensus.model.expansion import Allowance, TooLarge
+
+_NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[A-Za-z_][A-Za-z0-9_.-]*)[^\S\n]*(?P<sign>[=:]|(?=#|\n|$))")
+_QUOTED = {
+    "'": re.compile(r"'(?P<text>(?:[^'\\]|\\.)*)'", re.DOTALL),
+    '"': re.compile(r'"(?P<text>(?:[^"\\]|\\.)*)"', re.DOTALL),
+}
+_REST = re.compile(r"[^\S\n]*(?:#[^\n]*)?(?:\n|$)")
+_COMMENT = re.compile(r"(?:^|\s)#.*")
+_REFERENCE = r"\$(?:\{(?P<braced>[^}\n]*)\}|(?P<bare>[A-Za-z_][A-Za-z0-9_]*))"
+_ESCAPE = re.compile(r"\\(.)", re.DOTALL)
+_SPECIAL = {'"': re.compile(rf"\\(?P<escape>.)|{_REFERENCE}", re.DOTALL), "": re.compile(_REFERENCE)}
+_ESCAPES = {"n": "\n", "r": "\r", "t": "\t", '"': '"', "\\": "\\", "$": "$"}
+_CURLY = "\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb"
+
+
+class _Assignment(Struct, frozen=True):
+    """A variable of a file.
+
+    Attributes:
+        text: what is between the quotes, or without them the value; None if the line is only a name.
+        quote: the quotation mark, or "".
+    """
+
+    line: int
+    name: str
+    text: str | None
+    quote: str = ""
+
+
+def parse_env_variables(
+    text: str, variables: Mapping[str, str] = {}, *, raw: bool = False, allowance: Allowance | None = None
+) -> dict[str, str]:
+    """The variables in `text`, in order. Values may use `variables`, which take precedence, and earlier ones.
+
+    A name without a value has the one in `variables`, or is left out. With `raw`, quotes, dollar signs and comments
+    after a value are part of it.
+    """
+    found: dict[str, str] = {}
+    known, allowance = ChainMap(cast("dict[str, str]", variables), found), allowance or Allowance("variables")
+    for one in _split_assignments(text, raw=raw):
+        if one.text is None:
+            if one.name in variables:
+                found[one.name] = variables[one.name]
+        elif raw:
+            found[one.name] = one.text
+        elif one.quote == "'":
+            found[one.name] = one.text.replace("\\'", "'")
+        else:
+            value = one.text
+            if one.quote:
+                value = _ESCAPE.sub(lambda match: {**_ESCAPES, "$": "$$"}.get(match[1], match[0]), value)
+            try:
+                found[one.name] = interpolate(value, known, allowance=allowance)
+            except MalformedVariable:
+                expected = "expected ${NAME} or ${NAME:-default}, and $$ for a dollar sign"
+                raise ComposeError(f"line {one.line}: {one.name}: {expected}") from None
+            except ComposeError as error:
+                raise ComposeError(f"line {one.line}: {error}") from None
+    return found
+
+
+def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[str, str]:
+    """The variables in `text`, each of which needs a value; the last of several with one name counts.
+
+    `expand` says whether ``$NAME`` in a value means an earlier variable of the file, as in Docker Compose, or is text,
+    as in many libraries. None: a value that has it is refused. In single quotes it is always text.
+    """
+    variables: dict[str, str] = {}
+    allowance = Allowance("variables")
+    for one in _split_assignments(text):
+        if one.text is None:
+            raise _make_syntax_error(one.line)
+        if one.text[:1] and one.text[0] in _CURLY and not one.quote:
+            mark = one.text[0]
+            raise ComposeError(f"line {one.line}: {one.name} begins with the quotation mark {mark}: use \" or '")
+        if one.quote == "'":
+            variables[one.name] = one.text.replace("\\'", "'")
+        else:
+            variables[one.name] = _expand_value(one, one.text, variables, expand, allowance)
+    return variables
+
+
+def _split_assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]:
+    text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
+    at, counted, line = 0, 0, 1
+    while at < len(text):
+        line, counted = line + text.count("\n", counted, at), at
+        if (blank := _REST.match(text, at)) is not None:
+            at = blank.end()
+            continue
+        found = _NAME.match(text, at)
+        if found is None:
+            raise _make_syntax_error(line)
+        name, at = found["name"], found.end()
+        end = text.find("\n", at)
+        end = len(text) if end < 0 else end
+        if not found["sign"]:
+            yield _Assignment(line, name, None)
+        elif raw:
+            yield _Assignment(line, name, text[at:end])
+        else:
+            at += len(text[at:end]) - len(text[at:end].lstrip())
+            quote = text[at : at + 1]
+            if quote in _QUOTED:
+                value, at = _read_quoted(text, at, line, name)
+                yield _Assignment(line, name, value, quote)
+                continue
+            yield _Assignment(line, name, _COMMENT.sub("", text[at:end]).strip())
+        at = end + 1
+
+
+def _read_quoted(text: str, at: int, line: int, name: str) -> tuple[str, int]:
+    """What is between the quotes at `at`, and where the next line begins."""
+    found = _QUOTED[text[at]].match(text, at)
+    if found is None:
+        raise ComposeError(f"line {line}: the quotation mark {text[at]} of {name} is never closed")
+    rest = _REST.match(text, found.end())
+    if rest is None:
+        raise ComposeError(f"line {line}: {name} has text after its closing quotation mark")
+    return found["text"], rest.end()
+
+
+def _make_syntax_error(line: int) -> ComposeError:
+    return ComposeError(f"line {line}: expected NAME=VALUE")
+
+
+def _expand_value(
+    one: _Assignment, text: str, variables: Mapping[str, str], expand: bool | None, allowance: Allowance
+) -> str:
+    """`text` with its escapes and references replaced."""
+
+    def replaced(match: re.Match[str]) -> str:
+        escape = match.groupdict().get("escape")
+        if escape is not None:
+            return _ESCAPES.get(escape, match[0])
+        where = f"line {one.line}: {one.name}"
+        if expand is None:
+            raise ComposeError(
+                f"{where} has a $ before a name: --expand inserts that variable of the file, --no-expand keeps the text"
+            )
+        name = match["bare"] or match["braced"]
+        if expand and name not in variables:
+            raise ComposeError(f"{where} refers to ${name}, which the file does not set before")
+        try:
+            return allowance.spend_text(variables[name]) if expand else match[0]
+        except TooLarge as error:
+            raise ComposeError(f"{where}: {error}") from None
+
+    return _SPECIAL[one.quote].sub(replaced, text)

@@ -1,0 +1,381 @@
+"""Loads a project from its compose files: variables, `include`, `extends`, profiles, and files that services name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct
+
+from api.formats.compose.loader.canonical import canonicalise
+from api.formats.compose.loader.documents import Override, parse_documents
+from api.formats.compose.loader.env_file import parse_env_variables
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.interpolation import interpolate
+from api.formats.compose.loader.merging import drop_marks, merge
+from api.formats.compose.loader.ports import count_ports
+from api.formats.compose.loader.volumes import resolve_path
+from api.formats.text_files import decode_file
+from consensus.model.expansion import Allowance, TooLarge
+
+FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+_DEEPEST = 50
+"""The longest chain of `include` or `extends`."""
+GROWTH = "aliases, variables, ranges of ports, `extends` and other files"
+_VALUES_PER_FILE = 500
+"""What reading and merging a file or a document costs besides its contents."""
+_VALUES_PER_PORT = 5
+
+Read = Callable[[Path], bytes]
+"""Reads a file. Raises OSError."""
+
+
+class Project(Struct, frozen=True, kw_only=True):
+    """A project in the shape of ``docker compose config --format json``.
+
+    Attributes:
+        warnings: what does not stop the project, but its author should know.
+        variables: those of the process and of ``.env``.
+        beside: the paths outside of the project's folder that the files name relative to it.
+        folders: the volumes that begin with the files of a folder.
+        embedded: the local files whose contents are configs.
+    """
+
+    name: str
+    document: dict[str, Any]
+    warnings: tuple[str, ...] = ()
+    variables: Mapping[str, str] = {}
+    beside: frozenset[Path] = frozenset()
+    folders: Mapping[str, Path] = {}
+    embedded: frozenset[Path] = frozenset()
+
+
+class _Scope(Struct, frozen=True, kw_only=True):
+    """What holds for one file and those that it refers to."""
+
+    folder: Path
+    variables: Mapping[str, str]
+
+
+def load(
+    files: Sequence[Path],
+    *,
+    read: Read = Path.read_bytes,
+    environment: Mapping[str, str] = {},
+    env_files: Sequence[Path] | None = None,
+    name: str | None = None,
+    profiles: Collection[str] = (),
+) -> Project:
+    """The project of `files`, of which later ones override earlier ones.
+
+    Args:
+        environment: the variables of the process, which take precedence over those of `env_files`.
+        env_files: by default ``.env`` beside the first file, if it exists.
+        profiles: the services of these profiles run, too; ``*`` means all.
+
+    Raises:
+        ComposeError: a file cannot be read or is invalid, or the project exceeds the limits of
+            `consensus.model.expansion`. The message names the file and the place in it.
+    """
+    try:
+        project = _load(files, _Loader(read), environment, env_files, name, profiles)
+        # Services may share long texts, such as variables that they only name.
+        Allowance(GROWTH).spend_tree(project.document)
+    except TooLarge as error:
+        raise ComposeError(f"{files[0]}: {error}") from None
+    return project
+
+
+def _load(
+    files: Sequence[Path],
+    loader: _Loader,
+    environment: Mapping[str, str],
+    env_files: Sequence[Path] | None,
+    name: str | None,
+    profiles: Collection[str],
+) -> Project:
+    folder = files[0].absolute().parent
+    variables = {**read_project_variables(folder, env_files, loader.read, environment, loader.allowance), **environment}
+    document = loader.files(files, _Scope(folder=folder, variables=variables))
+    project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or _derive_name(folder)
+    if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", project_name):
+        raise ComposeError(
+            f"name: expected lowercase letters, digits, dashes and underscores, beginning with a letter or a digit, "
+            f"got {project_name!r}"
+        )
+    chosen = set(profiles) or set(filter(None, variables.get("COMPOSE_PROFILES", "").split(",")))
+    services = _select_active(document.get("services", {}), chosen)
+    for service_name, service in services.items():
+        service = loader.apply_env_files(service, f"services.{service_name}", variables)
+        services[service_name] = loader.apply_label_files(service, f"services.{service_name}.label_file")
+    unset = [f"the variable {each} is not set: it is empty" for each in sorted(loader.unset)]
+    return Project(
+        name=project_name,
+        document={**document, "name": project_name, "services": services},
+        warnings=(*unset, *loader.warnings),
+        variables=variables,
+        beside=frozenset(loader.beside),
+    )
+
+
+def read_project_variables(
+    folder: Path,
+    env_files: Sequence[Path] | None = None,
+    read: Read = Path.read_bytes,
+    environment: Mapping[str, str] = {},
+    allowance: Allowance | None = None,
+) -> dict[str, str]:
+    """The variables of `env_files`, by default of ``.env`` in `folder`. Raises ComposeError."""
+    variables: dict[str, str] = {}
+    for file in [folder / ".env"] if env_files is None else env_files:
+        try:
+            data = read(file)
+        except FileNotFoundError:
+            if env_files is None:
+                continue
+            raise ComposeError(f"{file}: no such file") from None
+        except OSError as error:
+            raise ComposeError(f"{file}: {error.strerror}") from None
+        variables |= _parse_variables(data, file, {**variables, **environment}, allowance or Allowance(GROWTH))
+    return variables
+
+
+def _parse_variables(
+    data: bytes, file: Path, variables: Mapping[str, str], allowance: Allowance, *, raw: bool = False
+) -> dict[str, str]:
+    try:
+        allowance.spend(size=len(data), values=data.count(b"\n"))
+        return parse_env_variables(decode_file(data), variables, raw=raw, allowance=allowance)
+    except (ComposeError, ValueError) as error:
+        raise ComposeError(f"{file}: {error}") from None
+
+
+def _derive_name(folder: Path) -> str:
+    """The name of the folder with the characters that a project's name may have."""
+    return re.sub(r"[^a-z0-9_-]", "", folder.name.lower()).lstrip("_-")
+
+
+def _select_active(services: Mapping[str, Any], profiles: Collection[str]) -> dict[str, Any]:
+    """The services that run. A service without profiles always does."""
+
+    def runs(service: Mapping[str, Any]) -> bool:
+        own = service.get("profiles", ())
+        return not own or "*" in profiles or not profiles.isdisjoint(own)  # type: ignore[attr-defined]
+
+    active = {name: _add_dependencies(service) for name, service in services.items() if runs(service)}
+    for name, service in active.items():
+        needed = service.get("depends_on", {})
+        for other, dependency in needed.items():
+            if other not in services:
+                raise ComposeError(f"services.{name}.depends_on: there is no service {other!r}")
+            if other not in active and dependency["required"]:
+                raise ComposeError(
+                    f"services.{name}.depends_on: {other} needs one of its profiles, which is not chosen"
+                )
+        if needed:
+            service["depends_on"] = {other: needed[other] for other in needed if other in active}
+    return active
+
+
+def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
+    """`service` with a dependency on each service that it uses by another key."""
+    shared = [service.get(key, "") for key in ("network_mode", "ipc", "pid")]
+    used = [
+        *(link.partition(":")[0] for link in service.get("links", ())),
+        *(mode.removeprefix("service:") for mode in shared if mode.startswith("service:")),
+    ]
+    volumes_from = [source.partition(":")[0] for source in service.get("volumes_from", ())]
+    implied = {name: {"condition": "service_started", "restart": True, "required": True} for name in used}
+    implied |= {
+        name: {"condition": "service_started", "required": True}
+        for name in volumes_from
+        if name != "container" and name not in implied
+    }
+    needed = {**implied, **service.get("depends_on", {})}
+    return {**service, "depends_on": needed} if needed else dict(service)
+
+
+def _list_sources(document: Mapping[str, Any]) -> Iterator[str]:
+    """The sources of all mounts as they are written, in a valid document."""
+    for service in (document.get("services") or {}).values():
+        mounts = service.get("volumes") if isinstance(service, dict) else None
+        for mount in mounts if isinstance(mounts, list) else ():
+            yield mount.partition(":")[0] if isinstance(mount, str) else mount.get("source") or ""
+
+
+def _count_ports(document: Mapping[str, Any]) -> int:
+    """How many ports the short forms in `document` stand for. The document may be invalid."""
+
+    def plain(value: Any) -> Any:
+        return value.value if isinstance(value, Override) else value
+
+    services = plain(document.get("services"))
+    given = [plain(service) for service in services.values()] if isinstance(services, dict) else []
+    lists = [plain(service.get("ports")) for service in given if isinstance(service, dict)]
+    return sum(
+        count_ports(port) for ports in lists if isinstance(ports, list) for port in ports if isinstance(port, str)
+    )
+
+
+class _Loader:
+    """Methods raise ComposeError and TooLarge."""
+
+    def __init__(self, read: Read) -> None:
+        self._read = read
+        self._extended_files: dict[Path, tuple[Mapping[str, str], dict[str, Any]]] = {}
+        self.allowance = Allowance(GROWTH)
+        self.unset: set[str] = set()
+        self.warnings: list[str] = []
+        self.beside: set[Path] = set()
+
+    def read(self, file: Path) -> bytes:
+        self.allowance.spend(values=_VALUES_PER_FILE // 25)
+        return self._read(file)
+
+    def files(self, files: Sequence[Path], scope: _Scope, *, depth: int = 0) -> dict[str, Any]:
+        """The files as one document, with everything that they include and extend."""
+        if depth > _DEEPEST:
+            raise ComposeError(f"{files[0]}: includes itself")
+        result: dict[str, Any] = {}
+        for file in files:
+            for document in self._load_documents(file, scope):
+                for included in document.pop("include", []):
+                    result = merge(result, self._load_included(included, scope, depth))
+                services = document.get("services", {})
+                extended = {name: self._extend(name, services, file, scope, ()) for name in services}
+                if extended:
+                    document["services"] = extended
+                result = merge(result, document)
+        return result
+
+    def _load_documents(self, file: Path, scope: _Scope) -> Iterator[dict[str, Any]]:
+        try:
+            data = self.read(file)
+            # Comments make no values, but must be parsed each time that the file is included.
+            self.allowance.spend(values=len(data) // 100)
+            for document in parse_documents(data, self.allowance):
+                if "version" in document:
+                    del document["version"]  # obsolete, and without effect for years
+                given = self._interpolate_values(document, "", scope.variables)
+                self.allowance.spend(values=_VALUES_PER_FILE + _VALUES_PER_PORT * _count_ports(given))
+                yield canonicalise(given, scope.folder)
+                self.beside |= {
+                    Path(resolve_path(path, scope.folder)) for path in _list_sources(given) if path.startswith("..")
+                }
+        except (ComposeError, TooLarge) as error:
+            raise ComposeError(f"{file}: {error}") from None
+        except OSError as error:
+            raise ComposeError(f"{file}: {error.strerror}") from None
+
+    def _interpolate_values(self, value: Any, place: str, variables: Mapping[str, str]) -> Any:
+        """`value` with its variables replaced, except in keys."""
+        match value:
+            case str():
+                try:
+                    return interpolate(value, variables, unset=self.unset, allowance=self.allowance)
+                except ComposeError as error:
+                    raise ComposeError(f"{place}: {error}") from None
+            case dict():
+                return {
+                    key: self._interpolate_values(item, f"{place}.{key}".lstrip("."), variables)
+                    for key, item in value.items()
+                }
+            case list():
+                return [self._interpolate_values(item, f"{place}[{i}]", variables) for i, item in enumerate(value)]
+            case Override():
+                return Override(self._interpolate_values(value.value, place, variables))
+        return value
+
+    def _load_included(self, included: Mapping[str, Any], scope: _Scope, depth: int) -> dict[str, Any]:
+        files = [Path(resolve_path(path, scope.folder)) for path in included["path"]]
+        own = included.get("project_directory")
+        folder = files[0].parent if own is None else Path(resolve_path(own, scope.folder))
+        env_files = (
+            [Path(resolve_path(path, scope.folder)) for path in included["env_file"]]
+            if "env_file" in included
+            else None
+        )
+        self.allowance.spend(values=len(scope.variables) * (1 + len(env_files or ())) // 10)
+        variables = {
+            **read_project_variables(folder, env_files, self.read, scope.variables, self.allowance),
+            **scope.variables,
+        }
+        return self.files(files, _Scope(folder=folder, variables=variables), depth=depth + 1)
+
+    def _extend(
+        self, name: str, services: Mapping[str, Any], file: Path, scope: _Scope, chain: tuple[tuple[Path, str], ...]
+    ) -> Any:
+        """The service `name` of `file` with the settings of the service that it extends."""
+        service = services[name]
+        extends = service.get("extends") if isinstance(service, dict) else None
+        if extends is None:
+            return service
+        if (file, name) in chain:
+            raise ComposeError(f"{file}: services.{name}.extends: extends itself")
+        if len(chain) >= _DEEPEST:
+            raise ComposeError(f"{file}: services.{name}.extends: more than the limit of {_DEEPEST} levels")
+        chain = (*chain, (file, name))
+        base_name = extends.get("service", name)
+        if "file" in extends:
+            other = Path(resolve_path(extends["file"], scope.folder))
+            inner = _Scope(folder=other.parent, variables=scope.variables)
+            others = self._load_services_to_extend(other, inner)
+        else:
+            other, inner, others = file, scope, services
+        if base_name not in others:
+            raise ComposeError(f"{file}: services.{name}.extends: {other} has no service {base_name!r}")
+        base = drop_marks(self._extend(base_name, others, other, inner, chain))
+        self.allowance.spend_tree(base)
+        return merge(base, {key: value for key, value in service.items() if key != "extends"})
+
+    def _load_services_to_extend(self, file: Path, scope: _Scope) -> Mapping[str, Any]:
+        """The services of `file`, which is read once for all services that extend one of them."""
+        variables, services = self._extended_files.get(file, (None, {}))
+        if variables is not scope.variables:
+            services = {}
+            for document in self._load_documents(file, scope):
+                services = merge(services, document.get("services", {}))
+            self._extended_files[file] = scope.variables, services
+        return services
+
+    def apply_env_files(self, service: dict[str, Any], place: str, variables: Mapping[str, str]) -> dict[str, Any]:
+        """`service` with the variables of its `env_file`, and without those that have no value.
+
+        Arguments of the build without a value get it from `variables`, too.
+        """
+        environment: dict[str, str | None] = {}
+        for file in service.get("env_file", ()):
+            path = Path(file["path"])
+            try:
+                data = self.read(path)
+            except FileNotFoundError:
+                if file["required"]:
+                    raise ComposeError(f"{place}.env_file: {path}: no such file") from None
+                continue
+            except OSError as error:
+                raise ComposeError(f"{place}.env_file: {path}: {error.strerror}") from None
+            environment |= _parse_variables(data, path, variables, self.allowance, raw=file.get("format") == "raw")
+        for name, value in service.get("environment", {}).items():
+            environment[name] = variables.get(name) if value is None else value
+        result = {key: value for key, value in service.items() if key not in ("env_file", "environment", "profiles")}
+        given = {name: value for name, value in environment.items() if value is not None}
+        if arguments := service.get("build", {}).get("args"):
+            known = {name: variables.get(name) if value is None else value for name, value in arguments.items()}
+            result["build"] = {**result["build"], "args": known}
+        return {**result, "environment": given} if given else result
+
+    def apply_label_files(self, service: dict[str, Any], place: str) -> dict[str, Any]:
+        """`service` with the labels of its `label_file`, unless it sets them itself."""
+        files = service.get("label_file")
+        if not files:
+            return service
+        labels: dict[str, str] = {}
+        for path in map(Path, files):
+            try:
+                labels |= _parse_variables(self.read(path), path, labels, self.allowance)
+            except OSError as error:
+                raise ComposeError(f"{place}: {path}: {error.strerror}") from None
+        result = {key: value for key, value in service.items() if key != "label_file"}
+        return {**result, "labels": {**labels, **service.get("labels", {})}}

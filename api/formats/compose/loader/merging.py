@@ -1,0 +1,55 @@
+"""Merges compose files, later ones over earlier ones, in the form that canonical.py gives them.
+
+Mappings are merged by key, and lists by what identifies their items: the target of a mount, the number of a port. Other
+values are replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from api.formats.compose.loader.documents import Override, Reset
+
+_REPLACED = frozenset({"command", "entrypoint", "test"})
+"""Lists that are one value."""
+_IDENTITY: Mapping[str, Callable[[Any], object]] = {
+    "ports": lambda port: tuple(port.get(name) for name in ("host_ip", "target", "published", "protocol")),
+    "volumes": lambda mount: mount.get("target"),
+    "devices": lambda device: device.get("target") if isinstance(device, dict) else repr(device),
+    "secrets": lambda file: file.get("target") or file.get("source"),
+    "configs": lambda file: file.get("target") or file.get("source"),
+    "env_file": lambda file: file["path"],
+    "extra_hosts": lambda host: host,
+}
+
+
+def merge(below: Any, above: Any, name: str = "") -> Any:
+    """`below` with the values of `above`. `name` is the key of both."""
+    if isinstance(above, Override):
+        return above.value
+    if isinstance(below, dict) and isinstance(above, dict):
+        if name == "logging" and below.get("driver") != above.get("driver", below.get("driver")):
+            return above  # the options are those of the driver
+        result = dict(below)
+        for key, value in above.items():
+            if isinstance(value, Reset):
+                result.pop(key, None)
+            elif key in result and result[key] is not None and value is not None:
+                result[key] = merge(result[key], value, key)
+            elif value is not None or key not in result:
+                result[key] = drop_marks(value)
+        return result
+    if isinstance(below, list) and isinstance(above, list) and name not in _REPLACED:
+        identity = _IDENTITY.get(name, repr)
+        return list({identity(item): item for item in (*below, *above)}.values())
+    return drop_marks(above)
+
+
+def drop_marks(value: Any) -> Any:
+    """`value` without the marks of `!reset` and `!override`."""
+    if isinstance(value, Override):
+        return drop_marks(value.value)
+    if isinstance(value, dict):
+        return {key: drop_marks(item) for key, item in value.items() if not isinstance(item, Reset)}
+    return value

@@ -1,0 +1,124 @@
+"""Converts the texts of a compose file to the types of its fields. Each function raises ComposeError at `place`."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from api.formats.compose.loader.documents import Reset
+from api.formats.compose.loader.errors import ComposeError
+
+_TRUE, _FALSE = ("true", "yes", "y", "on", "1"), ("false", "no", "n", "off", "0")
+_WORD = re.compile(r"""(?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^\s'"\\])+""", re.DOTALL)
+_PART = re.compile(r"""'(?P<plain>[^']*)'|"(?P<quoted>(?:\\.|[^"\\])*)"|(?P<bare>\\.|[^'"\\]+)""", re.DOTALL)
+_ESCAPES = {"n": "\n", "t": "\t"}
+_SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([kmgtp]?)(?:i?b)?", re.IGNORECASE)
+
+
+def parse_text(value: Any, place: str) -> str:
+    if not isinstance(value, str):
+        raise ComposeError(f"{place}: expected a text, got {_describe_kind(value)}")
+    return value
+
+
+def parse_optional_text(value: Any, place: str) -> str | None:
+    return None if value is None else parse_text(value, place)
+
+
+def parse_flag(value: Any, place: str) -> bool:
+    given = parse_text(value, place).lower()
+    if given in _TRUE or given in _FALSE:
+        return given in _TRUE
+    raise ComposeError(f"{place}: expected true or false, got {value!r}")
+
+
+def parse_integer(value: Any, place: str) -> int:
+    try:
+        return int(parse_text(value, place), 0)
+    except ValueError:
+        raise ComposeError(f"{place}: expected a whole number, got {value!r}") from None
+
+
+def parse_number(value: Any, place: str) -> float:
+    try:
+        return float(parse_text(value, place))
+    except ValueError:
+        raise ComposeError(f"{place}: expected a number, got {value!r}") from None
+
+
+def parse_size(value: Any, place: str) -> str:
+    """The number of bytes as text, as `docker compose config` has it. ``-1`` is unlimited."""
+    given = parse_text(value, place).strip()
+    match = _SIZE.fullmatch(given)
+    if match is None:
+        if given == "-1":
+            return given
+        raise ComposeError(f"{place}: expected a size such as 64m or 1gb, got {value!r}")
+    return str(int(float(match[1]) * 1024 ** " kmgtp".index(match[2].lower() or " ")))
+
+
+def parse_mapping(value: Any, place: str) -> dict[str, Any]:
+    if value is None:
+        return {}
+    if not isinstance(value, dict):
+        raise ComposeError(f"{place}: expected a mapping, got {_describe_kind(value)}")
+    return value
+
+
+def parse_items(value: Any, place: str) -> list[Any]:
+    if value is None:
+        return []
+    if not isinstance(value, list):
+        raise ComposeError(f"{place}: expected a list, got {_describe_kind(value)}")
+    return value
+
+
+def parse_texts(value: Any, place: str) -> list[str]:
+    return [parse_text(item, f"{place}[{i}]") for i, item in enumerate(parse_items(value, place))]
+
+
+def parse_one_or_more(value: Any, place: str) -> list[str]:
+    return [value] if isinstance(value, str) else parse_texts(value, place)
+
+
+def parse_pairs(value: Any, place: str) -> dict[str, Any]:
+    """Texts, from ``{A: 1}`` or ``["A=1", "B"]``. A name without a value has None; one with `!reset` keeps it."""
+    if isinstance(value, list):
+        split = [item.partition("=") for item in parse_texts(value, place)]
+        return {name: given if equals else None for name, equals, given in split}
+    return {
+        name: item if isinstance(item, Reset) else parse_optional_text(item, f"{place}.{name}")
+        for name, item in parse_mapping(value, place).items()
+    }
+
+
+def parse_labels(value: Any, place: str) -> dict[str, Any]:
+    """As `pairs`, with "" for a missing value."""
+    return {name: "" if given is None else given for name, given in parse_pairs(value, place).items()}
+
+
+def parse_command(value: Any, place: str) -> list[str] | None:
+    """A text is split into words as a shell does, but nothing else of it is a shell's.
+
+    Unlike there, a backslash in double quotes escapes every character. ``\\n`` is a new line, and ``\\t`` a tab.
+    """
+    if not isinstance(value, str):
+        return None if value is None else parse_texts(value, place)
+    words = _WORD.findall(value)
+    if _WORD.sub("", value).strip():
+        raise ComposeError(f"{place}: expected a closing quotation mark in {value!r}")
+    return ["".join(map(_unquote, _PART.finditer(word))) for word in words]
+
+
+def _unquote(part: re.Match[str]) -> str:
+    if part["plain"] is not None:
+        return part["plain"]
+    return re.sub(
+        r"\\(.)", lambda escape: _ESCAPES.get(escape[1], escape[1]), part[part.lastgroup or 0], flags=re.DOTALL
+    )
+
+
+def _describe_kind(value: Any) -> str:
+    if isinstance(value, dict):
+        return "a mapping"
+    return "a list" if isinstance(value, list) else "nothing" if value is None else repr(value)

@@ -1,0 +1,96 @@
+"""The files of a project as they are written, from which a node can read the project again."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from api.formats.compose.files import ComposeFiles
+from api.formats.compose.loader.loading import Project, read_project_variables
+from api.formats.text_files import decode_file
+from consensus.model.versions import written
+
+_NAMES = re.compile(
+    r"\$\{?([A-Za-z_]\w*)|(?:^|[\[{,])\s*(?:-\s+)?[\"']?([A-Za-z_]\w*)[\"']?\s*:?\s*(?=$|[\]},])", re.MULTILINE
+)
+"""Variables in a compose file: ``${NAME}``, and items such as ``- NAME`` that pass one on."""
+
+
+def collect_sources(
+    project: Project,
+    files: Sequence[Path],
+    read: Mapping[Path, bytes],
+    *,
+    environment: Mapping[str, str],
+    env_files: Sequence[Path] = (),
+    profiles: Collection[str] = (),
+) -> dict[str, Any]:
+    """The fields of `api.formats.compose.files.ComposeFiles`. Contents of secrets are not in them.
+
+    Args:
+        project: with its local files.
+        files: the compose files, of which later ones override earlier ones.
+        read: the contents of all files that were read to load the project.
+        environment, env_files, profiles: as for `load`. Of `environment`, only the variables that the files name count.
+    """
+    first, *others = map(_make_absolute, files)
+    folder = first.parent
+    contents = {_make_absolute(path): data for path, data in read.items()}
+    texts = {
+        path: decode_file(data) for path, data in contents.items() if path.suffix in (".yaml", ".yml") or path == first
+    }
+    named = {name for text in texts.values() for name in _find_names(text)} | {"COMPOSE_PROFILES"}
+    variables = {
+        **(read_project_variables(folder, env_files, lambda path: contents[_make_absolute(path)]) if env_files else {}),
+        **{name: environment[name] for name in sorted(named & set(environment))},
+        **({"COMPOSE_PROFILES": ",".join(profiles)} if profiles else {}),
+    }
+    contents |= {_make_absolute(path): path.read_bytes() for path in project.embedded}
+    beside = {
+        str(path.relative_to(folder)): _describe_file(path, data)
+        for path, data in sorted(contents.items())
+        if path.is_relative_to(folder) and path not in (first, folder / ".env")
+    }
+    return {
+        "file": texts[first],
+        "variables": decode_file(contents.get(folder / ".env", b"")),
+        "environment": variables,
+        "overrides": [str(path.relative_to(folder)) for path in others if path.is_relative_to(folder)],
+        "files": beside,
+    }
+
+
+def write(files: ComposeFiles, folder: Path) -> list[Path]:
+    """Writes the files into `folder`, which must be empty or missing. Returns their paths. Raises OSError."""
+    if folder.exists() and any(folder.iterdir()):
+        raise FileExistsError(17, "expected an empty directory", str(folder))
+    written_to = []
+    for name, file in files.all.items():
+        path = folder / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(file.data)
+        path.chmod(0o755 if file.executable else 0o644)
+        written_to.append(path)
+    return written_to
+
+
+def _make_absolute(path: Path) -> Path:
+    """Also without ``..``."""
+    return Path(os.path.abspath(path))
+
+
+def _find_names(text: str) -> Iterator[str]:
+    return (found[1] or found[2] for found in _NAMES.finditer(text))
+
+
+def _describe_file(path: Path, data: bytes) -> dict[str, Any]:
+    content, encoding = written(data)
+    file: dict[str, Any] = {"content": content}
+    if encoding != "text":
+        file["encoding"] = encoding
+    if os.access(path, os.X_OK):
+        file["executable"] = True
+    return file

@@ -1,0 +1,66 @@
+"""The short form of a mount: ``[SOURCE:]TARGET[:MODE,…]``. A source that is a path is a bind mount."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path, PureWindowsPath
+from typing import Any
+
+from api.formats.compose.loader.errors import ComposeError
+
+_DRIVE = re.compile(r"[A-Za-z]:[\\/]")
+_PROPAGATION = ("rprivate", "private", "rshared", "shared", "rslave", "slave")
+
+
+def expand_volume(short: str, place: str, folder: Path) -> dict[str, Any]:
+    """The long form. Relative sources are below `folder`. Raises ComposeError."""
+    parts = _split_parts(short)
+    if not 1 <= len(parts) <= 3 or not all(parts):
+        raise ComposeError(f"{place}: expected [SOURCE:]TARGET[:MODE], got {short!r}")
+    if len(parts) == 1:
+        return {"type": "volume", "target": _clean(parts[0]), "volume": {}}
+    source, target, *modes = parts
+    mount: dict[str, Any] = {"type": "volume", "source": source, "target": _clean(target)}
+    if is_path(source):
+        mount |= {"type": "bind", "source": resolve_path(source, folder)}
+    options: dict[str, dict[str, Any]] = {mount["type"]: {}}
+    for mode in modes[0].split(",") if modes else ():
+        if mode in ("ro", "rw"):
+            mount |= {"read_only": True} if mode == "ro" else {}
+        elif mode == "nocopy":
+            options.setdefault("volume", {})["nocopy"] = True
+        elif mode in ("z", "Z"):
+            options.setdefault("bind", {})["selinux"] = mode
+        elif mode in _PROPAGATION:
+            options.setdefault("bind", {})["propagation"] = mode
+        elif mode not in ("cached", "delegated", "consistent"):  # of Docker Desktop; they changed only its speed
+            raise ComposeError(f"{place}: expected ro, rw, nocopy, z or Z after the path, got {mode!r}")
+    return {**mount, **options}
+
+
+def is_path(source: str) -> bool:
+    """Whether a mount's source is a path of the machine, and not the name of a volume."""
+    return source.startswith((".", "/", "~", "\\")) or _DRIVE.match(source) is not None
+
+
+def resolve_path(path: str, folder: Path) -> str:
+    """`path` as an absolute path; a relative one is below `folder`."""
+    if _DRIVE.match(path) or path.startswith("\\\\"):
+        return str(PureWindowsPath(path))
+    if path.startswith("/"):
+        return path
+    # Without a look at symbolic links, which may differ on the nodes.
+    return os.path.normpath(folder / Path(path).expanduser())
+
+
+def _clean(target: str) -> str:
+    return os.path.normpath(target)
+
+
+def _split_parts(short: str) -> list[str]:
+    """`short` split at its colons, but not after the letter of a Windows drive."""
+    if _DRIVE.match(short):
+        first, *rest = short[2:].split(":")
+        return [short[:2] + first, *rest]
+    return short.split(":")

@@ -1,0 +1,153 @@
+"""Turns a compose project into the objects of a stack. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import ComposeContent, Wanted, convert_or_note
+from api.formats.compose.aliases import map_aliases
+from api.formats.compose.model import ComposeProject, ComposeService, ComposeVolume
+from api.formats.compose.networks import Networks, check_addresses, check_drivers
+from api.formats.compose.other_keys import check_keys
+from api.formats.compose.routes import add_routes
+from api.formats.compose.service import ServiceMapping
+from api.formats.compose.shared_network import join_shared_networks
+from api.formats.compose.traefik_static import is_traefik
+from api.views.stack import LABEL
+from consensus.model.app_spec import AppSpec
+from consensus.model.expansion import Allowance
+from consensus.model.volume import Volume
+
+_HONOURED = frozenset(ComposeService.__struct_fields__)
+_NFS_OPTION = "addr="
+
+
+def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
+    """The objects that `project` describes. What cannot be honoured is in `notes`. `proxy` is as in `add_routes`."""
+    notes = list(check_drivers(project))
+    apps: dict[str, AppSpec] = {}
+    unsized, allowance = set(), Allowance("ranges of ports")
+    services = _select_services(project, notes)
+    other_names, networks = map_aliases(services, notes), Networks(project, stack)
+    for name, service in services.items():
+        place = f"services.{name}"
+        mapping = ServiceMapping(name, service, stack, allowance)
+        spec = replace(mapping.make_app(), **networks.make_fields(service))
+        notes += mapping.notes
+        valid = convert_or_note(msgspec.to_builtins(spec), AppSpec, place, notes)
+        if valid is None:
+            continue
+        if valid.name in apps:
+            notes.append(Note(place, f"{valid.name} is the name of another service, too", refused=True))
+        apps[valid.name] = replace(valid, labels={**valid.labels, LABEL: stack}, aliases=other_names.get(name, []))
+        if service.deploy.replicas is None and service.scale is None and not valid.is_global:
+            unsized.add(valid.name)
+    by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
+    proxies = {name: service for name, service in services.items() if is_traefik(service)}
+    contents = {**project.secrets, **project.configs}
+    routes = add_routes(project.services, by_service, notes, proxies=proxies, contents=contents, proxy=proxy)
+    apps = join_shared_networks(services, {app.name: app for app in routes.apps.values()}, notes)
+    for name, app in apps.items():
+        notes += [Note(f"services.{name}.{path}", text, refused=True) for path, text in app.problems()]
+    volumes, external = _translate_volumes(project, stack, notes)
+    return Wanted(
+        apps=apps,
+        volumes=volumes,
+        secrets={**routes.secrets, **_translate_contents(project.secrets, "secrets", notes)},
+        configs=_translate_contents(project.configs, "configs", notes),
+        external=external,
+        unsized=frozenset(unsized),
+        notes=tuple(notes),
+    )
+
+
+def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, ComposeService]:
+    """The services that have an image."""
+    services = {}
+    for name, given in project.services.items():
+        place = f"services.{name}"
+        notes += check_keys(place, given, _HONOURED)
+        if given.get("image"):
+            known = {key: value for key, value in given.items() if key in _HONOURED}
+            service = convert_or_note(known, ComposeService, place, notes)
+            if service is not None:
+                services[name] = _apply_external_names(service, project)
+                notes += check_addresses(name, service)
+        elif not given.get("build"):
+            notes.append(Note(f"{place}.image", "required, but missing", refused=True))
+    return services
+
+
+def _apply_external_names(service: ComposeService, project: ComposeProject) -> ComposeService:
+    """`service` with the names that external volumes, secrets and configs have outside of the project."""
+    for kind in ("volumes", "secrets", "configs"):
+        declared: Mapping[str, ComposeVolume | ComposeContent | None] = getattr(project, kind)
+        names = {key: item.name for key, item in declared.items() if item is not None and item.external and item.name}
+        if names:
+            # Files are called as in the project.
+            mounts = [
+                replace(mount, source=names[mount.source], target=mount.target or mount.source)
+                if mount.source in names
+                else mount
+                for mount in getattr(service, kind)
+            ]
+            service = replace(service, **{kind: mounts})
+    return service
+
+
+def _translate_volumes(
+    project: ComposeProject, stack: str, notes: list[Note]
+) -> tuple[dict[str, Volume], frozenset[str]]:
+    volumes: dict[str, Volume] = {}
+    external = set()
+    for key, given in project.volumes.items():
+        name, declared = key.lower(), given or ComposeVolume()
+        if declared.external:
+            external.add((declared.name or name).lower())
+            continue
+        options = {option: value or "" for option, value in declared.driver_opts.items()}
+        labels = {**{label: value or "" for label, value in declared.labels.items()}, LABEL: stack}
+        volume = Volume(name=name, namespace=stack, labels=labels, created_at_s=0.0)
+        if declared.driver not in (None, "local", "default"):
+            notes.append(Note(f"volumes.{key}.driver", f"expected local, got {declared.driver!r}", refused=True))
+        elif options:
+            volume = _translate_mounted_volume(volume, f"volumes.{key}.driver_opts", options, notes)
+        volumes[name] = volume
+    return volumes, frozenset(external)
+
+
+def _translate_mounted_volume(volume: Volume, place: str, options: Mapping[str, str], notes: list[Note]) -> Volume:
+    """A volume with the options of Docker's local driver, which are those of mount(8)."""
+    kind, device = options.get("type", ""), options.get("device", "")
+    mount_options = [option for option in options.get("o", "").split(",") if option]
+    if kind == "none" and "bind" in mount_options:
+        return replace(volume, type="hostpath", path=device)
+    if kind == "tmpfs":
+        size = next((option[5:] for option in mount_options if option.startswith("size=")), None)
+        return replace(volume, type="ephemeral", size=size)
+    server = next((option[len(_NFS_OPTION) :] for option in mount_options if option.startswith(_NFS_OPTION)), None)
+    if kind in ("nfs", "nfs4") and server is not None:
+        others = ",".join(option for option in mount_options if not option.startswith(_NFS_OPTION))
+        return replace(volume, type="nfs", server=server, path=device.lstrip(":"), mount_options=others or None)
+    notes.append(Note(place, f"expected options of an nfs, tmpfs or bind mount, got type {kind!r}", refused=True))
+    return volume
+
+
+def _translate_contents(
+    declared: Mapping[str, ComposeContent], kind: str, notes: list[Note]
+) -> dict[str, ComposeContent]:
+    contents = {}
+    for key, given in declared.items():
+        if given.external:
+            continue
+        if given.content is None:
+            notes.append(
+                Note(f"{kind}.{key}", "expected `content`: only the command line can read files", refused=True)
+            )
+        else:
+            contents[key.lower()] = given
+    return contents

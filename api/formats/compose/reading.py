@@ -1,0 +1,99 @@
+"""Reads a compose file that a client sent as text, with the files beside it that it sent, too."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.formats.compose.files import ComposeAnswer, ComposeFiles
+from api.formats.compose.loader.built_images import name_image
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.loading import Project, load
+from api.formats.compose.loader.local_files import embed_local_files
+from api.formats.compose.loader.sources import write
+from api.http.errors import InvalidRequest
+from consensus.model.cluster_image import tagged
+
+_WAY_OUT = "`hivemind stack deploy` sends the files of its folder, too"
+
+
+def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collection[str]] = {}) -> ComposeAnswer:
+    """Return the project in `files`. This blocks, so call it in a worker thread. Raises InvalidRequest.
+
+    `present` has the names of the `secrets`, `volumes` and `images` that the stack has. Their files are not needed
+    again.
+    """
+    # A folder of its own, so that no path of the file leads to files of this node.
+    with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:
+        root = Path(folder)
+        try:
+            given = frozenset(write(files, root))
+        except ValueError as error:
+            raise InvalidRequest(str(error)) from None
+        for number, path in enumerate(files.overrides):
+            if root / path not in given:
+                raise InvalidRequest(f"overrides[{number}]: expected the name of one of `files`, got {path!r}")
+
+        def read(path: Path) -> bytes:
+            if path not in given:
+                raise FileNotFoundError(2, f"the node does not have this file; {_WAY_OUT}")
+            return path.read_bytes()
+
+        try:
+            chosen = [root / path for path in (files.main, *files.overrides)]
+            project = _add_present(load(chosen, read=read, environment=files.environment, name=name), given, present)
+            missing = list(_find_missing_files(project, root, given))
+            if missing:
+                raise InvalidRequest(f"file: {'; '.join(missing)}: the node does not have these files; {_WAY_OUT}")
+            embedded = embed_local_files(project, root)
+        except ComposeError as error:
+            raise InvalidRequest(f"file: {str(error).replace(f'{folder}/', '')}") from None
+        created = set(embedded.document.get("volumes", {})) - set(project.document.get("volumes", {}))
+        notes = [
+            f"the folder of volume {volume} is empty at first; {_WAY_OUT}"
+            for volume in sorted(created - set(present.get("volumes", ())))
+        ]
+        secret = {item.get("file") for item in project.document.get("secrets", {}).values()}
+        kept = {path: file for path, file in files.files.items() if str(root / path) not in secret}
+        return ComposeAnswer(embedded.document, replace(files, files=kept), [*embedded.warnings, *notes])
+
+
+def _add_present(project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]) -> Project:
+    """`project` with the secrets and the built images that the stack has, where their sources are missing."""
+    secrets = {
+        key: {"external": True}
+        if _is_missing(item, project, given) and key.lower() in present.get("secrets", ())
+        else item
+        for key, item in project.document.get("secrets", {}).items()
+    }
+    services, notes = dict(project.document["services"]), []
+    for key, service in services.items():
+        image = name_image(project.name, key, service)
+        if service.get("build") and tagged(image) in present.get("images", ()):
+            services[key] = {**{name: value for name, value in service.items() if name != "build"}, "image": image}
+            notes.append(f"services.{key}.build: {image} stays as it is; `hivemind stack deploy` builds it")
+    document = {**project.document, "secrets": secrets, "services": services}
+    return replace(project, document=document, warnings=(*project.warnings, *notes))
+
+
+def _is_missing(item: Mapping[str, Any], project: Project, given: Collection[Path]) -> bool:
+    if "file" in item:
+        return Path(item["file"]) not in given
+    return "environment" in item and item["environment"] not in project.variables
+
+
+def _find_missing_files(project: Project, folder: Path, given: Collection[Path]) -> Iterator[str]:
+    for kind in ("secrets", "configs"):
+        for name, item in project.document.get(kind, {}).items():
+            if "file" in item and Path(item["file"]) not in given:
+                yield f"{kind}.{name}.file"
+    for name, service in project.document["services"].items():
+        for i, mount in enumerate(service.get("volumes", ())):
+            source = Path(mount.get("source") or "/")
+            looks_like_file = source.is_relative_to(folder) and "." in source.name.lstrip(".") and not source.exists()
+            if mount["type"] == "bind" and (source in project.beside or looks_like_file):
+                yield f"services.{name}.volumes[{i}]"

@@ -1,0 +1,135 @@
+"""The routes of services: those in `x-hivemind`, or else what labels of Traefik ask for. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import ComposeContent, convert_or_note
+from api.formats.compose import traefik
+from api.formats.compose.model import ComposeService
+from api.formats.compose.traefik_labels import read_declared
+from api.formats.compose.traefik_overlaps import Claim, Translated, close_overlaps
+from api.formats.compose.traefik_static import Static, read_static
+from consensus.model.app_spec import AppSpec, Port
+from consensus.model.http_route import HttpRoute, route_fields
+
+EXTENSION = "x-hivemind"
+
+
+class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
+    """The settings of a service that compose files have no keys for. A text is the short form of a route."""
+
+    routes: list[HttpRoute | str] | None = None
+
+
+class Routed(Struct, frozen=True):
+    """The apps with their routes, and the secrets with the users of these."""
+
+    apps: dict[str, AppSpec]
+    secrets: dict[str, ComposeContent]
+
+
+def add_routes(
+    services: Mapping[str, Mapping[str, Any]],
+    apps: Mapping[str, AppSpec],
+    notes: list[Note],
+    *,
+    proxies: Mapping[str, ComposeService],
+    contents: Mapping[str, ComposeContent],
+    proxy: str = "",
+) -> Routed:
+    """Give the apps of a stack their routes, and collect the secrets that these need.
+
+    Args:
+        services: as in the file; those without an app count for nothing.
+        apps: by the names of their services.
+        proxies: the services that run Traefik.
+        contents: the project's configs and secrets, among which Traefik's configuration may be.
+        proxy: the app that runs Traefik for the cluster; "" if none does. Labels are then for that one.
+    """
+    result, secrets = dict(apps), dict[str, ComposeContent]()
+    static, refusals = _read_proxies(proxies, contents)
+    declared = read_declared((app.labels for app in apps.values()), static)
+    claims: list[Claim] = []
+    translated: list[Translated] = []
+    for name, app in apps.items():
+        place = f"services.{name}"
+        given = convert_or_note(services[name].get(EXTENSION) or {}, _Extension, f"{place}.{EXTENSION}", notes)
+        if given is None:
+            continue
+        if given.routes is not None:
+            routes = [
+                _translate_route(each, f"{place}.{EXTENSION}.routes[{i}]", notes) for i, each in enumerate(given.routes)
+            ]
+            result[name] = _attach_routes(app, [route for route in routes if route is not None])
+            continue
+        ports = [port.container_port for port in app.ports if port.protocol == "tcp"]
+        labelled = traefik.translate_labels(name, app.labels, ports, declared, static, is_proxy=name in proxies)
+        if proxy and labelled.routes:
+            notes.append(Note(f"{place}.labels", f"make no routes: app {proxy!r} runs Traefik"))
+            continue
+        claims += labelled.claims
+        if name in proxies:
+            continue  # Its own labels are about its dashboard, or about all domains.
+        notes += [note for note in labelled.notes if note.message != traefik.ONLY_REDIRECTS or not labelled.routes]
+        routers = {claim.where: claim for claim in labelled.claims}
+        translated += [Translated(route, routers[labelled.routers[key]]) for key, route in labelled.routes.items()]
+        secrets |= {secret: ComposeContent(content=lines) for secret, lines in labelled.secrets.items()}
+    if not translated:
+        return Routed(result, secrets)
+    notes += refusals
+    by_service: dict[str, list[HttpRoute]] = {}
+    for each in close_overlaps(translated, claims, notes):
+        by_service.setdefault(each.router.service, []).append(each.route)
+    result |= {name: _attach_routes(apps[name], routes) for name, routes in by_service.items()}
+    return Routed(_drop_traefik(result, proxies.keys() & apps.keys(), notes), secrets)
+
+
+def _read_proxies(
+    proxies: Mapping[str, ComposeService], contents: Mapping[str, ComposeContent]
+) -> tuple[Static, list[Note]]:
+    """The configuration of the file's Traefik, and the refusals that apply if labels become routes."""
+    for name, service in proxies.items():
+        try:
+            if len(proxies) > 1:
+                raise ValueError("the file has more than one")
+            return read_static(service, contents), []
+        except ValueError as error:
+            message = f"Traefik may protect the services, and {error}; set their routes by `x-hivemind: {{routes: …}}`"
+            return Static(), [Note(f"services.{name}", message, refused=True)]
+    return Static(), []
+
+
+def _translate_route(given: HttpRoute | str, place: str, notes: list[Note]) -> HttpRoute | None:
+    if isinstance(given, HttpRoute):
+        return given
+    try:
+        fields = route_fields(given)
+    except ValueError as error:
+        notes.append(Note(place, str(error), refused=True))
+        return None
+    return convert_or_note(fields, HttpRoute, place, notes)
+
+
+def _attach_routes(app: AppSpec, routes: list[HttpRoute]) -> AppSpec:
+    """`app` with `routes`, and with the ports that only these name."""
+    known = {port.container_port for port in app.ports if port.protocol == "tcp"}
+    new = sorted({route.port for route in routes if isinstance(route.port, int)} - known)
+    return replace(app, routes=routes, ports=[*app.ports, *map(Port, new)])
+
+
+def _drop_traefik(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
+    """The nodes answer the domains themselves, on the ports that Traefik would take."""
+    for name in sorted(left_out):
+        notes.append(Note(f"services.{name}", "left out: every node answers the domains in the labels itself"))
+    names = {apps[name].name for name in left_out}
+    return {
+        name: replace(app, depends_on=[each for each in app.depends_on if each.app not in names])
+        for name, app in apps.items()
+        if name not in left_out
+    }

@@ -1,0 +1,415 @@
+"""Turns a service of a compose file into an app. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from api.formats.apply.notes import Note
+from api.formats.compose.model import ComposeDeploy, ComposeFileMount, ComposeHook, ComposeRestartPolicy, ComposeService
+from api.formats.compose.other_keys import REFUSED
+from consensus.model.app_spec import AppSpec, Port
+from consensus.model.container_settings import LogRotation, Ulimit
+from consensus.model.dependency import Dependency
+from consensus.model.expansion import Allowance
+from consensus.model.health_check import HealthCheck, LifecycleAction
+from consensus.model.mounts import BindMount, DataMount, ScratchMount, VolumeMount
+from consensus.model.quantity import is_count, memory_bytes
+from consensus.model.resources import Resources
+from consensus.model.restart import RestartPolicy
+from consensus.model.strategy import RollingUpdate
+
+_CONDITIONS = {
+    "service_started": "started",
+    "service_healthy": "healthy",
+    "service_completed_successfully": "completed",
+}
+_RESTART_CONDITIONS = {
+    "any": "always",
+    "always": "always",
+    "unless-stopped": "always",
+    "on-failure": "on-failure",
+    "none": "no",
+    "no": "no",
+}
+_PULL = {"if_not_present": "missing", "missing": "missing", "always": "always", "never": "never"}
+_CONSTRAINT = re.compile(r"node\.([\w.]+?)(?:\.([\w./-]+))?\s*(==|!=)\s*(\S+)")
+_LAST_PORT = 65535
+_TMPFS_SIZE = re.compile(r"(?:^|,)size=([^,]+)")
+
+
+class ServiceMapping:
+    """The app of one service. `notes` has what the app does otherwise. `app` raises TooLarge."""
+
+    def __init__(self, name: str, service: ComposeService, stack: str, allowance: Allowance) -> None:
+        self._allowance = allowance
+        self._name = name
+        self._service = service
+        self._stack = stack
+        self.notes: list[Note] = []
+
+    def _note(self, key: str, message: str, *, refused: bool = False) -> None:
+        self._allowance.spend(size=len(self._name) + len(key) + len(message), values=1)
+        self.notes.append(Note(f"services.{self._name}.{key}", message, refused))
+
+    def _read(self, key: str, value: str | int | None, parse: Callable[[str | int], int]) -> int | None:
+        """The number that `value` means. Without one, None, which a note explains."""
+        try:
+            return None if value is None else parse(value)
+        except ValueError as error:
+            self._note(key, str(error), refused=True)
+            return None
+
+    def make_app(self) -> AppSpec:
+        service, deploy = self._service, self._service.deploy
+        replicas = deploy.replicas if deploy.replicas is not None else service.scale
+        is_global = deploy.mode == "global"
+        self._note_ignored(deploy)
+        if deploy.mode not in ("replicated", "global"):
+            self._note("deploy.mode", f"expected replicated or global, got {deploy.mode!r}; use a job", refused=True)
+        fields: dict[str, Any] = {
+            "name": self._name.lower(),
+            "namespace": self._stack,
+            "image": service.image or "",
+            # Also an empty one replaces that of the image.
+            "entrypoint": service.entrypoint,
+            "command": None if service.entrypoint is None else service.command,
+            "args": service.command if service.entrypoint is None else None,
+            "mode": "global" if is_global else "replicated",
+            "replicas": 1 if is_global or replicas is None else replicas,
+            "env": {name: value for name, value in service.environment.items() if value is not None},
+            "labels": {name: value or "" for name, value in {**service.labels, **deploy.labels}.items()},
+            "resources": self._map_resources(),
+            "restart": self._restart(),
+            "ports": list(self._map_ports()),
+            "depends_on": list(self._depends_on()),
+            "health_check": self._map_health_check(),
+            "update_strategy": self._update_strategy(deploy),
+            "node_affinity": ", ".join(self._map_affinity()) or None,
+            "spread": self._map_spread(),
+            "ulimits": {
+                name: limit if isinstance(limit, int) else Ulimit(limit.soft, limit.hard)
+                for name, limit in service.ulimits.items()
+            },
+            "devices": [
+                f"{device.source}:{device.target or device.source}:{device.permissions}" for device in service.devices
+            ],
+            "sysctls": {name: value or "" for name, value in service.sysctls.items()},
+            "extra_hosts": dict(self._map_extra_hosts()),
+            "logging": self._map_logging(),
+            "post_start": self._map_action("post_start"),
+            "pre_stop": self._map_action("pre_stop"),
+            **self._map_namespaces(),
+            **self._map_mounts(),
+        }
+        for name in _SAME:
+            value = getattr(service, name)
+            if value not in (None, [], False):
+                fields[name] = value
+        if service.stdin_open or service.tty:
+            # Shells and other interpreters end at once if they have neither.
+            fields["stdin_open"] = True
+        if service.memswap_limit not in (None, 0, "0"):
+            if str(service.memswap_limit) == "-1" or fields["resources"].memory_limit is None:
+                self._note("memswap_limit", "ignored: swap is limited only together with `mem_limit`")
+            else:
+                fields["memswap_limit"] = service.memswap_limit
+        if deploy.resources.limits.pids:
+            fields["pids_limit"] = deploy.resources.limits.pids
+        if service.pull_policy is not None:
+            fields["pull_policy"] = _PULL.get(service.pull_policy, "always")
+        return AppSpec(**fields)
+
+    def _note_ignored(self, deploy: ComposeDeploy) -> None:
+        if deploy.placement.max_replicas_per_node:
+            message = "ignored: replicas are spread over the nodes, but may share one"
+            self._note("deploy.placement.max_replicas_per_node", message)
+        if deploy.endpoint_mode not in (None, "", "vip"):
+            self._note("deploy.endpoint_mode", "ignored: the name of the service leads to one address for all replicas")
+        if deploy.rollback_config is not None:
+            self._note("deploy.rollback_config", "ignored: a rollback proceeds as an update does")
+
+    def _map_resources(self) -> Resources:
+        service = self._service
+        limits, reservations = service.deploy.resources.limits, service.deploy.resources.reservations
+        for name in ("devices", "generic_resources"):
+            if getattr(reservations, name):
+                self._note(f"deploy.resources.reservations.{name}", REFUSED["gpus"], refused=True)
+        memory = self._read("mem_reservation", reservations.memory or service.mem_reservation, memory_bytes)
+        memory_limit = self._read("mem_limit", limits.memory or service.mem_limit, memory_bytes)
+        return Resources(
+            cpu=reservations.cpus or 0.0,
+            memory=memory or 0,
+            cpu_limit=limits.cpus or service.cpus or None,
+            memory_limit=memory_limit or None,
+        )
+
+    def _restart(self) -> RestartPolicy:
+        policy = self._service.deploy.restart_policy
+        if policy is not None:
+            return self._map_swarm_restart(policy)
+        name, _, attempts = (self._service.restart or "no").partition(":")
+        if name not in ("no", "always", "unless-stopped", "on-failure") or not is_count(attempts or "1"):
+            self._note("restart", f"expected no, always, unless-stopped or on-failure, got {name!r}", refused=True)
+            return RestartPolicy()
+        return RestartPolicy(
+            policy="no" if name == "no" else "on-failure" if name == "on-failure" else "always",
+            max_attempts=int(attempts) if attempts else None,
+        )
+
+    def _map_swarm_restart(self, policy: ComposeRestartPolicy) -> RestartPolicy:
+        condition = _RESTART_CONDITIONS.get(policy.condition)
+        if condition is None:
+            self._note(
+                "deploy.restart_policy.condition",
+                f"expected none, on-failure or any, got {policy.condition!r}",
+                refused=True,
+            )
+            return RestartPolicy()
+        given: dict[str, Any] = {"policy": condition}
+        if policy.delay not in (None, "0s", "0"):
+            given["backoff"] = given["max_backoff"] = policy.delay
+        if policy.max_attempts:
+            given["max_attempts"] = policy.max_attempts
+            if policy.window not in (None, "0s", "0"):
+                given["window"] = policy.window
+        return RestartPolicy(**given)
+
+    def _map_ports(self) -> Iterator[Port]:
+        service, seen = self._service, set()
+        for i, port in enumerate(service.ports):
+            first: Any
+            first, _, last = (port.published or "").partition("-")
+            if last:
+                self._note(f"ports[{i}]", f"the first port of the range is published: {first}")
+            if first in ("", "0"):
+                self._note(
+                    f"ports[{i}]", f"not published: the file names no port of the nodes, as in 8080:{port.target}"
+                )
+            seen.add((port.target, port.protocol))
+            yield Port(
+                container_port=port.target,
+                host_port=self._read(f"ports[{i}].published", first or None, _parse_port_number) or None,
+                protocol=port.protocol,
+                host_address=None if port.host_ip in (None, "0.0.0.0", "::") else port.host_ip,
+            )
+        for i, exposed in enumerate(service.expose):
+            numbers, _, protocol = exposed.partition("/")
+            lowest, _, highest = numbers.partition("-")
+            low = self._read(f"expose[{i}]", lowest, _parse_port_number)
+            high = self._read(f"expose[{i}]", highest, _parse_port_number) if highest else low
+            exposed_ports = range(0) if low is None or high is None else range(low, high + 1)
+            self._allowance.spend(values=5 * len(exposed_ports))
+            for number in exposed_ports:
+                if (number, protocol or "tcp") not in seen:
+                    yield Port(container_port=number, protocol=protocol or "tcp")
+
+    def _depends_on(self) -> Iterator[Dependency]:
+        # docker compose adds a dependency with `restart` for each of these. Here, links are names, and services that
+        # share a network restart together.
+        shared = (self._service.network_mode or "").removeprefix("service:")
+        used = {shared, *(link.partition(":")[0] for link in self._service.links)}
+        for name, dependency in self._service.depends_on.items():
+            condition: Any = _CONDITIONS.get(dependency.condition)
+            if condition is None:
+                known = ", ".join(_CONDITIONS)
+                self._note(f"depends_on.{name}", f"expected {known}, got {dependency.condition!r}", refused=True)
+                continue
+            yield Dependency(app=name.lower(), condition=condition, restart=dependency.restart and name not in used)
+
+    def _map_health_check(self) -> HealthCheck | None:
+        check = self._service.healthcheck
+        if check is None:
+            return None
+        kind, *command = check.test or [""]
+        if check.disable or kind == "NONE":
+            return HealthCheck(disable=True)
+        if kind not in ("CMD", "CMD-SHELL") or not command:
+            if check.test is not None:
+                self._note("healthcheck.test", "expected CMD or CMD-SHELL with a command, or NONE", refused=True)
+            elif check != type(check)():
+                self._note("healthcheck", "ignored: without `test`, the check of the image holds as it is")
+            return None
+        if check.start_interval is not None:
+            self._note("healthcheck.start_interval", "ignored: new containers are checked at short intervals anyway")
+        given = {name: getattr(check, name) for name in ("interval", "timeout", "start_period", "retries")}
+        return HealthCheck(
+            command=command if kind == "CMD" else " ".join(command),
+            **{"timeout": "30s", **{name: value for name, value in given.items() if value is not None}},
+        )
+
+    def _update_strategy(self, deploy: ComposeDeploy) -> RollingUpdate | None:
+        update = deploy.update_config
+        if update is None:
+            return None
+        starts_first = update.order == "start-first"
+        given: dict[str, Any] = {
+            "max_surge" if starts_first else "max_unavailable": "100%"
+            if update.parallelism == 0
+            else update.parallelism or 1,
+            "batch_delay": update.delay,
+            "on_failure": update.failure_action,
+            "monitor": update.monitor,
+            "max_failure_ratio": update.max_failure_ratio,
+        }
+        return RollingUpdate(
+            order="start-first" if starts_first else "stop-first",
+            **{name: value for name, value in given.items() if value is not None},
+        )
+
+    def _map_affinity(self) -> Iterator[str]:
+        for i, constraint in enumerate(self._service.deploy.placement.constraints):
+            match = _CONSTRAINT.fullmatch(constraint.strip())
+            kind, label, operator, value = match.groups() if match else ("", "", "", "")
+            if kind in ("labels", "engine.labels") and label:
+                yield f"{label}{operator}{value}"
+            elif kind in ("id", "hostname") and not label:
+                yield f"node.id{operator}{value}"
+            elif kind == "platform" and label == "arch":
+                yield f"node.arch{operator}{value}"
+            elif kind == "role" or (kind == "platform" and label == "os"):
+                self._note(f"deploy.placement.constraints[{i}]", "ignored: all nodes are alike")
+            else:
+                expected = "expected node.labels.NAME, node.id or node.platform.arch with == or !="
+                self._note(f"deploy.placement.constraints[{i}]", f"{expected}, got {constraint!r}", refused=True)
+
+    def _map_spread(self) -> str | None:
+        wanted = [preference.get("spread", "") for preference in self._service.deploy.placement.preferences]
+        if len(wanted) > 1:
+            self._note("deploy.placement.preferences", f"only the first is used: {wanted[0]}")
+        return wanted[0].removeprefix("node.labels.") or None if wanted else None
+
+    def _map_extra_hosts(self) -> Iterator[tuple[str, str]]:
+        for host in self._service.extra_hosts:
+            name, _, address = host.partition("=") if "=" in host else host.partition(":")
+            yield name, address
+
+    def _map_logging(self) -> LogRotation:
+        logging = self._service.logging
+        if logging is None:
+            return LogRotation()
+        if logging.driver not in (None, "json-file", "local"):
+            self._note("logging.driver", "ignored: logs stay on the node, where `stack logs` finds them")
+        options = {name: value for name, value in logging.options.items() if value is not None}
+        given: dict[str, Any] = {}
+        if "max-size" in options:
+            given["max_size"] = options["max-size"]
+        if "max-file" in options:
+            files = self._read("logging.options.max-file", options["max-file"], _parse_whole_number)
+            given |= {} if files is None else {"max_files": files}
+        return LogRotation(**given)
+
+    def _map_action(self, name: str) -> LifecycleAction | None:
+        hooks = getattr(self._service, name)
+        if len(hooks) > 1:
+            self._note(name, "expected one command", refused=True)
+        for hook in hooks[:1]:
+            if hook != ComposeHook(command=hook.command):
+                self._note(name, "expected `command` only: it runs as the service's own process does", refused=True)
+        return LifecycleAction(command=hooks[0].command) if hooks else None
+
+    def _map_namespaces(self) -> dict[str, Any]:
+        """The settings of the network, processes and memory that the service shares with its node."""
+        fields: dict[str, Any] = {}
+        for name, field in (("network_mode", "network_mode"), ("pid", "pid"), ("ipc", "ipc")):
+            mode = getattr(self._service, name)
+            if mode == "host" or (mode == "none" and name == "network_mode"):
+                fields[field] = mode
+            elif name == "network_mode" and str(mode).startswith(("service:", "container:")):
+                continue  # shared_network.py joins the services
+            elif mode not in (None, "", "bridge", "default", "private", "shareable"):
+                self._note(name, f"expected host or none, got {mode!r}", refused=True)
+        return fields
+
+    def _map_mounts(self) -> dict[str, Any]:
+        service = self._service
+        scratch = [_parse_tmpfs(text) for text in service.tmpfs]
+        volumes: list[VolumeMount] = []
+        binds: list[BindMount] = []
+        anonymous: list[str] = []
+        for i, mount in enumerate(service.volumes):
+            match mount.type:
+                case "tmpfs":
+                    scratch.append(ScratchMount(mount_path=mount.target, memory=True, size=mount.tmpfs.size))
+                case "volume" if mount.source is None:
+                    anonymous.append(mount.target)
+                case "volume":
+                    volumes.append(
+                        VolumeMount(
+                            name=str(mount.source).lower(),
+                            mount_path=mount.target,
+                            read_only=mount.read_only,
+                            sub_path=mount.volume.subpath,
+                        )
+                    )
+                case "bind" if mount.source is not None:
+                    if "shared" in str(mount.bind.get("propagation")) or "slave" in str(mount.bind.get("propagation")):
+                        self._note(f"volumes[{i}].bind.propagation", "ignored: mounts below the path stay on its node")
+                    binds.append(BindMount(host_path=mount.source, mount_path=mount.target, read_only=mount.read_only))
+                case _:
+                    self._note(
+                        f"volumes[{i}].type", f"expected volume, bind or tmpfs, got {mount.type!r}", refused=True
+                    )
+        return {
+            "volumes": volumes,
+            "binds": binds,
+            "scratch": scratch,
+            "anonymous_volumes": anonymous,
+            "secrets": [self._map_data_mount(f"secrets[{i}]", mount) for i, mount in enumerate(service.secrets)],
+            "configs": [self._map_data_mount(f"configs[{i}]", mount) for i, mount in enumerate(service.configs)],
+        }
+
+    def _map_data_mount(self, key: str, mount: ComposeFileMount) -> DataMount:
+        name = mount.source.lower()
+        given: Mapping[str, Any] = {
+            "target": mount.target or (None if name == mount.source else mount.source),
+            "uid": self._read(f"{key}.uid", mount.uid, _parse_whole_number),
+            "gid": self._read(f"{key}.gid", mount.gid, _parse_whole_number),
+            "mode": f"0{mount.mode:o}" if isinstance(mount.mode, int) else mount.mode,
+        }
+        given = {field: value for field, value in given.items() if value is not None}
+        return DataMount(name=name, **given)
+
+
+_SAME = (
+    "user",
+    "group_add",
+    "working_dir",
+    "hostname",
+    "read_only",
+    "privileged",
+    "init",
+    "cap_add",
+    "cap_drop",
+    "security_opt",
+    "shm_size",
+    "cpuset",
+    "oom_score_adj",
+    "pids_limit",
+    "dns",
+    "dns_search",
+    "dns_opt",
+    "stop_signal",
+    "stop_grace_period",
+)
+"""Keys that mean the same in the spec of an app."""
+
+
+def _parse_whole_number(value: str | int) -> int:
+    if not str(value).isdecimal():
+        raise ValueError(f"expected a whole number, got {value!r}")
+    return int(value)
+
+
+def _parse_port_number(value: str | int) -> int:
+    if not str(value).isdecimal() or int(value) > _LAST_PORT:
+        raise ValueError(f"expected a port, got {value!r}")
+    return int(value)
+
+
+def _parse_tmpfs(text: str) -> ScratchMount:
+    """From ``/tmp`` or ``/tmp:size=64m,mode=1777``."""
+    path, _, options = text.partition(":")
+    size = _TMPFS_SIZE.search(options)
+    return ScratchMount(mount_path=path, memory=True, size=size[1] if size else None)

@@ -1,0 +1,100 @@
+"""The files that a stack was deployed from. They are a secret of its namespace, since they may have passwords."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Collection, Mapping
+
+import msgspec
+import trio
+import zstandard
+
+from api.auth.access import Access, Need
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.compose.files import ComposeFiles
+from api.http.errors import Unavailable
+from api.specs.secret_values import has_value
+from api.views.stack import LABEL
+from consensus.model.namespace import short
+from consensus.model.secret import Secret, SecretUnavailable
+from consensus.model.versions import MAX_BYTES
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+
+NAME = LABEL
+"""Of the secret."""
+_EXTERNAL = "hivemind.external-volumes"
+"""Label of the secret: the names of the volumes that the stack created, and that its file now declares external."""
+
+
+def _find_secret(call: Call, stack: str) -> Secret | None:
+    row = call.state.secrets.get(find_or_make_key(map_homes(call.state, "secrets"), stack, NAME))
+    return None if row is None or row.labels.get(LABEL) != stack else row
+
+
+async def load_files(call: Call, stack: str) -> ComposeFiles | None:
+    """The files of the last deploy; None if it came without them. Raises Unavailable if this node cannot open them."""
+    row = _find_secret(call, stack)
+    if row is None:
+        return None
+    try:
+        value = call.deps.secret_values.open(call.state, row.name, row.version)
+    except SecretUnavailable as error:
+        raise Unavailable(str(error)) from None
+    return await trio.to_thread.run_sync(_unpack, value)
+
+
+def list_own_volumes(call: Call, stack: str) -> list[str]:
+    """The keys of the volumes that the stack created, without those that its last deploy declared external."""
+    row = _find_secret(call, stack)
+    external = [] if row is None else row.labels.get(_EXTERNAL, "").split()
+    return [key for key in _list_created_volumes(call, stack) if short(key) not in external]
+
+
+def _list_created_volumes(call: Call, stack: str) -> list[str]:
+    volumes = call.state.volumes.values()
+    return sorted(each.name for each in volumes if each.namespace == stack and each.labels.get(LABEL) == stack)
+
+
+async def plan_storage(
+    call: Call, stack: str, files: ComposeFiles | None, *, external: Collection[str] = ()
+) -> tuple[Mapping[str, Operation], list[str]]:
+    """The operations that store `files`, or forget those of an earlier deploy, by their titles; and warnings.
+
+    `external`: the names of the volumes that the files declare external.
+    """
+    given_up = " ".join(short(key) for key in _list_created_volumes(call, stack) if short(key) in external)
+    before, path = _find_secret(call, stack), f"/security/secrets/{NAME}?namespace={stack}"
+    data = b"" if files is None else await trio.to_thread.run_sync(_pack, files)
+    problem = ""
+    if len(data) > MAX_BYTES:
+        problem, data = f"compressed, they exceed {MAX_BYTES // 1024} KiB", b""
+    others = {} if before is None else {key: text for key, text in before.labels.items() if key != _EXTERNAL}
+    labels = {**others, LABEL: stack, **({_EXTERNAL: given_up} if given_up else {})}
+    content = {"value": base64.b64encode(data).decode(), "encoding": "base64", "labels": labels}
+    if before is None:
+        new = {"name": NAME, "namespace": stack, "description": "The stack's compose file"}
+        verb, operation = "create", Operation("POST", "/security/secrets/create", content | new)
+    elif data:
+        verb, operation = "update", Operation("PUT", path, content)
+    else:
+        verb, operation = "delete", Operation("DELETE", path)
+    needed = bool(data) if before is None else labels != before.labels or not has_value(call, before, data)
+    if needed and not call.identity.reach(need := Need(Access.OPERATE, f"secrets:{verb}")).holds(stack):
+        problem, needed = f"you lack the permission {need.permission}", False
+    warnings = [f"the files are not kept for later changes: {problem}"] if files is not None and problem else []
+    if problem or not data:
+        warnings += [
+            f"volume {name}: the stack created it, so `stack rm --volumes` deletes it in spite of `external`"
+            for name in given_up.split()
+        ]
+    return {f"secret {NAME}": operation} if needed else {}, warnings
+
+
+def _pack(files: ComposeFiles) -> bytes:
+    return zstandard.compress(msgspec.msgpack.encode(files))
+
+
+def _unpack(value: bytes) -> ComposeFiles:
+    return msgspec.msgpack.decode(zstandard.decompress(value), type=ComposeFiles)

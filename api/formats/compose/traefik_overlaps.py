@@ -1,0 +1,159 @@
+"""Compares the route that a request gets with the router that Traefik chooses for it. Pure.
+
+Traefik chooses by entry point and priority, and its `PathPrefix(/admin)` also has `/admin.php`. Routes go by the
+longest path, in whole segments. And the requests of a router without a route go to any route that covers them.
+
+Both choices change only at the paths in the rules, so a few requests around each of these stand for all.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from consensus.model.http_route import OFF, WILDCARD, HttpRoute, Redirect, wildcard_of
+
+Lane = tuple[str, bool]
+"""A public entry point, and whether the connection has TLS. Only routers of the same lane compete for a request."""
+ALWAYS = 2**64
+"""A priority above those of all HTTP routers."""
+_OTHER = "\0"
+"""Continues a path in a way that no rule names."""
+_WAY_OUT = "set the routes by `x-hivemind: {routes: …}`"
+
+
+class Claim(Struct, frozen=True, kw_only=True):
+    """Requests that a router may get.
+
+    Attributes:
+        service: of the compose file, or of Traefik if the router names that of another container.
+        domain: None for any.
+        guards: the names of the middlewares and TLS options that may refuse clients.
+        redirected: the lanes in which the requests are redirected to HTTPS.
+        is_certain: whether the router certainly matches these requests, and a route has them.
+    """
+
+    where: str
+    service: str = ""
+    domain: str | None = None
+    path: str = "/"
+    is_exact: bool = False
+    priority: int
+    guards: frozenset[str]
+    lanes: frozenset[Lane]
+    redirected: frozenset[Lane] = frozenset()
+    is_certain: bool = False
+
+    @property
+    def name(self) -> str:
+        return self.where.rpartition(".")[2]
+
+    def has(self, path: str) -> bool:
+        return path == self.path if self.is_exact else path.startswith(self.path)
+
+
+class Translated(Struct, frozen=True):
+    """A route, with a claim of the router whose settings it has."""
+
+    route: HttpRoute
+    router: Claim
+
+
+def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes: list[Note]) -> list[Translated]:
+    """Return `routes`, narrowed where they are more open than Traefik. Where that cannot be done, add a refusal."""
+    claims_by_domain: dict[str | None, list[Claim]] = defaultdict(list)
+    routes_by_domain: dict[str, list[Translated]] = defaultdict(list)
+    for claim in claims:
+        claims_by_domain[claim.domain].append(claim)
+    for each in routes:
+        routes_by_domain[each.route.domain].append(each)
+    secure_only, added = set[Translated](), dict[Translated, None]()
+    refusals: dict[str, Note] = {}
+    for domain in filter(None, list(claims_by_domain)):
+        names = dict.fromkeys((domain, wildcard_of(domain)))
+        rivals = [claim for name in (*names, None) for claim in claims_by_domain[name]]
+        for path in _list_paths(rivals):
+            chosen = next(filter(None, (_choose_route(routes_by_domain[name], path) for name in names)), None)
+            if chosen is None or chosen.route.redirect is not None:
+                continue
+            route, matching = chosen.route, [claim for claim in rivals if claim.has(path)]
+            if route.keep_http and _find_conflict(chosen.router, matching, path, has_tls=False):
+                secure_only.add(chosen)
+            conflict = _find_conflict(chosen.router, matching, path, has_tls=route.tls != OFF)
+            if conflict is None:
+                continue
+            is_bare = path == route.path and all(claim.where != chosen.router.where for claim in matching)
+            if is_bare and not route.domain.startswith(WILDCARD):
+                added[replace(chosen, route=_redirect_to_folder(route))] = None
+            else:
+                rival, problem = conflict
+                shown = domain + path.removesuffix(_OTHER)
+                message = f"router {chosen.router.name!r} would answer some requests to {shown} {problem}{_WAY_OUT}"
+                refusals.setdefault(rival.where, Note(rival.where, message, refused=True))
+    notes += refusals.values()
+    for where in sorted({each.router.where for each in secure_only}):
+        notes.append(Note(where, "plain HTTP is redirected to HTTPS, since Traefik guards it in another way"))
+    return [
+        *(
+            replace(each, route=replace(each.route, keep_http=False)) if each in secure_only else each
+            for each in routes
+        ),
+        *added,
+    ]
+
+
+def _list_paths(claims: Iterable[Claim]) -> list[str]:
+    """A path of each kind of request that routers or routes tell apart."""
+    paths = {claim.path.rstrip("/") for claim in claims}
+    return sorted({path + end for path in paths for end in ("/", f"/{_OTHER}", *(("", _OTHER) if path else ()))})
+
+
+def _choose_route(routes: Iterable[Translated], path: str) -> Translated | None:
+    having = (each for each in routes if each.route.has(path))
+    return max(having, key=lambda each: (each.route.exact, len(each.route.path)), default=None)
+
+
+def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls: bool) -> tuple[Claim, str] | None:
+    """A router that Traefik may choose and that refuses more than `own`, with the difference in words."""
+    lanes = {lane for claim in matching for lane in claim.lanes if lane[1] == has_tls}
+    if has_tls and not any(lane[1] for lane in own.lanes):
+        # The route answers by HTTPS what the router answered by plain HTTP.
+        lanes |= own.lanes - own.redirected
+    is_own = any(claim.where == own.where for claim in matching)
+    for lane in sorted(lanes):
+        winners = list(_list_winners(matching, lane))
+        # With `keep_http`, the route also stands for another router, of other lanes.
+        is_own_lane = lane in own.lanes or own.lanes.isdisjoint(lanes)
+        is_hidden = all(claim.service != own.service for claim in winners)
+        for claim in winners:
+            if lost := claim.guards - own.guards:
+                hint = "end a guarded PathPrefix with a slash, or " if path == claim.path + _OTHER else ""
+                return claim, f"without {', '.join(sorted(lost))}; {hint}"
+            if lane in claim.redirected and is_own_lane:
+                return claim, "that Traefik redirects to HTTPS; "
+            is_whole = claim.is_exact or f"{path}/".startswith(f"{claim.path.rstrip('/')}/")
+            # The other service may be one that only refuses. A pattern of domains is mostly about other domains.
+            diverts = is_hidden if claim.is_certain else claim.domain is not None and lane not in claim.redirected
+            if diverts and is_whole and claim.service != own.service and is_own and is_own_lane:
+                return claim, f"that Traefik gives to {claim.service}; raise its priority, or "
+    return None
+
+
+def _list_winners(matching: Sequence[Claim], lane: Lane) -> Iterator[Claim]:
+    """The routers that may get a request. Of equal priorities, Traefik may choose any."""
+    present = [claim for claim in matching if lane in claim.lanes]
+    # Older versions of Traefik have no wildcards in Host(…).
+    certain = [claim for claim in present if claim.is_certain]
+    named = [claim for claim in certain if not (claim.domain or "").startswith(WILDCARD)]
+    least = max((claim.priority for claim in named or certain), default=-ALWAYS)
+    return (claim for claim in present if claim.priority >= least)
+
+
+def _redirect_to_folder(route: HttpRoute) -> HttpRoute:
+    """The route of `PathPrefix(/a/)` also has `/a`. This one takes that path away from the replicas."""
+    redirect = Redirect(to=f"{route.address}/", status=307)
+    return HttpRoute(domain=route.domain, path=route.path, exact=True, tls=route.tls, redirect=redirect)

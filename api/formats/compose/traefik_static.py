@@ -1,0 +1,197 @@
+"""Reads the static configuration of a compose file's Traefik: its file, flags or variables. Pure.
+
+Only options on an allow-list are accepted, because any other one may protect the services.
+
+Source: Traefik 3, "Install Configuration Options". The first source that exists is the only one that counts.
+"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
+from typing import Any
+
+import yaml
+from msgspec import Struct
+
+from api.formats.apply.wanted import ComposeContent
+from api.formats.compose.model import ComposeService
+from consensus.encoding import bounded_yaml
+from consensus.model.quantity import is_count
+
+TRUE = ("true", "t", "1", "")
+FALSE = ("false", "f", "0")
+IMAGE = re.compile(r"(?:.*/)?traefik(?:[:@].*)?")
+_PROVIDER = re.compile(r"(--|traefik_)providers[._](docker|swarm)", re.IGNORECASE)
+_SECURE = re.compile(r"(?<!in)secure|https")
+_PUBLIC = re.compile(r"(web|http)[-_]?(s|secure|secured|insecure)?|(in)?secure")
+"""The usual names of public entry points, for files without their Traefik."""
+_FILE = re.compile(r"(/etc/traefik|/root(/\.config)?)?/traefik\.(toml|ya?ml)")
+_FOLDERS = ("/etc", "/etc/traefik", "/root", "/root/.config")
+_UNDERSTOOD = re.compile(
+    r"(api|ping|log|accesslog|metrics|tracing|global|certificatesresolvers|serverstransport|core)(\..*)?"
+    r"|experimental\.(local)?plugins\..*|providers\.providersthrottleduration"
+    r"|providers\.(docker|swarm)(\.(exposedbydefault|endpoint|network|watch|swarmmode|allowemptyservices|defaultrule))?"
+    r"|entrypoints\.[^.]+\.(address|asdefault|(http2|http3|transport|udp|forwardedheaders|proxyprotocol)(\..*)?"
+    r"|observability\..*|reuseport|allowacmebypass|http\.(maxheaderbytes|middlewares|redirections\..*|tls(\.certresolver|\.domains.*)?))"
+)
+_ANY_ADDRESS = ("", "0.0.0.0", "::", "[::]")
+_MAX_OPTIONS = 10_000
+_REDIRECT_PRIORITY = 2**63 - 2
+
+
+class EntryPoint(Struct, frozen=True, kw_only=True):
+    """A port on which Traefik listens.
+
+    Attributes:
+        is_public: published on all addresses of the machine.
+        is_default: used by routers that name none.
+        has_tls: all its routers have TLS.
+        redirect_priority: that of its redirect of all plain requests; None if it has none.
+    """
+
+    is_public: bool = True
+    is_default: bool = True
+    middlewares: str = ""
+    has_tls: bool = False
+    redirect_priority: int | None = None
+
+    def redirects(self, priority: int) -> bool:
+        """Whether the plain requests of a router with `priority` are redirected."""
+        return self.redirect_priority is not None and self.redirect_priority >= priority
+
+
+class Static(Struct, frozen=True):
+    """`entry_points`: by name in lower case; None if the file has no Traefik."""
+
+    exposes_by_default: bool = True
+    entry_points: Mapping[str, EntryPoint] | None = None
+    has_default_rule: bool = False
+
+    def choose_entry_points(self, names: Sequence[str]) -> dict[str, EntryPoint]:
+        """The public entry points among `names`, or among the default ones if there are no names."""
+        known = self.entry_points
+        if known is None:
+            known = {"web": EntryPoint(), "websecure": EntryPoint(has_tls=True)}
+            if names and not any(map(_PUBLIC.fullmatch, names)):
+                return {}
+            names = ["websecure" if _SECURE.search(name) else "web" for name in names if _PUBLIC.fullmatch(name)]
+        return {
+            name: each
+            for name, each in sorted(known.items())
+            if each.is_public and (name in names if names else each.is_default)
+        }
+
+
+def is_traefik(service: ComposeService) -> bool:
+    """Whether `service` runs Traefik. An image of the project's own is known by its flags or variables."""
+    words = (*(service.entrypoint or ()), *(service.command or ()), *service.environment)
+    return bool(IMAGE.fullmatch(service.image or "") or any(map(_PROVIDER.match, words)))
+
+
+def read_static(service: ComposeService, contents: Mapping[str, ComposeContent]) -> Static:
+    """`contents`: the project's configs and secrets. Raises ValueError if the configuration is not understood."""
+    flags = dict(_read_flags([*(service.entrypoint or ()), *(service.command or ())]))
+    variables = {
+        name.lower().removeprefix("traefik_").replace("_", "."): value or ""
+        for name, value in service.environment.items()
+        if name.upper().startswith("TRAEFIK_")
+    }
+    options = _read_file(service, contents, flags.get("configfile"))
+    if options is None:
+        options = flags or variables
+    for name in options:
+        if not _UNDERSTOOD.fullmatch(name):
+            raise ValueError(f"its option `{name}` is not supported")
+    names = {name.split(".")[1] for name in options if name.startswith("entrypoints.")}
+    defaults = {name for name in names if options.get(f"entrypoints.{name}.asdefault", "no").lower() in TRUE}
+    entry_points = {
+        name: _read_entry_point(options, name, service, is_default=name in (defaults or names - {"traefik"}))
+        for name in names
+    }
+    exposes = all(value.lower() in TRUE for name, value in options.items() if name.endswith(".exposedbydefault"))
+    if not entry_points:
+        entry_points = dict.fromkeys(("http", "web"), EntryPoint(is_public=_is_public(":80", service)))
+    return Static(exposes, entry_points, any(name.endswith(".defaultrule") for name in options))
+
+
+def _read_entry_point(
+    options: Mapping[str, str], name: str, service: ComposeService, *, is_default: bool
+) -> EntryPoint:
+    prefix = f"entrypoints.{name}."
+    own = {option.removeprefix(prefix): value for option, value in options.items() if option.startswith(prefix)}
+    priority = None
+    if any(option.startswith("http.redirections.") for option in own):
+        given = own.get("http.redirections.entrypoint.priority", "")
+        priority = int(given) if is_count(given) else _REDIRECT_PRIORITY
+    return EntryPoint(
+        is_public=_is_public(own.get("address", ""), service),
+        is_default=is_default,
+        middlewares=own.get("http.middlewares", ""),
+        has_tls=any(each.startswith("http.tls.") for each in own) or own.get("http.tls", "0").lower() not in FALSE,
+        redirect_priority=priority,
+    )
+
+
+def _is_public(address: str, service: ComposeService) -> bool:
+    host, _, port = address.removesuffix("/tcp").rpartition(":")
+    public = (each for each in service.ports if (each.host_ip or "") in _ANY_ADDRESS)
+    published = (str(each.target) for each in public if each.protocol == "tcp")
+    return host in _ANY_ADDRESS and (service.network_mode == "host" or port in published)
+
+
+def _read_flags(words: list[str]) -> Iterator[tuple[str, str]]:
+    """A flag that is repeated has the list of its values."""
+    found: dict[str, list[str]] = {}
+    for i, word in enumerate(words):
+        if word.startswith("--"):
+            name, has_value, value = word[2:].partition("=")
+            if not has_value and words[i + 1 :] and not words[i + 1].startswith("-"):
+                value = words[i + 1]
+            found.setdefault(name.lower(), []).append(value)
+        elif PurePosixPath(word).name not in ("traefik", "entrypoint.sh") and not (i and words[i - 1][:2] == "--"):
+            raise ValueError(f"{word!r} in its command is not understood")
+    return ((name, ",".join(values)) for name, values in found.items())
+
+
+def _read_file(
+    service: ComposeService, contents: Mapping[str, ComposeContent], named: str | None
+) -> dict[str, str] | None:
+    """The options in the configuration file; None if there is none."""
+    for volume in service.volumes:
+        if _FILE.fullmatch(volume.target) or volume.target.rstrip("/") in _FOLDERS:
+            raise ValueError(f"its configuration in {volume.target} is not a part of the project")
+    for mount in (*service.configs, *service.secrets):
+        path = mount.target or f"/{mount.source}"
+        if not (path == named if named else _FILE.fullmatch(path)):
+            continue
+        content = contents.get(mount.source)
+        if content is None or content.content is None or content.encoding != "text":
+            raise ValueError(f"its configuration in {path} is not a part of the project")
+        try:
+            text = content.content
+            tree = tomllib.loads(text) if path.endswith(".toml") else bounded_yaml.load(text, bounded_yaml.FastLoader)
+            return _flatten(tree or {})
+        except (ValueError, yaml.YAMLError, RecursionError) as error:
+            raise ValueError(f"{path} cannot be read: {error}") from None
+    if named:
+        raise ValueError(f"its configuration in {named} is not a part of the project")
+    return None
+
+
+def _flatten(tree: Any) -> dict[str, str]:
+    """Options as flags name them. The values of a list are joined by commas."""
+    found: dict[str, list[str]] = {}
+    waiting = [("", tree)]
+    for name, value in waiting:
+        if len(waiting) > _MAX_OPTIONS:
+            raise ValueError(f"expected at most {_MAX_OPTIONS} options")
+        if isinstance(value, dict) and value:
+            waiting += [(f"{name}.{str(key).lower()}".lstrip("."), inner) for key, inner in value.items()]
+        elif isinstance(value, list):
+            waiting += [(name, inner) for inner in value]
+        elif name:
+            found.setdefault(name, []).append("" if value in (None, {}) else str(value))
+    return {name: ",".join(values) for name, values in found.items()}

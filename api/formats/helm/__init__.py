@@ -1,0 +1,13 @@
+"""Helm: repositories of charts, and the releases that were installed from them.
+
+charts/          fetches charts and renders them to Kubernetes objects, as ``helm template`` does
+changes.py       carries out a change of a release: the hooks before it, its objects, and the hooks after it
+hiding.py        hides the values of a release's Secrets in answers
+hooks.py         hooks
+keeping.py       objects that outlive a release
+releases.py      releases
+repositories.py  repositories of charts
+secrets.py       secrets that hold repositories and releases, as Helm stores its releases in Kubernetes
+sources.py       finds the chart that a request names, and renders it
+waiting.py       waits for the jobs of hooks, and for the apps of a release
+"""

@@ -1,0 +1,513 @@
+"""Carries out a change of a release: the hooks before it, its objects, and the hooks after it.
+
+Each step is one change of the replicated state, which also says how far the release is. A change without hooks has a
+single step, so all of it is done, or nothing. Hooks may take minutes, so the node that got the request goes on
+without the client. If it stops, the release counts as failed, and the next upgrade begins anew.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import TypeVar
+
+import structlog
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.dispatch.batch import Operation, run_atomically
+from api.dispatch.call import Call
+from api.formats.apply.changes import plan_deletions
+from api.formats.apply.deploying import Deployed, DeployedObject, delete, deploy
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import HOOK, OWNER, ComposeContent, Owner, Wanted
+from api.formats.helm.hooks import Hook, group_hooks, is_hook
+from api.formats.helm.keeping import belongs_to, inherit_kept, list_objects_to_keep, plan_marks, select_own_part
+from api.formats.helm.releases import (
+    Progress,
+    Revision,
+    find_release_secret,
+    is_under_way,
+    load_revision,
+    make_driver_id,
+    plan_storage,
+    read_progress,
+)
+from api.formats.helm.secrets import plan_deletion
+from api.formats.helm.waiting import HookFailed, wait_for_hook, wait_until_ready
+from api.formats.kubernetes.contents import list_existing_contents
+from api.formats.kubernetes.manifests import Document, read_metadata, translate_manifests
+from api.http.errors import (
+    ApiError,
+    Conflict,
+    InvalidRequest,
+    PermissionDenied,
+    PreconditionFailed,
+    Timeout,
+    Unavailable,
+    translate,
+)
+from consensus.encoding.digest import digest_row
+from consensus.model.namespace import short
+from consensus.model.origin import Guard
+from consensus.model.secret import Secret
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+log = structlog.get_logger()
+T = TypeVar("T")
+W = TypeVar("W", bound=WorkloadSpec)
+_RETRY_S = 1.0
+_DATA = ("ConfigMap", "Secret")
+_TABLES = {"secret": "secrets", "config-file": "config_files"}
+"""The tables of data by its kind in plans."""
+
+
+class Options(Struct, frozen=True, kw_only=True):
+    """How a change is made.
+
+    Attributes:
+        hooks: whether hooks run.
+        hook_timeout_s: how long each of them may take.
+        wait: whether the hooks after the change wait until the apps are ready.
+    """
+
+    hooks: bool = True
+    hook_timeout_s: float = 300.0
+    wait: bool = False
+
+
+class Change:
+    """One change of a release.
+
+    Attributes:
+        number: that of the revision that it installs, or of the present one.
+        objects: what became of the release's objects.
+        warnings: what they do otherwise than on Kubernetes.
+        error: why the change failed.
+        begun: set when the first step is done.
+        done: set when it has ended.
+    """
+
+    def __init__(
+        self,
+        call: Call,
+        before: Secret | None,
+        namespace: str,
+        name: str,
+        revision: Revision,
+        event: str,
+        options: Options,
+        unwanted: Sequence[Revision] = (),
+    ) -> None:
+        """`event`: install, upgrade, rollback, delete or test. `unwanted`: the revisions whose objects are deleted."""
+        self.objects: list[DeployedObject] = []
+        self.warnings: list[str] = []
+        self.error: ApiError | None = None
+        self.begun = trio.Event()
+        self.done = trio.Event()
+        self.namespace = namespace
+        self.name = name
+        self.revision = revision
+        self._call = call
+        self._before = before
+        self._event = event
+        self._options = options
+        self._unwanted = unwanted
+        self._owner = Owner(OWNER, name)
+        self._node = make_driver_id(call.state, call.deps.cluster.node_id)
+        self._installs = event in ("install", "upgrade", "rollback")
+        if self._installs and before is not None:
+            self.revision = inherit_kept(load_revision(call, before, before.version), revision)
+        self.number = 1 if before is None else before.version + self._installs
+        first, last = ("test", "") if event == "test" else (f"pre-{event}", f"post-{event}")
+        self._hooks_before = list(group_hooks(revision.objects, first)) if options.hooks else []
+        self._hooks_after = list(group_hooks(revision.objects, last)) if options.hooks and last else []
+        self._present = Progress() if before is None else read_progress(before)
+
+    @property
+    def is_long(self) -> bool:
+        """Whether it has several steps, and must go on without its client."""
+        return bool(self._hooks_before or self._hooks_after)
+
+    def check(self) -> None:
+        """Refuses what cannot be done, before the first step. Raises ApiError."""
+        if self._before is not None and is_under_way(self._call.state, self._present):
+            node = self._present.node.partition("/")[0]
+            raise Conflict(f"release {self.name!r}: another change ({self._present.change}) is under way on {node}")
+        # Data that an earlier step creates may be used by later ones.
+        data: list[Document] = []
+        notes: list[Note] = []
+        objects: list[Document] = []
+        if self._installs:
+            objects += [each for each in self.revision.objects if not is_hook(each)]
+        before = [[hook.document for hook in step] for step in self._hooks_before]
+        after = [[hook.document for hook in step] for step in self._hooks_after]
+        existing = list_existing_contents(self._call.state, self.namespace)
+        for documents in (*before, objects, *after):
+            notes += translate_manifests([*data, *documents], self.namespace, existing).notes
+            data += [each for each in documents if each["kind"] in _DATA]
+        places = Counter(f"{each['kind']} {getattr(read_metadata(each), 'name', '')}" for each in objects)
+        notes += [Note(place, "occurs twice", refused=True) for place, number in places.items() if number > 1]
+        refusals = dict.fromkeys(str(note) for note in notes if note.refused)
+        if refusals:
+            raise InvalidRequest("; ".join([*refusals, *self._hints]))
+        self.warnings = list(dict.fromkeys(map(str, notes)))
+
+    async def plan(self) -> None:
+        """Sets `objects` to what would become of them. Raises ApiError."""
+        for group in (*self._hooks_before, *self._hooks_after):
+            await self._rehearse_hooks(group)
+        self.objects = (await self._rehearse_objects()).objects
+
+    async def check_rights(self) -> None:
+        """Raises PermissionDenied if a later step would, so that a change that is not allowed does not stop halfway."""
+        rehearsals = [partial(self._rehearse_hooks, group) for group in (*self._hooks_before[1:], *self._hooks_after)]
+        if self._installs and self._hooks_before:
+            rehearsals.append(partial(self._rehearse_objects))
+        for rehearse in rehearsals:
+            try:
+                await rehearse()
+            except PermissionDenied as error:
+                raise PermissionDenied("; ".join([error.message, *self._hints])) from None
+            except ApiError as error:
+                # An earlier step may create what is missing. Otherwise, the step itself reports the error.
+                log.debug("a step cannot be rehearsed", release=self.name, error=error.message)
+
+    @property
+    def _hints(self) -> list[str]:
+        return ["hooks can be left out: --no-hooks, or `no_hooks` in the query"] if self._event == "delete" else []
+
+    async def _rehearse_hooks(self, group: Sequence[Hook]) -> Deployed:
+        hooks = self._translate([hook.document for hook in group]).add_labels({HOOK: self._event})
+        hooks = replace(hooks, repeated=frozenset(hooks.jobs))
+        return await deploy(self._call, self.namespace, hooks, owner=self._owner, dry_run=True, follows_hooks=True)
+
+    async def _rehearse_objects(self) -> Deployed:
+        plan = partial(deploy, self._call, self.namespace, owner=self._owner, dry_run=True)
+        return await plan(self._list_objects(), prune=True, follows_hooks=bool(self._hooks_before))
+
+    async def run(self) -> None:
+        """Does all steps. Sets `error` instead of raising."""
+        try:
+            await self._run()
+        except HookFailed as failure:
+            self.error = Conflict(f"{self._event} of release {self.name!r}: {failure}")
+            await self._fail(str(failure), failure.hook)
+        except Exception as error:
+            self.error = translate(error)
+            if self.begun.is_set():
+                await self._fail(self.error.message)
+        finally:
+            self.done.set()
+            self.begun.set()
+
+    async def _run(self) -> None:
+        finished = await self._run_hooks(self._hooks_before)
+        if self._event == "test":
+            await self._finish(finished)
+            return
+        await self._change_objects(finished)
+        if not self._hooks_after:
+            return
+        if self._options.wait:
+            apps = [
+                find_or_make_key(map_homes(self._call.state, "apps"), self.namespace, name)
+                for name in self._list_owned().apps
+            ]
+            await wait_until_ready(self._call.deps, apps, self._options.hook_timeout_s)
+        try:
+            finished = await self._run_hooks(self._hooks_after)
+        except HookFailed as failure:
+            if self._event == "delete":
+                # As in Helm, the release is gone, but not the job with its log.
+                await self._finish([], kept=failure.hook)
+            raise
+        await self._finish(finished)
+
+    # -- steps
+
+    async def _run_hooks(self, groups: Iterable[Sequence[Hook]]) -> list[Hook]:
+        """Creates the hooks one group after the other, and waits for their jobs. Returns those that succeeded.
+
+        Raises HookFailed.
+        """
+        done: list[Hook] = []
+        for group in groups:
+            wanted = self._translate([hook.document for hook in group])
+            wanted = replace(wanted.add_labels({HOOK: self._event}), repeated=frozenset(wanted.jobs))
+            names = ", ".join(hook.name for hook in group)
+            progress = self._make_pending_progress(f"hook {names}")
+
+            async def create(call: Call, wanted: Wanted = wanted, progress: Progress = progress) -> None:
+                await deploy(call, self.namespace, wanted, owner=self._owner, more=self._plan_record(progress))
+
+            await self._run_step(progress, create)
+            for hook in group:
+                if hook.runs:
+                    try:
+                        await wait_for_hook(self._call.deps, self.namespace, hook, self._options.hook_timeout_s)
+                    except HookFailed:
+                        self._succeeded = done
+                        raise
+            done += group
+        return done
+
+    _succeeded: Sequence[Hook] = ()
+    """The hooks that had succeeded when one failed."""
+    _is_removed = False
+    """Whether the apps are deleted already."""
+
+    async def _change_objects(self, finished: Sequence[Hook]) -> None:
+        """Creates, updates and deletes the objects of the release."""
+        progress = self._make_pending_progress("its hooks") if self._hooks_after else self._make_final_progress()
+        if self._event == "delete":
+
+            async def remove(call: Call) -> None:
+                # Hooks after the deletion may need data of the release.
+                with_data = not self._hooks_after
+                more = self._plan_removal(call.state) if with_data else self._plan_record(progress)
+                self.objects = await delete(
+                    call, self.namespace, await self._list_unwanted(with_data=with_data), more=more
+                )
+
+            await self._run_step(progress, remove)
+            self._is_removed = True
+            return
+        wanted = self._list_objects()
+
+        async def install(call: Call) -> None:
+            state = call.state
+            more = {**self._plan_hook_deletion(finished, "hook-succeeded", wanted), **self._plan_record(progress)}
+            done = await deploy(call, self.namespace, wanted, owner=self._owner, prune=True, more=more)
+            self.objects = done.objects
+            self.warnings = list(dict.fromkeys([*self.warnings, *done.warnings, *self._warn_of_replaced(state)]))
+
+        await self._run_step(progress, install)
+
+    async def _finish(self, finished: Sequence[Hook], kept: Hook | None = None) -> None:
+        """The last step after hooks: removes those that are not to be kept, and ends the change.
+
+        `kept`: a failed hook of a deleted release.
+        """
+        progress = self._make_final_progress()
+
+        async def end(call: Call) -> None:
+            if self._event == "delete":
+                unwanted = await self._list_unwanted(with_data=True, kept=kept)
+                await delete(call, self.namespace, unwanted, more=self._plan_removal(call.state))
+                return
+            more = {**self._plan_hook_deletion(finished, "hook-succeeded"), **self._plan_record(progress)}
+            await run_atomically(call, list(more.values()), titles=list(more))
+
+        await self._run_step(progress, end)
+
+    async def _fail(self, message: str, hook: Hook | None = None) -> None:
+        """Ends the change as failed. The objects stay as they are."""
+        progress = replace(self._present if not self._installs else self._make_pending_progress(""), change="", node="")
+        progress = replace(progress, message=message, status="failed" if self._is_removed else progress.status)
+
+        async def end(call: Call) -> None:
+            more = {
+                **self._plan_hook_deletion(self._succeeded, "hook-succeeded"),
+                **self._plan_hook_deletion([hook] if hook is not None else [], "hook-failed"),
+                **self._plan_record(progress),
+            }
+            await run_atomically(call, list(more.values()), titles=list(more))
+
+        try:
+            await self._run_step(progress, end)
+        except ApiError as error:
+            # Another change came first, or the release is gone.
+            log.info("helm_failure_not_stored", release=self.name, namespace=self.namespace, reason=error.message)
+
+    async def _run_step(self, progress: Progress, work: Callable[[Call], Awaitable[None]]) -> None:
+        """Does `work`, which also stores `progress`. After the first step, waits while the cluster cannot commit.
+
+        Raises ApiError.
+        """
+        goes_on = self.begun.is_set()
+        while True:
+            try:
+                await work(self._make_next_call())
+            except Exception as error:
+                problem = translate(error)
+            else:
+                self.begun.set()
+                return
+            # A first step whose outcome is unknown may have been done. Then nothing else would finish the change.
+            goes_on = goes_on or (self.is_long and isinstance(problem, Timeout))
+            if not (goes_on and self._is_stored(progress)):
+                if isinstance(problem, PreconditionFailed):
+                    raise Conflict(f"release {self.name!r} was changed by another request meanwhile")
+                if not (goes_on and isinstance(problem, Unavailable | Timeout)):
+                    raise problem
+                await trio.sleep(_RETRY_S)
+            if self._is_stored(progress):
+                self.begun.set()
+                return
+
+    def _is_stored(self, progress: Progress) -> bool:
+        secret = self._find_secret(self._call.state)
+        return self._event == "delete" if secret is None else read_progress(secret) == progress
+
+    def _make_next_call(self) -> Call:
+        """The call for the next step, which is refused if another change came first."""
+        secret = self._find_secret(self._call.state) if self.begun.is_set() else self._before
+        if secret is None:
+            if self.begun.is_set():
+                raise Conflict(f"release {self.name!r} was deleted meanwhile")
+            return self._call
+        progress = read_progress(secret)
+        if self.begun.is_set() and (progress.change, progress.node) != (self._event, self._node):
+            raise Conflict(f"release {self.name!r} was changed by another request meanwhile")
+        return self._call.add_guard(Guard("secrets", secret.name, digest_row(secret)), is_first=not self.begun.is_set())
+
+    # -- what the steps consist of
+
+    def _find_secret(self, state: State) -> Secret | None:
+        return find_release_secret(state, self.namespace, self.name)
+
+    def _make_pending_progress(self, at: str) -> Progress:
+        """That of a change which is not over. If the node stops, the message is what remains of it."""
+        node = self._node.partition("/")[0]
+        message = f"node {node} stopped during the {self._event}, at {at}"
+        if self._installs:
+            return Progress(
+                status="failed", change=self._event, node=self._node, failed=self._failed_before, message=message
+            )
+        return replace(self._present, change=self._event, node=self._node, message=message)
+
+    def _make_final_progress(self) -> Progress:
+        if self._installs:
+            return Progress(failed=self._failed_before)
+        return replace(self._present, change="", node="", message="")
+
+    @property
+    def _failed_before(self) -> frozenset[int]:
+        return frozenset() if self._before is None else self._present.next(self._before.version).failed
+
+    def _plan_record(self, progress: Progress) -> dict[str, Operation]:
+        secret = self._find_secret(self._call.state)
+        is_new = self._installs and not self.begun.is_set()
+        stored = plan_storage(secret, self.namespace, self.name, self.revision, progress, is_new=is_new)
+        return {f"release {self.name}": stored}
+
+    def _plan_removal(self, state: State) -> dict[str, Operation]:
+        secret = self._find_secret(state)
+        marks = plan_marks(state, self.namespace, self.name, self._list_kept().secrets)
+        return marks if secret is None else {**marks, f"release {self.name}": plan_deletion(secret)}
+
+    def _list_kept(self) -> Wanted:
+        """What stays when the release is deleted."""
+        return self._translate(list_objects_to_keep(self._unwanted))
+
+    def _translate(self, documents: Iterable[Document]) -> Wanted:
+        existing = list_existing_contents(self._call.state, self.namespace)
+        wanted = translate_manifests(documents, self.namespace, existing).set_owner(self._owner)
+
+        def labelled(contents: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:
+            return {name: replace(each, labels={**each.labels, OWNER: self.name}) for name, each in contents.items()}
+
+        return replace(wanted, secrets=labelled(wanted.secrets), configs=labelled(wanted.configs))
+
+    def _list_objects(self) -> Wanted:
+        """What the revision installs, without its hooks."""
+        kept = self._translate(self.revision.kept)
+        kinds = {"app": kept.apps, "job": kept.jobs, "network-policy": kept.policies}
+        spared = frozenset((kind, name) for kind, names in kinds.items() for name in names)
+        return replace(self._translate([each for each in self.revision.objects if not is_hook(each)]), spared=spared)
+
+    def _select_own_part(self, wanted: Wanted) -> Wanted:
+        """The objects of `wanted` that the release created."""
+        release = self._find_secret(self._call.state)
+        return self._translate([]) if release is None else select_own_part(self._call.state, release, wanted)
+
+    def _warn_of_replaced(self, before: State) -> Iterator[str]:
+        """Warnings about the secrets and config files of others to which the change has given a new version."""
+        release = self._find_secret(before)
+        for each in self.objects:
+            if each.change == "update" and (table := _TABLES.get(each.kind)):
+                row = getattr(before, table).get(find_or_make_key(map_homes(before, table), self.namespace, each.name))
+                if row is not None and (release is None or not belongs_to(row, release)):
+                    yield f"{each.kind} {each.name}: not of this release; its earlier value is version {row.version}"
+
+    def _list_owned(self) -> Wanted:
+        """The apps and jobs that have the label of the release."""
+
+        def names(specs: Iterable[W]) -> dict[str, W]:
+            own = (spec for spec in specs if spec.labels.get(OWNER) == self.name and spec.namespace == self.namespace)
+            return {short(spec.name): spec for spec in own}
+
+        state = self._call.state
+        apps, jobs = names(app.spec for app in state.apps.values()), names(job.spec for job in state.jobs.values())
+        return Wanted(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
+
+    async def _list_unwanted(self, *, with_data: bool, kept: Hook | None = None) -> list[Wanted]:
+        """What is deleted with the release, except objects that outlive it, and the job of `kept` and its data."""
+        unwanted = [self._list_owned()]
+        for revision in self._unwanted:
+            unwanted.append(self._select_own_part(self._translate(revision.objects)))
+            await trio.lowlevel.checkpoint()
+        names = frozenset[str]() if kept is None else frozenset({kept.name.lower()})
+        specs = [spec for wanted in unwanted for name, spec in wanted.jobs.items() if name in names]
+        used = {
+            mount.name
+            for spec in specs
+            for table in _TABLES.values()
+            for mount in data_uses.list_data_mounts(spec, table)
+        }
+
+        staying = self._list_kept()
+
+        def left(rows: Mapping[str, T], without: Collection[str], *, wanted: bool = True) -> dict[str, T]:
+            return {name: row for name, row in rows.items() if wanted and name not in without}
+
+        return [
+            replace(
+                each,
+                apps=left(each.apps, staying.apps),
+                jobs=left(each.jobs, {*names, *staying.jobs}),
+                secrets=left(each.secrets, {*used, *staying.secrets}, wanted=with_data),
+                configs=left(each.configs, {*used, *staying.configs}, wanted=with_data),
+            )
+            for each in unwanted
+        ]
+
+    def _plan_hook_deletion(
+        self, hooks: Sequence[Hook], policy: str, wanted: Wanted | None = None
+    ) -> dict[str, Operation]:
+        """Deletes those of `hooks` that have the policy, but no data that something else uses.
+
+        `wanted`: what the same step creates.
+        """
+        chosen = [hook.document for hook in hooks if policy in hook.policies]
+        state = self._call.state
+        planned = (
+            list(plan_deletions(state, self.namespace, self._select_own_part(self._translate(chosen))))
+            if chosen
+            else []
+        )
+        own = {
+            find_or_make_key(map_homes(state, "jobs"), self.namespace, each.name)
+            for each in planned
+            if each.kind == "job"
+        }
+        specs = [] if wanted is None else [*wanted.apps.values(), *wanted.jobs.values()]
+
+        def is_used(name: str, table: str) -> bool:
+            key = find_or_make_key(map_homes(state, table), self.namespace, name)
+            return not own.issuperset(data_uses.list_users(state, table, key)) or any(
+                mount.name == name for spec in specs for mount in data_uses.list_data_mounts(spec, table)
+            )
+
+        return {
+            f"{each.kind} {each.name}": each.operation
+            for each in planned
+            if each.operation is not None and not (each.kind in _TABLES and is_used(each.name, _TABLES[each.kind]))
+        }

@@ -1,0 +1,185 @@
+"""Helm charts: archives as the files that rendering needs.
+
+https://helm.sh/docs/topics/charts/
+"""
+
+from __future__ import annotations
+
+import gzip
+import io
+import tarfile
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import yaml
+from msgspec import Struct
+
+from api.formats import go_yaml
+from api.formats.helm.charts.model import ChartError
+from api.formats.helm.charts.versions import is_version
+from consensus.model.expansion import Allowance, TooLarge
+from runtime.tar_headers import BoundedMember
+
+MAX_BYTES = 64 * 1024 * 1024
+"""Unpacked. The largest public charts have a few MiB."""
+MAX_SUBCHART_LEVELS = 20
+_VALUES_PER_FILE = 20
+_PIECE_BYTES = 1024 * 1024
+Values = dict[str, Any]
+
+
+class Chart(Struct, frozen=True, kw_only=True):
+    """A chart with its subcharts.
+
+    Attributes:
+        metadata: Chart.yaml.
+        templates: by path within the chart, such as ``templates/web.yaml``.
+        files: all other files, also Chart.yaml.
+        schema: values.schema.json, or None.
+    """
+
+    metadata: Mapping[str, Any]
+    values: Values
+    templates: Mapping[str, str]
+    files: Mapping[str, bytes]
+    subcharts: tuple[Chart, ...] = ()
+    schema: bytes | None = None
+
+    @property
+    def name(self) -> str:
+        return str(self.metadata["name"])
+
+    @property
+    def version(self) -> str:
+        return str(self.metadata.get("version", ""))
+
+    @property
+    def dependencies(self) -> Sequence[Mapping[str, Any]]:
+        """The subcharts that Chart.yaml lists."""
+        return self.metadata.get("dependencies") or ()
+
+    def read_text(self, name: str) -> str:
+        """The file `name`; "" if there is none."""
+        return self.files.get(name, b"").decode(errors="replace")
+
+    def find_problems(self) -> Iterator[tuple[str, str]]:
+        """What is wrong with Chart.yaml, as ERROR or WARNING."""
+        if self.metadata.get("apiVersion") not in ("v1", "v2"):
+            yield "ERROR", "Chart.yaml: apiVersion: expected v1 or v2"
+        if not is_version(self.version):
+            yield "ERROR", f"Chart.yaml: version: expected a version such as 1.2.3, got {self.version!r}"
+        if not self.templates and not self.subcharts:
+            yield "WARNING", "templates/: expected at least one file"
+
+    @property
+    def is_library(self) -> bool:
+        return self.metadata.get("type") == "library"
+
+
+class _Unpacking:
+    """The limits that a chart shares with all its subcharts."""
+
+    def __init__(self) -> None:
+        self.archives = Allowance("packed subcharts", max_bytes=MAX_BYTES)
+        self.documents = Allowance("aliases and subcharts")
+
+
+def read_archive(data: bytes) -> Chart:
+    """The chart in a ``.tgz``. Raises ChartError."""
+    return _read_archive(data, _Unpacking(), 0)
+
+
+def _read_archive(data: bytes, limits: _Unpacking, level: int) -> Chart:
+    files = extract_files(data, limits.archives)
+    roots = {name.partition("/")[0] for name in files}
+    if len(roots) != 1:
+        raise ChartError("expected a .tgz with one folder, the chart's")
+    prefix = f"{roots.pop()}/"
+    return _make_chart({name.removeprefix(prefix): content for name, content in files.items()}, limits, level)
+
+
+def extract_files(data: bytes, allowance: Allowance | None = None) -> dict[str, bytes]:
+    """The files of a ``.tgz`` by their paths, which are below its folder. Raises ChartError."""
+    files: dict[str, bytes] = {}
+    allowance = allowance or _Unpacking().archives
+    try:
+        with tarfile.open(fileobj=_decompress(data, allowance), mode="r:", tarinfo=BoundedMember) as tar:
+            for entry in tar:
+                # The holes of a sparse file are not in the archive.
+                allowance.spend(size=entry.size if entry.issparse() else 0, values=_VALUES_PER_FILE)
+                if not entry.isfile():
+                    continue
+                if entry.name.startswith("/") or ".." in entry.name.split("/"):
+                    raise ChartError(f"the chart has a file outside of its folder: {entry.name!r}")
+                content = tar.extractfile(entry)
+                if content is not None:
+                    files[entry.name.removeprefix("./")] = content.read()
+    except TooLarge as error:
+        raise ChartError(f"the chart has {error}") from None
+    except (tarfile.TarError, EOFError, OSError, zlib.error) as error:
+        raise ChartError(f"expected a chart as .tgz: {error}") from None
+    return files
+
+
+def _decompress(data: bytes, allowance: Allowance) -> io.BytesIO:
+    plain = io.BytesIO()
+    with gzip.GzipFile(fileobj=io.BytesIO(data)) as packed:
+        while piece := packed.read(_PIECE_BYTES):
+            allowance.spend(size=len(piece))
+            plain.write(piece)
+    plain.seek(0)
+    return plain
+
+
+def parse_yaml(text: str | bytes, name: str, allowance: Allowance | None = None) -> Any:
+    """The YAML document in `text`. Raises ChartError."""
+    try:
+        return go_yaml.load(text, allowance)
+    except (yaml.YAMLError, ValueError) as error:
+        raise ChartError(f"{name}: {error}") from None
+
+
+def make_chart(files: Mapping[str, bytes]) -> Chart:
+    """The chart of `files`, which are by their paths within it. Raises ChartError."""
+    return _make_chart(files, _Unpacking(), 0)
+
+
+def _make_chart(files: Mapping[str, bytes], limits: _Unpacking, level: int) -> Chart:
+    if level > MAX_SUBCHART_LEVELS:
+        raise ChartError(f"subcharts are nested more than the limit of {MAX_SUBCHART_LEVELS} levels deep")
+    if "Chart.yaml" not in files:
+        raise ChartError("expected a chart with Chart.yaml")
+    metadata = parse_yaml(files["Chart.yaml"], "Chart.yaml", limits.documents)
+    if not isinstance(metadata, dict) or not metadata.get("name"):
+        raise ChartError("Chart.yaml: expected a name")
+    if "dependencies" not in metadata and "requirements.yaml" in files:  # Charts for Helm 2.
+        listed = parse_yaml(files["requirements.yaml"], "requirements.yaml", limits.documents)
+        metadata = {**metadata, **(listed if isinstance(listed, dict) else {})}
+    packed: dict[str, dict[str, bytes]] = {}
+    subcharts: list[Chart] = []
+    templates: dict[str, str] = {}
+    others: dict[str, bytes] = {}
+    for path, content in files.items():
+        first, _, rest = path.partition("/")
+        if first == "charts" and "/" in rest:
+            name, _, inner = rest.partition("/")
+            packed.setdefault(name, {})[inner] = content
+        elif first == "charts":
+            if rest.endswith(".tgz"):
+                subcharts.append(_read_archive(content, limits, level + 1))
+        elif first == "templates":
+            templates[path] = content.decode(errors="replace")
+        else:
+            others[path] = content
+    subcharts += [
+        _make_chart(inner, limits, level + 1) for name, inner in sorted(packed.items()) if "Chart.yaml" in inner
+    ]
+    return Chart(
+        metadata=metadata,
+        values=parse_yaml(files.get("values.yaml", b""), "values.yaml", limits.documents) or {},
+        templates=templates,
+        files=others,
+        subcharts=tuple(subcharts),
+        schema=files.get("values.schema.json"),
+    )

@@ -1,0 +1,100 @@
+"""Renders a chart in a process of its own, with limits: templates of strangers may loop or fill the memory.
+
+    python -m api.formats.helm.charts.child < request > answer
+
+Both are msgpack. The environment is empty.
+"""
+
+from __future__ import annotations
+
+import resource
+import sys
+from pathlib import Path
+
+import msgspec
+import trio
+from msgspec import Struct
+
+from api.formats.helm.charts.model import ChartError, ChartRequest, RenderedChart
+from consensus.model.expansion import Allowance, TooLarge
+from runtime import oom_scores
+
+CPU_S = 60
+MEMORY_BYTES = 2 * 1024**3
+_TIMEOUT_S = 120.0
+_LONGEST_ERROR = 64 * 1024
+
+
+class _Answer(Struct, frozen=True):
+    """`error` is set if the chart cannot be rendered."""
+
+    chart: RenderedChart | None = None
+    error: str = ""
+
+
+async def render_apart(request: ChartRequest) -> RenderedChart:
+    """Raises ChartError."""
+    command = [sys.executable, "-I", "-c", _START, str(Path(__file__).parents[4])]
+    with trio.move_on_after(_TIMEOUT_S):
+        done = await trio.run_process(
+            oom_scores.unprotected(command),
+            stdin=msgspec.msgpack.encode(request),
+            capture_stdout=True,
+            capture_stderr=True,
+            check=False,
+            env={},
+        )
+        if done.returncode == 0:
+            answer = msgspec.msgpack.decode(done.stdout, type=_Answer)
+            if answer.chart is None:
+                raise ChartError(answer.error)
+            return answer.chart
+        reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise ChartError(
+            f"the chart needs more than {CPU_S} s or {MEMORY_BYTES >> 30} GiB: {reason or done.returncode}"
+        )
+    raise ChartError(f"the chart was not rendered within {_TIMEOUT_S:g} s")
+
+
+_START = "import sys; sys.path.append(sys.argv.pop(1)); from api.formats.helm.charts.child import main; main()"
+"""The isolated mode of Python finds installed packages only, but in development this one is not among them."""
+
+
+def main() -> None:
+    resource.setrlimit(resource.RLIMIT_CPU, (CPU_S, CPU_S))
+    resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
+    request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=ChartRequest)
+    try:
+        answer = _Answer(chart=_render_request(request))
+        # The daemon has no such limit on its memory.
+        Allowance("aliases and templates").spend_tree(answer)
+    except TooLarge as error:
+        answer = _Answer(error=f"the rendered chart has {error}")
+    except ChartError as error:
+        answer = _Answer(error=str(error)[:_LONGEST_ERROR])
+    sys.stdout.buffer.write(msgspec.msgpack.encode(answer))
+
+
+def _render_request(request: ChartRequest) -> RenderedChart:
+    from api.formats.helm.charts.chart import read_archive
+    from api.formats.helm.charts.lookup import make_lookup
+    from api.formats.helm.charts.rendering import Release, render
+
+    chart = read_archive(request.archive)
+    release = Release(
+        name=request.name,
+        namespace=request.namespace,
+        revision=request.revision,
+        is_upgrade=request.revision > 1,
+    )
+    rendered = render(
+        chart, request.values, release, lookup=make_lookup(request.known), checks_values=request.checks_values
+    )
+    return RenderedChart(
+        chart=chart.name,
+        version=chart.version,
+        app_version=str(chart.metadata.get("appVersion", "")),
+        objects=rendered.objects,
+        sources=rendered.sources,
+        notes=rendered.notes,
+    )

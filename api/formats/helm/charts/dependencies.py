@@ -1,0 +1,95 @@
+"""Adds the subcharts that a chart lists, but does not contain.
+
+https://helm.sh/docs/topics/charts/#managing-dependencies-with-the-dependencies-field
+"""
+
+from __future__ import annotations
+
+import io
+import tarfile
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from itertools import islice
+from typing import Any
+
+import trio
+
+from api.formats.helm.charts.chart import MAX_BYTES, Chart, parse_yaml, read_archive
+from api.formats.helm.charts.model import ChartError, ChartRepository, RepositoryAt
+from api.formats.helm.charts.values import fits
+from api.formats.helm.charts.versions import find_newest
+
+Fetch = Callable[[ChartRepository, str, str], Awaitable[bytes]]
+MAX_FETCHED = 200
+
+
+async def complete(archive: bytes, repository_at: RepositoryAt, fetch: Fetch) -> bytes:
+    """See `Charts.complete`."""
+    chart = await trio.to_thread.run_sync(read_archive, archive)
+    fetched: dict[str, bytes] = {}
+    wanted = await trio.to_thread.run_sync(lambda: list(islice(list_missing(chart), MAX_FETCHED + 1)))
+    if len(wanted) > MAX_FETCHED:
+        raise ChartError(f"Chart.yaml: more than the limit of {MAX_FETCHED} dependencies are missing in charts/")
+    for dependency in wanted:
+        name, version = dependency["name"], find_locked_version(chart, dependency)
+        place = str(dependency.get("repository") or "")
+        repository = None if place.startswith("file:") else repository_at(place)
+        if repository is None:
+            raise ChartError(_make_advice(name, place))
+        fetched[f"{name}-{version.strip('^~>=< ') or 'newest'}"] = await fetch(repository, name, version)
+        if sum(map(len, fetched.values())) > MAX_BYTES:
+            raise ChartError(f"the chart's dependencies have more than the limit of {MAX_BYTES >> 20} MiB")
+    return await trio.to_thread.run_sync(_add_subcharts, archive, fetched) if fetched else archive
+
+
+def list_missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
+    """The listed dependencies that are not in ``charts/``, each version once."""
+    listed = {(each["name"], str(each.get("version") or "")): each for each in chart.dependencies}
+    names = Counter(name for name, _ in listed)
+    for (name, _), dependency in listed.items():
+        # As in Helm, a subchart may have another version than the listed one, unless several are listed.
+        several = names[name] > 1
+        if not any(fits(dependency, each) if several else each.name == name for each in chart.subcharts):
+            yield dependency
+
+
+def _make_advice(name: str, place: str) -> str:
+    listed = f"Chart.yaml lists the chart {name!r}, which is missing in charts/"
+    if place.startswith(("@", "alias:")):
+        repository = place.removeprefix("@").removeprefix("alias:")
+        return f"{listed}; its repository is unknown: `hivemind helm repo add {repository} URL`"
+    if place.startswith("file:"):
+        return f"{listed}, and there is no chart at {place}"
+    return f"{listed}, and has no `repository` for it; put the chart into charts/"
+
+
+def find_locked_version(chart: Chart, dependency: Mapping[str, Any]) -> str:
+    """The version in Chart.lock, if it still meets the constraint of Chart.yaml; else the constraint."""
+    constraint = str(dependency.get("version") or "")
+    for file in ("Chart.lock", "requirements.lock"):
+        locked = (parse_yaml(chart.files[file], file) or {}).get("dependencies") if file in chart.files else None
+        for each in locked or ():
+            if (
+                each.get("name") == dependency["name"]
+                and find_newest([str(each.get("version"))], constraint) is not None
+            ):
+                return str(each["version"])
+    return constraint
+
+
+def _add_subcharts(archive: bytes, subcharts: Mapping[str, bytes]) -> bytes:
+    """The archive with further ones in ``charts/``."""
+    result = io.BytesIO()
+    with (
+        tarfile.open(fileobj=io.BytesIO(archive), mode="r:gz") as old,
+        tarfile.open(fileobj=result, mode="w:gz", compresslevel=1) as new,
+    ):
+        root = ""
+        for entry in old:
+            root = root or entry.name.removeprefix("./").partition("/")[0]
+            new.addfile(entry, old.extractfile(entry) if entry.isfile() else None)
+        for name, data in subcharts.items():
+            entry = tarfile.TarInfo(f"{root}/charts/{name}.tgz")
+            entry.size = len(data)
+            new.addfile(entry, io.BytesIO(data))
+    return result.getvalue()

@@ -1,0 +1,113 @@
+"""Template functions that behave like Go's where `gotpl` is stricter or slower."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import yaml
+from gotpl.runtime.gofmt import sprintf
+from gotpl.runtime.values import INVALID, UNTYPED_NIL
+
+from api.formats import go_yaml
+
+_VERB = re.compile(r"%[-+# 0]*\d*(?:\.\d+)?([a-zA-Z%])")
+
+
+def _is_nothing(value: Any) -> bool:
+    return value is None or value is INVALID or value is UNTYPED_NIL
+
+
+def _is_same(left: Any, right: Any) -> bool:
+    if _is_nothing(left) or _is_nothing(right):
+        return _is_nothing(left) and _is_nothing(right)
+    return isinstance(left, bool) is isinstance(right, bool) and bool(left == right)
+
+
+def is_equal(first: Any, *others: Any) -> bool:
+    """Whether `first` equals one of `others`."""
+    return any(_is_same(first, each) for each in others)
+
+
+def is_unequal(left: Any, right: Any) -> bool:
+    return not _is_same(left, right)
+
+
+def index(value: Any, *keys: Any) -> Any:
+    """``index .Values "a" "b"``. A missing key is nothing, also below another missing one."""
+    for key in keys:
+        if isinstance(value, Mapping):
+            value = value.get(key)
+        elif isinstance(value, Sequence) and not _is_nothing(value):
+            value = value[int(key)]
+        else:
+            return None
+    return value
+
+
+def _unwrap_nil(value: Any) -> Any:
+    """`value`, or None for a literal ``nil``, which templates could not use again."""
+    return None if value is UNTYPED_NIL else value
+
+
+def make_dict(*pairs: Any) -> dict[str, Any]:
+    """``dict "a" 1 "b" nil``. A last key without a value gets an empty text."""
+    padded = [*map(_unwrap_nil, pairs), ""]
+    return {str(key): value for key, value in zip(padded[:-1:2], padded[1::2], strict=False)}
+
+
+def set_key(mapping: dict[str, Any], key: str, value: Any) -> dict[str, Any]:
+    mapping[key] = _unwrap_nil(value)
+    return mapping
+
+
+def make_list(*items: Any) -> list[Any]:
+    return [_unwrap_nil(item) for item in items]
+
+
+def has_key(value: Any, key: Any) -> bool:
+    return isinstance(value, Mapping) and key in value
+
+
+def parse_yaml(text: str) -> Any:
+    try:
+        return go_yaml.load(str(text)) or {}
+    except yaml.YAMLError as error:
+        return {"Error": f"error converting YAML to JSON: yaml: {error}"}
+
+
+def parse_yaml_array(text: str) -> Any:
+    try:
+        return go_yaml.load(str(text)) or []
+    except yaml.YAMLError as error:
+        return [f"error converting YAML to JSON: yaml: {error}"]
+
+
+def format_yaml(value: Any) -> str:
+    return go_yaml.dump(None if _is_nothing(value) else value)
+
+
+def printf(text: str, *values: Any) -> str:
+    """``printf "%.0f" 80``. In Go, numbers from YAML are floats, so that charts print whole ones with ``%f``, too."""
+    verbs = [verb for verb in _VERB.findall(text) if verb != "%"]
+    floats = [
+        float(value) if verb in "eEfFgG" and type(value) is int else value
+        for verb, value in zip(verbs, values, strict=False)
+    ]
+    return sprintf(text, *floats, *values[len(floats) :])
+
+
+FUNCTIONS: Mapping[str, Callable[..., Any]] = {
+    "eq": is_equal,
+    "ne": is_unequal,
+    "index": index,
+    "dict": make_dict,
+    "set": set_key,
+    "list": make_list,
+    "hasKey": has_key,
+    "fromYaml": parse_yaml,
+    "fromYamlArray": parse_yaml_array,
+    "printf": printf,
+    "toYaml": format_yaml,
+}

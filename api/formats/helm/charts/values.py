@@ -1,0 +1,177 @@
+"""Which subcharts are rendered, and with which values. Pure.
+
+https://helm.sh/docs/chart_template_guide/subcharts_and_globals/ and https://helm.sh/docs/topics/charts/#chart-dependencies
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.formats.helm.charts.chart import Chart, Values
+from api.formats.helm.charts.model import ChartError
+from api.formats.helm.charts.versions import find_newest
+
+GLOBAL = "global"
+
+
+def prepare_values(chart: Chart, given: Mapping[str, Any]) -> tuple[Chart, Values]:
+    """`chart` with its enabled subcharts only, and the values for it and for them, under their names.
+
+    Raises:
+        ChartError: a subchart is missing, or its values are not a mapping.
+    """
+    listed = {dependency["name"] for dependency in chart.dependencies}
+    missing = sorted(listed - {each.name for each in chart.subcharts})
+    if missing:
+        raise ChartError(f"Chart.yaml lists charts that are missing in charts/: {', '.join(missing)}")
+    chart = _drop_disabled(chart, _complete(chart, given, keep_none=False), _get_table(given, "tags"))
+    chart = _apply_imports(chart)
+    return chart, _complete(chart, given, keep_none=False)
+
+
+def _drop_disabled(chart: Chart, values: Mapping[str, Any], tags: Mapping[str, Any]) -> Chart:
+    """`chart` without the subcharts that a condition or a tag disables. Those with an alias have it as their name."""
+    if not chart.dependencies:
+        return chart
+    tags = {**_get_table(values, "tags"), **tags}
+    enabled = [each for each in chart.dependencies if _is_enabled(each, values, tags)]
+    disabled = {_get_name(each) for each in chart.dependencies if each not in enabled}
+    # As in Helm, a subchart of another version than the listed one is rendered under its own name.
+    subcharts = [
+        each
+        for each in chart.subcharts
+        if each.name not in disabled and not any(fits(dependency, each) for dependency in chart.dependencies)
+    ]
+    for dependency in enabled:
+        found = next((each for each in chart.subcharts if fits(dependency, each)), None)
+        if found is not None:
+            subcharts.append(replace(found, metadata={**found.metadata, "name": _get_name(dependency)}))
+    subcharts = [
+        _drop_disabled(each, _complete(each, _get_table(values, each.name), keep_none=False), tags)
+        for each in subcharts
+    ]
+    return replace(chart, subcharts=tuple(subcharts))
+
+
+def _get_name(dependency: Mapping[str, Any]) -> str:
+    return str(dependency.get("alias") or dependency["name"])
+
+
+def fits(dependency: Mapping[str, Any], chart: Chart) -> bool:
+    """Whether `chart` is the subchart that `dependency` means."""
+    version = str(dependency.get("version") or "")
+    return chart.name == dependency["name"] and (not version or find_newest([chart.version], version) is not None)
+
+
+def _is_enabled(dependency: Mapping[str, Any], values: Mapping[str, Any], tags: Mapping[str, Any]) -> bool:
+    """The first condition that is a boolean decides, else the tags: one that is true suffices."""
+    for condition in str(dependency.get("condition") or "").split(","):
+        value = _look_up(values, condition.strip()) if condition.strip() else None
+        if isinstance(value, bool):
+            return value
+    chosen = [tags[tag] for tag in dependency.get("tags") or () if isinstance(tags.get(tag), bool)]
+    return any(chosen) if chosen else True
+
+
+def _apply_imports(chart: Chart) -> Chart:
+    """`chart` with the values that it imports from its subcharts (`import-values`) among its defaults."""
+    chart = replace(chart, subcharts=tuple(map(_apply_imports, chart.subcharts)))
+    if not any(dependency.get("import-values") for dependency in chart.dependencies):
+        return chart
+    defaults = _complete(chart, {}, keep_none=True)
+    imported: Values = {}
+    for dependency in chart.dependencies:
+        values = _get_table(defaults, _get_name(dependency))
+        for source, target in _list_imports(dependency):
+            found = _look_up(values, source)
+            if isinstance(found, Mapping):
+                imported = _merge(imported, _nest(target, dict(found)), keep_none=True)
+    return replace(chart, values=_merge(defaults, imported, keep_none=True))
+
+
+def _list_imports(dependency: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    for each in dependency.get("import-values") or ():
+        if isinstance(each, str):
+            yield f"exports.{each}", "."
+        else:
+            yield each["child"], each["parent"]
+
+
+# -- defaults below what is given. None removes a default. With `keep_none`, it stays until a later step removes more.
+
+
+def _complete(chart: Chart, given: Mapping[str, Any], *, keep_none: bool) -> Values:
+    """The values of `chart`, and under their names those of its subcharts, to which `global` is handed down."""
+    values = dict(given)
+    names = {each.name for each in chart.subcharts}
+    for key, default in chart.values.items():
+        # A subchart may have defaults that a None of this chart removes.
+        keeps = keep_none or key in names
+        if key not in given:
+            if default is not None or keep_none:
+                values[key] = default if keep_none else _drop_none(default)
+        elif given[key] is None and not keep_none:
+            del values[key]
+        elif isinstance(given[key], Mapping) and isinstance(default, Mapping):
+            values[key] = _merge(given[key], default if keeps else _drop_none(default), keep_none=keeps)
+    for each in chart.subcharts:
+        own = values.get(each.name, {})
+        if not isinstance(own, Mapping):
+            raise ChartError(f"values: {each.name}: expected a mapping, the values of the subchart, got {own!r}")
+        shared = _inherit_globals(_get_table(values, GLOBAL), _get_table(own, GLOBAL))
+        values[each.name] = _complete(each, {**own, GLOBAL: shared}, keep_none=keep_none)
+    return values
+
+
+def _inherit_globals(above: Mapping[str, Any], own: Mapping[str, Any]) -> Values:
+    """The `global` of a subchart, in which the values of the chart above count first."""
+    result = dict(own)
+    for key, value in above.items():
+        present = own.get(key)
+        if isinstance(value, Mapping) and isinstance(present, Mapping):
+            result[key] = _merge(value, present, keep_none=True)
+        elif key not in own or isinstance(value, Mapping) is isinstance(present, Mapping):
+            result[key] = value
+    return result
+
+
+def _merge(above: Mapping[str, Any], below: Mapping[str, Any], *, keep_none: bool) -> Values:
+    """Both mappings, in which the values of `above` count first."""
+    result = dict(above)
+    for key, value in below.items():
+        if key not in above:
+            result[key] = value
+        elif above[key] is None and value is not None and not keep_none:
+            del result[key]
+        elif isinstance(above[key], Mapping) and isinstance(value, Mapping):
+            result[key] = _merge(above[key], value, keep_none=keep_none)
+    return result
+
+
+def _drop_none(value: Any) -> Any:
+    if not isinstance(value, Mapping):
+        return value
+    return {key: _drop_none(item) for key, item in value.items() if item is not None}
+
+
+def _get_table(values: Mapping[str, Any], name: str) -> Values:
+    value = values.get(name)
+    return dict(value) if isinstance(value, Mapping) else {}
+
+
+def _look_up(values: Mapping[str, Any], path: str) -> Any:
+    found: Any = values
+    for name in path.split("."):
+        if not isinstance(found, Mapping):
+            return None
+        found = found.get(name)
+    return found
+
+
+def _nest(path: str, values: Values) -> Values:
+    for name in reversed([part for part in path.split(".") if part]):
+        values = {name: values}
+    return values

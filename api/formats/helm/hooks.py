@@ -1,0 +1,105 @@
+"""Hooks: objects of a chart that Helm creates at certain events, and whose jobs must succeed before it goes on. Pure.
+
+https://helm.sh/docs/topics/charts_hooks/
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from api.formats.kubernetes.manifests import Document, read_metadata
+from consensus.model.quantity import is_count
+
+_HOOK, _WEIGHT, _POLICY = "helm.sh/hook", "helm.sh/hook-weight", "helm.sh/hook-delete-policy"
+EVENTS = (
+    "pre-install", "post-install", "pre-upgrade", "post-upgrade", "pre-rollback", "post-rollback", "pre-delete",
+    "post-delete", "test",
+)  # fmt: skip
+_OLD_NAMES = {"test-success": "test"}
+_ORDER = (
+    "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim", "Service", "DaemonSet", "Pod", "ReplicaSet",
+    "Deployment", "HorizontalPodAutoscaler", "StatefulSet", "Job", "CronJob",
+)  # fmt: skip
+"""In which Helm creates objects of the same weight, as far as they have a counterpart."""
+
+
+class Hook(Struct, frozen=True, kw_only=True):
+    """A hook.
+
+    Attributes:
+        document: the object. A Pod is a Job here, which runs it once.
+        policies: when it is deleted: before-hook-creation, hook-succeeded, hook-failed.
+    """
+
+    name: str
+    kind: str
+    events: tuple[str, ...]
+    weight: int
+    policies: frozenset[str]
+    document: Document
+
+    @property
+    def runs(self) -> bool:
+        """Whether the next hook has to wait until this one has succeeded."""
+        return bool(self.document["kind"] == "Job")
+
+
+def is_hook(document: Document) -> bool:
+    return bool(_read_annotations(document).get(_HOOK))
+
+
+def list_hooks(objects: Iterable[Document], events: Collection[str] = EVENTS) -> list[Hook]:
+    """The hooks of any of `events`, in the order in which they are created: by weight, kind and name."""
+    found = [hook for document in objects if is_hook(document) if (hook := _read_hook(document)).events]
+    return sorted((hook for hook in found if set(hook.events) & set(events)), key=_rank)
+
+
+def group_hooks(objects: Iterable[Document], event: str) -> Iterator[list[Hook]]:
+    """The hooks of `event` in groups that are created together: each ends with a job, which has to succeed."""
+    group: list[Hook] = []
+    for hook in list_hooks(objects, [event]):
+        group.append(hook)
+        if hook.runs:
+            yield group
+            group = []
+    if group:
+        yield group
+
+
+def _read_annotations(document: Document) -> Mapping[str, Any]:
+    metadata = read_metadata(document)
+    return {} if metadata is None else metadata.annotations or {}
+
+
+def _read_hook(document: Document) -> Hook:
+    annotations = _read_annotations(document)
+    named = [_OLD_NAMES.get(name, name) for name in _split_words(annotations[_HOOK])]
+    weight = str(annotations.get(_WEIGHT) or 0).strip()
+    return Hook(
+        name=str(document["metadata"].get("name", "")),
+        kind=document["kind"],
+        events=tuple(name for name in named if name in EVENTS),
+        # As in Helm, where other texts count as 0.
+        weight=int(weight) if is_count(weight[1:] if weight.startswith(("+", "-")) else weight) else 0,
+        policies=frozenset(_split_words(annotations.get(_POLICY) or "before-hook-creation")),
+        document=_convert_to_job(document) if document["kind"] == "Pod" else document,
+    )
+
+
+def _split_words(text: object) -> list[str]:
+    return [word for part in str(text).split(",") if (word := part.strip().lower())]
+
+
+def _rank(hook: Hook) -> tuple[int, int, str, str]:
+    number = _ORDER.index(hook.kind) if hook.kind in _ORDER else len(_ORDER)
+    return hook.weight, number, hook.kind, hook.name
+
+
+def _convert_to_job(pod: Document) -> Document:
+    spec = pod.get("spec") or {}
+    template = {"metadata": {"labels": pod["metadata"].get("labels") or {}}, "spec": spec}
+    limit = {"backoffLimit": 0} if isinstance(spec, dict) and spec.get("restartPolicy") == "Never" else {}
+    return {**pod, "apiVersion": "batch/v1", "kind": "Job", "spec": {**limit, "template": template}}

@@ -1,0 +1,114 @@
+"""Objects that outlive a release: those that it did not create, and those with ``helm.sh/resource-policy: keep``.
+
+https://helm.sh/docs/howto/charts_tips_and_tricks/#tell-helm-not-to-uninstall-a-resource
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.apply.wanted import OWNER, Wanted
+from api.formats.helm.releases import SEE_VALUES, Revision, get_release_name
+from api.formats.helm.secrets import find_secret, plan_write
+from api.formats.kubernetes.contents import KEY, OBJECT
+from api.formats.kubernetes.manifests import Document, read_metadata
+from consensus.model.namespace import short
+from consensus.model.secret import Secret
+from consensus.model.versions import Versioned
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+T = TypeVar("T")
+_POLICY = "helm.sh/resource-policy"
+_RELEASE = "hivemind.kept"
+"""Label of the secrets that a release left behind; its value is the release's name."""
+
+
+def list_objects_to_keep(revisions: Iterable[Revision]) -> list[Document]:
+    """The objects to keep. If several of `revisions` have an object, the last one decides."""
+    newest = {_identify(each): each for revision in revisions for each in (*revision.kept, *revision.objects)}
+    return [each for each in newest.values() if _is_kept(each)]
+
+
+def inherit_kept(previous: Revision, revision: Revision) -> Revision:
+    """`revision` with the objects of `previous` that it lacks and must keep."""
+    present = set(map(_identify, revision.objects))
+    return replace(revision, kept=[each for each in list_objects_to_keep([previous]) if _identify(each) not in present])
+
+
+def _identify(document: Document) -> tuple[object, str]:
+    return document.get("kind"), getattr(read_metadata(document), "name", "")
+
+
+def belongs_to(row: Versioned, release: Secret) -> bool:
+    """Whether the release created a secret or config file.
+
+    Those of earlier versions lack its label. They are made from a manifest, and not older than the release, unless an
+    earlier release of its name left them.
+    """
+    owner = row.labels.get(OWNER) or row.labels.get(_RELEASE)
+    if owner is not None:
+        return owner == get_release_name(release)
+    return OBJECT in row.labels and row.created_at_s >= release.created_at_s
+
+
+def select_own_part(state: State, release: Secret, wanted: Wanted) -> Wanted:
+    """The existing objects of `wanted` that the release created. Others only have the same names."""
+    name = get_release_name(release)
+
+    def own(rows: Mapping[str, T], table: str, is_own: Callable[[Any], bool]) -> dict[str, T]:
+        found = (
+            (each, getattr(state, table).get(find_or_make_key(map_homes(state, table), release.namespace, each)))
+            for each in rows
+        )
+        return {each: rows[each] for each, row in found if row is not None and is_own(row)}
+
+    policies = {each: state.network_policies.get(each) for each in wanted.policies}
+    return replace(
+        wanted,
+        apps=own(wanted.apps, "apps", lambda app: app.spec.labels.get(OWNER) == name),
+        jobs=own(wanted.jobs, "jobs", lambda job: job.spec.labels.get(OWNER) == name),
+        secrets=own(wanted.secrets, "secrets", lambda row: belongs_to(row, release)),
+        configs=own(wanted.configs, "config_files", lambda row: belongs_to(row, release)),
+        certificates=own(wanted.certificates, "certificates", lambda row: row.created_at_s >= release.created_at_s),
+        policies={each: row for each, row in policies.items() if row is not None and row.labels.get(OWNER) == name},
+    )
+
+
+def _is_kept(document: Document) -> bool:
+    metadata = read_metadata(document)
+    annotations = (metadata.annotations if metadata is not None else None) or {}
+    return str(annotations.get(_POLICY, "")).strip().lower() == "keep"
+
+
+def plan_marks(state: State, namespace: str, release: str, secrets: Collection[str]) -> dict[str, Operation]:
+    """The operations by which `find_leftover_secrets` finds the secrets."""
+    found = {name: secret for name in secrets if (secret := find_secret(state, namespace, name)) is not None}
+    return {
+        f"secret {name}": plan_write(secret, namespace, name, {"labels": {**secret.labels, _RELEASE: release}})
+        for name, secret in found.items()
+    }
+
+
+def find_leftover_secrets(call: Call, namespace: str, release: str) -> list[dict[str, Any]]:
+    """The Secrets that an earlier release of this name left, with their values, if the user may see these."""
+    if not call.identity.reach(SEE_VALUES).holds(namespace):
+        return []
+    found: dict[str, dict[str, str]] = {}
+    for key, secret in call.state.secrets.items():
+        if secret.namespace == namespace and secret.labels.get(_RELEASE) == release:
+            value = call.deps.secret_values.open(call.state, key, secret.version)
+            owner, _, name = short(secret.name).partition(".")
+            keys = found.setdefault(secret.labels.get(OBJECT, owner), {})
+            keys[secret.labels.get(KEY, name)] = base64.b64encode(value).decode()
+    return [
+        {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": namespace}, "data": data}
+        for name, data in found.items()
+    ]

@@ -1,0 +1,176 @@
+"""Releases. As in Kubernetes, each is a secret, with a version for each revision."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+import zstandard
+from msgspec import Struct
+
+from api.auth.access import Access, Need
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.helm.secrets import find_secret, list_secrets, plan_write
+from api.http.errors import NotFound
+from api.views.versions import HELM_KIND
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
+from consensus.model.secret import Secret
+from consensus.store.state import State
+
+SEE_VALUES = Need(Access.OPERATE, "secrets:read")
+"""To see the values and objects of a release."""
+_PREFIX = "helm-release."
+
+
+class Revision(Struct, frozen=True, kw_only=True):
+    """What a revision of a release installed.
+
+    Attributes:
+        number: that of the revision. Otherwise, two equal ones would be one version of the secret.
+        chart: with its repository, as the user named it.
+        values: those that the user gave.
+        description: by the user.
+        kept: objects of earlier revisions that this one lacks, and that stay because of their resource policy.
+    """
+
+    number: int
+    chart: str
+    version: str
+    app_version: str
+    values: dict[str, Any]
+    objects: list[dict[str, Any]]
+    notes: str
+    updated_at: str
+    reason: str = "install"
+    description: str = ""
+    kept: list[dict[str, Any]] = []
+
+    @property
+    def event(self) -> str:
+        """What Helm calls it: install, upgrade or rollback."""
+        return self.reason.partition(" ")[0]
+
+
+class Progress(Struct, frozen=True, kw_only=True):
+    """How the newest revision fares. It is stored in labels of the secret, since versions of secrets never change.
+
+    Attributes:
+        status: deployed or failed. A change that installs a revision counts as failed until its end, so that a node
+            that stops meanwhile leaves a release that can be upgraded.
+        change: the event that is under way, such as `upgrade`; "" if there is none.
+        node: the node that carries out the change, and the run of its daemon.
+        failed: the numbers of earlier revisions that failed.
+        message: why it failed, with the last log lines of the hook.
+    """
+
+    status: str = "deployed"
+    change: str = ""
+    node: str = ""
+    failed: frozenset[int] = frozenset()
+    message: str = ""
+
+    def next(self, number: int) -> Progress:
+        """That of the revision after `number`."""
+        return Progress(failed=self.failed | {number} if self.status == "failed" else self.failed)
+
+
+def read_progress(secret: Secret) -> Progress:
+    labels = secret.labels
+    return Progress(
+        status=labels.get("status", "deployed"),
+        change=labels.get("change", ""),
+        node=labels.get("node", ""),
+        failed=frozenset(map(int, labels.get("failed", "").split())),
+        message=secret.description,
+    )
+
+
+def is_under_way(state: State, progress: Progress) -> bool:
+    """Whether the change still has a node that carries it out."""
+    node_id, _, boot_id = progress.node.partition("/")
+    node = state.nodes.get(node_id)
+    return bool(progress.change) and node is not None and (node.status, node.boot_id) == (NodeStatus.READY, boot_id)
+
+
+def make_driver_id(state: State, node_id: str) -> str:
+    """`Progress.node` for a change that this node carries out."""
+    node = state.nodes.get(node_id)
+    return f"{node_id}/{'' if node is None else node.boot_id}"
+
+
+_PENDING = {"delete": "uninstalling", "test": "testing"}
+
+
+def read_status(state: State, secret: Secret, number: int | None = None) -> str:
+    """The status of a revision in Helm's words; by default of the newest."""
+    progress = read_progress(secret)
+    if number in (None, secret.version):
+        if is_under_way(state, progress):
+            return _PENDING.get(progress.change, f"pending-{progress.change}")
+        return progress.status
+    if number in progress.failed:
+        return "failed"
+    return "deployed" if number == find_deployed_number(secret) else "superseded"
+
+
+def find_deployed_number(secret: Secret) -> int:
+    """The newest revision that did not fail; if all failed, the newest."""
+    return next(_list_successful(secret), secret.version)
+
+
+def find_earlier_number(secret: Secret) -> int:
+    """The newest revision that did not fail, before the present one. Raises NotFound."""
+    number = next((number for number in _list_successful(secret) if number < secret.version), None)
+    if number is None:
+        raise NotFound(f"release {get_release_name(secret)!r} has no earlier revision that worked")
+    return number
+
+
+def _list_successful(secret: Secret) -> Iterator[int]:
+    """The revisions that did not fail, the newest first."""
+    progress = read_progress(secret)
+    failed = progress.failed | ({secret.version} if progress.status == "failed" else set())
+    return (number for number in reversed(secret.versions) if number not in failed)
+
+
+def find_release_secret(state: State, namespace: str, release: str) -> Secret | None:
+    return find_secret(state, namespace, _PREFIX + release)
+
+
+def list_release_secrets(state: State) -> Iterator[Secret]:
+    """The secrets of all releases, by key."""
+    return list_secrets(state, "release")
+
+
+def get_release_name(secret: Secret) -> str:
+    return short(secret.name).removeprefix(_PREFIX)
+
+
+def load_revision(call: Call, secret: Secret, number: int) -> Revision:
+    """Raises NotFound."""
+    if number not in secret.versions:
+        known = ", ".join(map(str, secret.versions))
+        raise NotFound(f"release {get_release_name(secret)!r} has no revision {number}; there are: {known}")
+    value = call.deps.secret_values.open(call.state, secret.name, number)
+    return msgspec.msgpack.decode(zstandard.decompress(value), type=Revision)
+
+
+def plan_storage(
+    before: Secret | None, namespace: str, release: str, revision: Revision, progress: Progress, *, is_new: bool
+) -> Operation:
+    """The operation that stores `progress`, and `revision` as a new one if it `is_new`."""
+    failed = " ".join(map(str, sorted(progress.failed)))
+    more = {"status": progress.status, "change": progress.change, "node": progress.node, "failed": failed}
+    labels = {HELM_KIND: "release", "chart": revision.chart, "version": revision.version}
+    content: dict[str, Any] = {
+        "labels": labels | {name: text for name, text in more.items() if text},
+        "description": progress.message,
+    }
+    if is_new:
+        value = base64.b64encode(zstandard.compress(msgspec.msgpack.encode(revision))).decode()
+        content |= {"value": value, "encoding": "base64"}
+    return plan_write(before, namespace, _PREFIX + release, content)

@@ -1,0 +1,53 @@
+"""Repositories of charts. Each is a secret of namespace `default`, because its login is one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.helm.charts.model import ChartRepository
+from api.formats.helm.secrets import find_secret, list_secrets, plan_write
+from api.http.errors import InvalidRequest
+from api.views.versions import HELM_KIND
+from consensus.model.namespace import DEFAULT, short
+from consensus.model.secret import Secret
+from consensus.store.state import State
+
+_PREFIX = "helm-repository."
+
+
+def find_repository_secret(state: State, name: str) -> Secret | None:
+    secret = find_secret(state, DEFAULT, _PREFIX + name)
+    return secret if secret is not None and secret.labels.get(HELM_KIND) == "repository" else None
+
+
+def list_repository_names(state: State) -> Iterator[str]:
+    for secret in list_secrets(state, "repository"):
+        if secret.namespace == DEFAULT:
+            yield short(secret.name).removeprefix(_PREFIX)
+
+
+def load_repositories(call: Call) -> list[ChartRepository]:
+    """All repositories with their logins."""
+    return [load_repository(call, name) for name in list_repository_names(call.state)]
+
+
+def plan_repository_write(state: State, repository: ChartRepository) -> Operation:
+    """The operation that adds the repository, or changes it."""
+    content = {
+        "value": msgspec.json.encode(repository).decode(),
+        "labels": {HELM_KIND: "repository", "url": repository.url},
+    }
+    return plan_write(find_repository_secret(state, repository.name), DEFAULT, _PREFIX + repository.name, content)
+
+
+def load_repository(call: Call, name: str) -> ChartRepository:
+    """The repository with its login. Raises InvalidRequest if there is none."""
+    secret = find_repository_secret(call.state, name)
+    if secret is None:
+        raise InvalidRequest(f"chart: there is no repository {name!r}; add it with `hivemind helm repo add {name} URL`")
+    value = call.deps.secret_values.open(call.state, secret.name, secret.version)
+    return msgspec.json.decode(value, type=ChartRepository)

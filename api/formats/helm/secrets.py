@@ -1,0 +1,36 @@
+"""Secrets that hold repositories and releases, as Helm stores its releases in Kubernetes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from api.dispatch.batch import Operation
+from api.views.versions import HELM_KIND
+from consensus.model.namespace import short
+from consensus.model.secret import Secret
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+
+def find_secret(state: State, namespace: str, name: str) -> Secret | None:
+    return state.secrets.get(find_or_make_key(map_homes(state, "secrets"), namespace, name))
+
+
+def list_secrets(state: State, kind: str) -> Iterator[Secret]:
+    """All secrets of this kind, by key."""
+    for key in sorted(state.secrets):
+        if state.secrets[key].labels.get(HELM_KIND) == kind:
+            yield state.secrets[key]
+
+
+def plan_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> Operation:
+    """The operation that creates the secret, or changes it if there is one."""
+    if before is None:
+        return Operation("POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace})
+    return Operation("PUT", f"/security/secrets/{name}?namespace={namespace}", content)
+
+
+def plan_deletion(secret: Secret) -> Operation:
+    return Operation("DELETE", f"/security/secrets/{short(secret.name)}?namespace={secret.namespace}")

@@ -1,0 +1,133 @@
+"""Finds the chart that a request names, and renders it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import Any, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.dispatch.call import Call, refuse_problems
+from api.formats.helm.charts.model import ChartError, ChartRepository, ChartRequest, RenderedChart
+from api.formats.helm.charts.service import HelmCharts
+from api.formats.helm.repositories import load_repositories, load_repository
+from api.http.errors import InvalidRequest
+from consensus.model.urls import url_problems, without_login
+
+T = TypeVar("T")
+
+
+class ChartSource(Struct, frozen=True, kw_only=True):
+    """A chart.
+
+    Attributes:
+        chart: ``bitnami/nginx`` with the name of a repository, ``oci://ghcr.io/org/chart``, or the URL of an archive.
+        version: a version or a constraint such as ``^1.2``; by default the newest.
+        devel: whether pre-releases count.
+        archive: the chart itself as ``.tgz`` in base64, in place of one from a repository.
+        repo: the URL of the repository of `chart`, if it has not been added.
+        username: for `repo`, as is `password`.
+        skip_schema_validation: whether values may contradict the chart's schema.
+    """
+
+    chart: str
+    version: str = ""
+    devel: bool = False
+    archive: bytes | None = None
+    repo: str | None = None
+    username: str | None = None
+    password: str | None = None
+    skip_schema_validation: bool = False
+
+    def __rich_repr__(self) -> list[tuple[str, Any]]:
+        return [("chart", without_login(self.chart)), ("version", self.version)]
+
+    def __repr__(self) -> str:
+        # Without the password and the values, which may be secret, in case that an error or a log line contains it.
+        return f"{type(self).__name__}({without_login(self.chart)!r})"
+
+
+async def attempt(work: Awaitable[T], field: str = "chart") -> T:
+    """The result of `work`, which finds or renders a chart. Raises InvalidRequest, which names `field`."""
+    try:
+        return await work
+    except ChartError as error:
+        raise InvalidRequest(f"{field}: {error}") from None
+
+
+async def fetch_archive(call: Call, source: ChartSource, namespace: str) -> bytes:
+    """The chart as ``.tgz``, for apps of `namespace`. Raises ApiError."""
+    if source.archive is not None:
+        return source.archive
+    repository, chart = _locate_chart(call, source)
+    repository = replace(repository, namespace=namespace)
+    return await attempt(
+        call.services.get_shared(HelmCharts).fetch(repository, chart, source.version, devel=source.devel)
+    )
+
+
+def _locate_chart(call: Call, source: ChartSource) -> tuple[ChartRepository, str]:
+    """The repository of the chart, and its name there."""
+    chart = source.chart
+    if source.repo is not None:
+        url = check_url(source.repo, "repo")
+        return ChartRepository(url=url, username=source.username, password=source.password), chart
+    if "://" in chart:
+        url = check_url(chart, "chart")
+        place, name = (url.rpartition("/")[0], url.rpartition("/")[2]) if url.startswith("oci://") else (url, "")
+        login: ChartSource | ChartRepository = source
+        if source.username is None:
+            login = next((each for each in load_repositories(call) if url.startswith(f"{each.url}/")), login)
+        return ChartRepository(url=place, username=login.username, password=login.password), name
+    name, slash, rest = chart.partition("/")
+    if not slash or not rest:
+        raise InvalidRequest(f"chart: expected REPOSITORY/CHART, oci://… or the URL of an archive, got {chart!r}")
+    return load_repository(call, name), rest
+
+
+def check_url(text: str, field: str) -> str:
+    """Raises InvalidRequest."""
+    url = text.strip().rstrip("/")
+    if not url.startswith(("https://", "http://", "oci://")) or not url.partition("://")[2].strip("/"):
+        raise InvalidRequest(f"{field}: expected https://, http:// or oci:// with a host, got {without_login(text)!r}")
+    refuse_problems(url_problems(field, url.replace(" ", "%20"), ("https", "http", "oci"), login=True))
+    return url
+
+
+async def render_chart(
+    call: Call,
+    source: ChartSource,
+    *,
+    name: str,
+    namespace: str,
+    values: dict[str, Any],
+    revision: int,
+    known: list[dict[str, Any]],
+) -> RenderedChart:
+    """Raises ApiError."""
+    charts = call.services.get_shared(HelmCharts)
+    archive = await fetch_archive(call, source, namespace)
+    if source.archive is not None:
+        added = load_repositories(call)
+
+        def repository_at(place: str) -> ChartRepository | None:
+            if place.startswith(("@", "alias:")):
+                name = place.removeprefix("@").removeprefix("alias:")
+                return next((each for each in added if each.name == name), None)
+            url = place.rstrip("/")
+            found = next((each for each in added if each.url == url), None)
+            is_url = url.startswith(("https://", "http://", "oci://"))
+            return found or (ChartRepository(url=url, namespace=namespace) if is_url else None)
+
+        archive = await attempt(charts.complete(archive, repository_at), "archive")
+    request = ChartRequest(
+        archive=archive,
+        values=values,
+        name=name,
+        namespace=namespace,
+        revision=revision,
+        known=known,
+        checks_values=not source.skip_schema_validation,
+    )
+    return await attempt(charts.render(request))

@@ -1,0 +1,86 @@
+"""Waits for the jobs of hooks, and for the apps of a release."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import trio
+
+from api.deps import Deps
+from api.formats.helm.hooks import Hook
+from api.http.errors import Conflict
+from consensus.model.container_access import LINES, GatewayError, shortened
+from consensus.model.namespace import short
+from consensus.model.run import Run, RunStatus
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+_LOG_TIMEOUT_S = 5.0
+_SETTLE_S = 0.2
+"""Between two looks at the apps, because the log gets many entries while they start."""
+
+
+class HookFailed(Exception):
+    """The text names the hook and the reason, and ends with its last log lines."""
+
+    def __init__(self, hook: Hook, reason: str, lines: Sequence[str]) -> None:
+        super().__init__("\n".join([f"hook {hook.name!r} failed: {reason}", *lines]))
+        self.hook = hook
+
+
+async def wait_for_hook(deps: Deps, namespace: str, hook: Hook, timeout_s: float) -> None:
+    """Returns when the job of the hook has succeeded. Raises HookFailed."""
+    replica, run = deps.replica, None
+    key = find_or_make_key(map_homes(replica.state, "jobs"), namespace, hook.name.lower())
+    with trio.move_on_after(timeout_s):
+        while True:
+            index = replica.watch.index
+            runs = replica.state.list_runs(key)
+            if not runs:
+                raise HookFailed(hook, "its job was deleted", ())
+            run = runs[-1]
+            if run.status is RunStatus.SUCCEEDED:
+                return
+            if run.status.finished:
+                raise HookFailed(hook, run.message or run.status.value, await _fetch_last_lines(deps, run))
+            await replica.watch.wait_past(index)
+    lines = () if run is None else await _fetch_last_lines(deps, run)
+    waits = f" ({run.message})" if run is not None and run.message else ""
+    raise HookFailed(hook, f"it has not ended after {timeout_s:g} s{waits}", lines)
+
+
+async def _fetch_last_lines(deps: Deps, run: Run) -> Sequence[str]:
+    """The end of the log of the last attempt."""
+    tasks = [task for task in deps.replica.state.list_run_tasks(run) if task.node_id is not None]
+    if not tasks:
+        return ()
+    last = max(tasks, key=lambda task: task.created_at_s)
+    lines: list[str] = []
+    with trio.move_on_after(_LOG_TIMEOUT_S):
+        try:
+            async with deps.containers.logs(last, tail=LINES, follow=False) as found:
+                async for some in found:
+                    lines += [line.text.decode(errors="replace") for line in some]
+        except GatewayError as error:
+            return (f"(its log cannot be read: {error})",)
+    return shortened(lines)
+
+
+async def wait_until_ready(deps: Deps, apps: Sequence[str], timeout_s: float) -> None:
+    """Returns when all `apps`, which are keys, are ready. Raises Conflict."""
+    waiting = list(apps)
+    with trio.move_on_after(timeout_s):
+        while waiting := [app for app in waiting if not _is_ready(deps.replica.state, app)]:
+            await deps.replica.watch.wait_past(deps.replica.watch.index)
+            await trio.sleep(_SETTLE_S)
+        return
+    raise Conflict(f"not ready after {timeout_s:g} s: {', '.join(map(short, waiting))}")
+
+
+def _is_ready(state: State, key: str) -> bool:
+    app = state.apps.get(key)
+    if app is None:
+        return True
+    serving = sum(task.serving for task in state.list_app_tasks(key))
+    return not app.rollout and serving >= (1 if app.spec.is_global else app.spec.replicas)

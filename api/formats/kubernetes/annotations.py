@@ -1,0 +1,147 @@
+"""Decides which annotations of Ingress controllers may be left out. Pure.
+
+A controller's annotation passes only if it is listed here, or if ingress.py translates it. Any other one may refuse
+clients, so the Ingress is refused. Rate limits and CORS keep no client out for good, and are ignored with a warning.
+
+Sources: the lists of annotations in the manuals of ingress-nginx, Traefik, the HAProxy Kubernetes Ingress Controller
+and the AWS Load Balancer Controller. Other controllers use many of the same names.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from api.formats.apply.notes import Note
+from api.formats.compose.traefik_static import Static
+
+NGINX = "nginx.ingress.kubernetes.io/"
+_CONTROLLER = re.compile(
+    r"(?:[^/]*(?:ingress|nginx|haproxy|traefik|higress|apisix)[^/]*"
+    r"|(?:[^/]*\.)?(?:konghq\.com|projectcontour\.io|getambassador\.io|f5\.com|citrix\.com|tailscale\.com"
+    r"|route\.openshift\.io|networking\.gke\.io))/(?P<name>.*)"
+    r"|kubernetes\.io/ingress\.(?P<own>.*)|zalando\.org/(?P<skipper>skipper.*)"
+)
+_OF_OTHERS = re.compile(
+    r"(.*\.)?(cert-manager\.io|external-dns\.alpha\.kubernetes\.io|argocd\.argoproj\.io|meta\.helm\.sh|helm\.sh)/.*"
+    r"|kubernetes\.io/(ingress\.class|tls-acme)|kubectl\.kubernetes\.io/.*"
+    r"|ingress\.kubernetes\.io/(backends|(https-)?(forwarding-rule|target-proxy)|url-map|ssl-cert|static-ip)"
+)
+"""Annotations for programs that have no part in requests or whose work the nodes do, and the status of a controller."""
+_MAY_GUARD = re.compile(
+    r"auth(?!ors?\b)|allow-?list|allowed|white-?list|deny|black-?list|block|cidr|source-range|plugins|middleware"
+    r"|tls\.options|modsecurity|waf|snippet|jwt|oidc|policies|client-ca|security-groups|/scheme\Z"
+)
+"""Words by which the annotations of a controller that is not known here may refuse clients."""
+
+
+def _compile(*names: str) -> re.Pattern[str]:
+    """A pattern for names that are separated by spaces, in which `*` is any text."""
+    return re.compile("|".join(re.escape(name).replace(r"\*", ".*") for name in " ".join(names).split()))
+
+
+_WITHOUT_EFFECT = _compile(
+    "auth-realm client-body-buffer-size proxy-buffer-size proxy-buffering proxy-buffers-number proxy-connect-timeout",
+    "proxy-http-version proxy-max-temp-file-size proxy-next-upstream proxy-request-buffering proxy-send-timeout",
+    "session-cookie-* use-regex router.tls router.tls.certresolver router.tls.domains.*",
+)
+"""Tuning that is not worth a warning."""
+_HARMLESS = _compile(
+    # ingress-nginx, and controllers that share its names
+    "affinity affinity-* app-root backend-protocol connection-proxy-header cors-* custom-headers custom-http-errors",
+    "default-backend disable-proxy-intercept-errors enable-access-log enable-cors enable-custom-http-errors",
+    "enable-global-auth enable-influxdb enable-opentelemetry enable-opentracing enable-rewrite-log fastcgi-*",
+    "global-rate-limit* hsts* http2-push-preload influxdb-* limit-* load-balance mirror-* modsecurity-transaction-id",
+    "opentelemetry-* opentracing-* preserve-trailing-slash proxy-body-size proxy-buffers proxy-busy-buffers-size",
+    "proxy-cookie-* proxy-next-upstream-* proxy-read-timeout proxy-redirect-* proxy-ssl-* relative-redirects satisfy",
+    "secure-backends server-alias service-upstream ssl-ciphers ssl-passthrough ssl-prefer-server-ciphers ssl-redirect*",
+    "upstream-hash-by* upstream-vhost use-port-in-redirects x-forwarded-prefix canary-* from-to-www-redirect",
+    "add-base-url base-url-scheme grpc-backend upstream-fail-timeout upstream-max-fails upstream-keepalive-*",
+    "auth-cache-* auth-keepalive* auth-always-set-cookie auth-method auth-response-headers auth-signin*",
+    "auth-tls-error-page auth-tls-pass-certificate-to-upstream auth-tls-verify-depth",
+    # Traefik
+    "router.priority router.rulesyntax router.observability.* router.respondingtimeouts.* service.nativelb",
+    "service.nodeportlb service.passhostheader service.serversscheme service.serverstransport service.sticky.*",
+    "frontend-entry-points pass-host-header preserve-host priority protocol redirect-entry-point redirect-permanent",
+    "browser-xss-filter content-type-nosniff custom-response-headers force-hsts frame-deny ssl-proxy-headers",
+    # HAProxy
+    "abortonclose check check-* cookie-persistence* forwarded-for forwardfor pod-maxconn rate-limit-* request-capture*",
+    "response-set-header scale-server-slots send-proxy-protocol server-ca server-crt server-proto server-ssl set-host",
+    "src-ip-header standalone-backend timeout timeout-* balance balance-algorithm maxconn-server health-check-*",
+    "disable_cookies termination hsts_header",
+    # AWS Load Balancer Controller
+    "backend-protocol-version certificate-arn group.name group.order healthcheck-* healthy-threshold-count",
+    "ip-address-type listen-ports load-balancer-attributes load-balancer-name manage-backend-security-group-rules",
+    "ssl-policy subnets success-codes tags target-group-attributes target-node-labels target-type",
+    "unhealthy-threshold-count actions.ssl-redirect",
+    # NGINX Ingress Controller of F5, Azure, Google, Kong, Contour
+    "basic-auth-realm client-max-body-size fail-timeout grpc-services keepalive lb-method max-conns max-fails",
+    "proxy-hide-headers proxy-pass-headers server-tokens ssl-services websocket-services",
+    "appgw-ssl-certificate backend-hostname connection-draining* cookie-based-affinity health-probe-* request-timeout",
+    "global-static-ip-name managed-certificates connect-timeout https-redirect-status-code read-timeout regex-priority",
+    "request-buffering response-buffering retries strip-path write-timeout num-retries per-try-timeout",
+    "response-timeout retry-on tls-minimum-protocol-version upstream-protocol.* websocket-routes",
+)
+_HARMLESS_VALUES: Mapping[str, str] = {
+    "auth-tls-verify-client": "off",
+    "auth-type": "none",
+    "protocols": "https?( *, *https?)*",
+    "rewrite-target": r"/?(\$[12])?",
+    "router.pathmatcher": "PathPrefix",
+    "scheme": "internet-facing",
+    "allow-http": "true",
+    **dict.fromkeys(("canary", "enable-modsecurity", "enable-owasp-core-rules", "use-private-ip"), "false"),
+    **dict.fromkeys(("force-ssl-redirect", "redirect-to-https"), "false"),
+}
+"""Patterns of the values with which other annotations refuse nobody."""
+_DIRECTIVES = re.compile(
+    r"(add_header|more_set_headers|more_clear_headers|expires|etag|charset|gzip\w*|brotli\w*|server_tokens|access_log"
+    r"|client_(max_)?body_\w+|client_header_\w+|large_client_header_buffers|keepalive_\w+|send_timeout|if|set"
+    r"|chunked_transfer_encoding|sub_filter\w*|(proxy|grpc)_(\w+_timeout|\w*buffer\w*|http_version|hide_header"
+    r"|cookie_\w+|redirect|cache_bypass|no_cache|max_temp_file_size)"
+    r"|(proxy|grpc)_set_header\s+(upgrade|connection|host|origin|accept-encoding|x-real-ip|l5d-dst-override"
+    r"|x-forwarded-(for|host|port|prefix|proto|scheme|server|ssl)))(?![\w-])",
+    re.IGNORECASE,
+)
+"""Directives of nginx that refuse nobody. Setting another header may keep clients from forging a login in it."""
+_NO_SYNTAX = re.compile(r"""(?<![^\s;{}(])(?:"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+'|#[^\n]*)|\$\{\w+\}""")
+"""Quoted words, comments and variables in a snippet."""
+_WAY_OUT = f"remove it, and guard the app by {NGINX}allowlist-source-range or auth-type: basic if it needs that"
+
+
+def strip_controller_prefix(annotation: str) -> str | None:
+    """The name of a controller's annotation without its prefix; None for an annotation of another program."""
+    found = None if _OF_OTHERS.fullmatch(annotation) else _CONTROLLER.fullmatch(annotation)
+    return None if found is None else found["name"] or found["own"] or found["skipper"] or ""
+
+
+def note_untranslated(where: str, annotation: str, value: str) -> Note | None:
+    """The refusal or warning for an annotation that no route has a setting for; None if it needs neither."""
+    name = strip_controller_prefix(annotation)
+    if _OF_OTHERS.fullmatch(annotation) or not value.strip():
+        return None
+    if name is None:
+        return refuse(where) if _MAY_GUARD.search(annotation) else Note(where, "ignored")
+    if name == "router.entrypoints":
+        is_public = Static().choose_entry_points([each.strip().lower() for each in value.split(",")])
+        return None if is_public else refuse(where, f"the entry point {value!r} may be private")
+    if _WITHOUT_EFFECT.fullmatch(name) or (name in _HARMLESS_VALUES and re.fullmatch(_HARMLESS_VALUES[name], value)):
+        return None
+    if name in ("configuration-snippet", "server-snippet", "location-snippets", "server-snippets"):
+        statements = filter(None, map(str.strip, re.split("[;{}]", _NO_SYNTAX.sub("", value))))
+        other = next((each for each in statements if not _DIRECTIVES.match(each)), None)
+        return Note(where, "ignored") if other is None else refuse(where, f"it has {other[:60]!r}")
+    return Note(where, "ignored") if _HARMLESS.fullmatch(name) else refuse(where)
+
+
+def refuse(where: str, reason: str = "") -> Note:
+    return Note(where, f"not supported, and may protect the app{reason and f': {reason}'}; {_WAY_OUT}", refused=True)
+
+
+def refuse_on_service(place: str, annotations: Mapping[str, object]) -> list[Note]:
+    """The refusals for a Service behind an Ingress, on which some controllers read guards, too."""
+    names = (
+        name for name in annotations if strip_controller_prefix(name) and not name.startswith("networking.gke.io/")
+    )
+    notes = (note_untranslated(f"{place}.annotations.{name}", name, str(annotations[name])) for name in names)
+    return [note for note in notes if note is not None and note.refused]

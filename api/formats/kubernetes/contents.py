@@ -1,0 +1,74 @@
+"""The keys of ConfigMaps and Secrets, each of which becomes a config file or a secret."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from typing import Literal
+
+from msgspec import Struct
+
+from api.formats.apply.wanted import ComposeContent
+from api.formats.kubernetes.objects import Keys
+from consensus.model.namespace import name_from, short
+from consensus.model.versions import Versioned, version_id, written
+from consensus.store.state import State
+
+Kind = Literal["ConfigMap", "Secret"]
+OBJECT, KEY = "kubernetes.object", "kubernetes.key"
+"""Labels of the config files and secrets, whose names may be shortened."""
+
+
+class Content(Struct, frozen=True):
+    """The value of one key.
+
+    Attributes:
+        name: of the config file or secret.
+        text: None if the value is not text.
+        is_unset: whether the value is empty, which neither a config file nor a secret can be.
+    """
+
+    name: str
+    content: ComposeContent
+    text: str | None
+    is_unset: bool = False
+
+
+Contents = Mapping[tuple[Kind, str], Mapping[str, Content]]
+"""The values of ConfigMaps and Secrets by kind and name."""
+
+
+def read_contents(kind: Kind, owner: str, given: Keys) -> dict[str, Content]:
+    """The values of the ConfigMap or Secret `owner` by their keys. Raises ValueError for malformed base64."""
+    plain = (given.data if kind == "ConfigMap" else given.string_data) or {}
+    encoded = (given.binary_data if kind == "ConfigMap" else given.data) or {}
+    values = {key: base64.b64decode("".join(str(value or "").split()), validate=True) for key, value in encoded.items()}
+    values |= {key: str("" if value is None else value).encode() for key, value in plain.items()}
+    return {key: _make_content(owner, key, value) for key, value in values.items()}
+
+
+def _make_content(owner: str, key: str, value: bytes) -> Content:
+    name = name_from(f"{owner}.{key}")
+    labels: dict[str, str | None] = {OBJECT: owner, KEY: key}
+    text, encoding = written(value)
+    content = ComposeContent(content=text, encoding=encoding, labels=labels)
+    return Content(name, content, text if encoding == "text" else None, is_unset=not value)
+
+
+def list_existing_contents(state: State, namespace: str) -> Contents:
+    """The secrets and config files of `namespace`, as manifests see them: ``db.password`` is a key of Secret `db`."""
+    found: dict[tuple[Kind, str], dict[str, Content]] = {}
+    tables: tuple[tuple[Kind, Mapping[str, Versioned]], ...] = (
+        ("ConfigMap", state.config_files),
+        ("Secret", state.secrets),
+    )
+    for kind, table in tables:
+        for row_key, row in table.items():
+            name = short(row.name)
+            owner, _, key = name.partition(".")
+            owner, key = row.labels.get(OBJECT, owner), row.labels.get(KEY, key)
+            if key and row.namespace == namespace:
+                version = state.config_versions.get(version_id(row_key, row.version)) if kind == "ConfigMap" else None
+                text = None if version is None else version.content.decode(errors="replace")
+                found.setdefault((kind, owner), {})[key] = Content(name, ComposeContent(), text)
+    return found

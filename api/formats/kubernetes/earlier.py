@@ -1,0 +1,124 @@
+"""The apps of earlier manifests, with what Services, Ingresses, autoscalers and budgets gave them. Pure.
+
+Kubernetes keeps each of these objects until it is deleted. Here they are fields of the apps, and stay when only some of
+the objects are applied again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from api.formats.apply.changes import find_coming_spec
+from api.formats.apply.wanted import OWNER
+from api.formats.kubernetes.ingress import translate_ingress
+from api.formats.kubernetes.objects import Budget, IngressSettings, Scaling
+from api.views.stack import LABEL
+from consensus.apply.naming import as_written
+from consensus.model.app_spec import AppSpec, Port
+from consensus.model.namespace import short
+from consensus.store.state import State
+
+Fields = dict[str, Any]
+"""The fields of an app, or of one of its ports."""
+_OF_SERVICES = ("service", "service_port", "host_port", "host_address")
+_OWNERS = (LABEL, OWNER)
+
+
+def list_earlier_apps(state: State, namespace: str) -> dict[str, AppSpec]:
+    """The apps of `namespace` by their names, without those of stacks and Helm releases, which have all their files."""
+    return {
+        short(app.name): as_written(state, find_coming_spec(state, app))
+        for app in state.apps.values()
+        if app.spec.namespace == namespace and not any(label in app.spec.labels for label in _OWNERS)
+    }
+
+
+def extract_fields(app: AppSpec) -> Fields:
+    """The fields of `app` in the form in which manifests give them."""
+    fields: Fields = msgspec.to_builtins(app)
+    return {**fields, "ports": [{"protocol": "tcp", **port} for port in fields.get("ports", ())]}
+
+
+def keep_ports(ports: list[Fields], earlier: AppSpec, services: Collection[str]) -> None:
+    """Adds to `ports` what earlier Services gave to those of the app, except `services`, which are given anew."""
+    for port in earlier.ports:
+        if port.service is None or port.service in services:
+            continue
+        same = [each for each in ports if each["protocol"] == port.protocol and _is_same(each, port)]
+        number = same[0]["container_port"] if same else port.container_port
+        settings = {name: value for name in _OF_SERVICES if (value := getattr(port, name)) is not None}
+        if port.number_in_service != number:
+            settings["service_port"] = port.number_in_service
+        free = next((each for each in same if "service" not in each), None)
+        if free is None:
+            ports.append({"container_port": number, "protocol": port.protocol, **settings})
+        else:
+            free.update(settings)
+
+
+def _is_same(port: Fields, earlier: Port) -> bool:
+    """Services find ports by their names, if these have one."""
+    if earlier.name is not None and "name" in port:
+        return bool(port["name"] == earlier.name)
+    return bool(port["container_port"] == earlier.container_port)
+
+
+def keep_others(fields: Fields, earlier: AppSpec) -> None:
+    """Gives the app of a manifest the routes, the scaling and the budget that it had, unless `fields` has its own."""
+    numbers: dict[int | str | None, int] = {
+        old.container_port: port["container_port"]
+        for old in earlier.ports
+        for port in fields["ports"]
+        if port["protocol"] == old.protocol == "tcp" and _is_same(port, old)
+    }
+    routes = [replace(route, port=numbers.get(route.port, route.port)) for route in earlier.routes]
+    for name, value in (("routes", routes), ("autoscale", earlier.autoscale), ("min_available", earlier.min_available)):
+        if name not in fields and value:
+            fields[name] = msgspec.to_builtins(value)
+
+
+def drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> list[Fields]:
+    """Copies of `ports` without what the `services` gave them."""
+    result: list[Fields] = []
+    for i, port in enumerate(ports):
+        if port.get("service") in services:
+            port = {name: value for name, value in port.items() if name not in _OF_SERVICES}
+            others = {(each["container_port"], each["protocol"]) for each in (*result, *ports[i + 1 :])}
+            if "name" not in port and (port["container_port"], port["protocol"]) in others:
+                continue
+        result.append(dict(port))
+    return result
+
+
+def drop_contributions(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
+    """`app` without what the Services, Ingresses, autoscalers and budgets in `documents` gave it.
+
+    Raises msgspec.ValidationError if one of them is malformed.
+    """
+
+    def specs(kind: str) -> Iterator[tuple[str, Any]]:
+        found = (each for each in documents if each.get("kind") == kind)
+        return ((each["metadata"]["name"], each.get("spec") or {}) for each in found)
+
+    services = {name.lower() for name, _ in specs("Service")}
+    fields = extract_fields(app)
+    app = replace(app, ports=msgspec.convert(drop_service_ports(fields["ports"], services), list[Port]))
+    places = {
+        (fields["domain"], fields["path"], fields.get("exact", False))
+        for name, spec in specs("Ingress")
+        for _, fields in translate_ingress(name, msgspec.convert(spec, IngressSettings), {}, lambda *_: ("", 1), [])
+    }
+    app = replace(app, routes=[each for each in app.routes if (each.domain, each.path, each.exact) not in places])
+    scaled = {
+        msgspec.convert(spec, Scaling).scale_target_ref.name.lower() for _, spec in specs("HorizontalPodAutoscaler")
+    }
+    if app.name in scaled:
+        app = replace(app, autoscale=None)
+    selectors = (msgspec.convert(spec, Budget).selector.match_labels for _, spec in specs("PodDisruptionBudget"))
+    if any(selector.items() <= app.labels.items() for selector in selectors):
+        app = replace(app, min_available=None)
+    return app

@@ -1,0 +1,230 @@
+"""Turns Ingresses into routes of the apps behind their services. Pure.
+
+Annotations of ingress-nginx, and the allow lists and logins of other controllers, become settings of the routes where
+these mean the same. annotations.py decides about all others.
+
+Source: ingress-nginx, "Annotations" of the user guide.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any
+
+from api.formats.apply.notes import Note
+from api.formats.kubernetes.annotations import NGINX, note_untranslated, refuse, strip_controller_prefix
+from api.formats.kubernetes.objects import IngressPath, IngressSettings
+from consensus.model.http_route import AUTO, OFF, WILDCARD, Redirect, ascii_domain
+from consensus.model.namespace import name_from
+
+VERSION = "networking.k8s.io/v1"
+"""Earlier ones name services in another way. Kubernetes 1.22 removed them."""
+Route = tuple[str, dict[str, Any]]
+"""An app, and the fields of a route."""
+Target = Callable[[str, int | str | None], tuple[str, int]]
+"""Finds the app and the container port behind a port of a service. Raises ValueError."""
+_TRAEFIK = "traefik.ingress.kubernetes.io/router."
+_SCHEMES = {"HTTP": "http", "AUTO_HTTP": "http", "HTTPS": "https", "GRPC": "h2c", "GRPCS": "https"}
+_ALLOW_LISTS = (
+    "allowlist-source-range", "whitelist-source-range", "allow-list", "whitelist", "inbound-cidrs", "ip_allowlist",
+    "ip_whitelist",
+)  # fmt: skip
+_LOGINS = {
+    "ingress.kubernetes.io/auth-secret": "auth",
+    "haproxy-ingress.github.io/auth-secret": "auth",
+    "nginx.org/basic-auth-secret": "htpasswd",
+}
+"""Annotations of other controllers that name a Secret, each with the key that has the lines of ``htpasswd``."""
+_ONLY_HTTPS = {"force-ssl-redirect": "true", "redirect-to-https": "true", "allow-http": "false", "protocols": "https"}
+_REDIRECTS: Mapping[str, tuple[str, ...]] = {
+    "temporal-redirect": ("302", "301", "303", "307"),
+    "permanent-redirect": ("301", "302", "303", "307", "308"),
+}
+"""With the status codes that each may have, beginning with its default."""
+_PATTERN = re.compile(r"(?P<path>/[A-Za-z0-9._~!&',;=:@%/+-]*?)(\(/\|\$\)\(\.\*\)|/?\??\(\.\*\)|/?\.\*|/?\$)?")
+"""A path as ingress-nginx reads it: ``/api(/|$)(.*)`` is everything below ``/api``."""
+
+
+def translate_ingress(
+    place: str, spec: IngressSettings, annotations: Mapping[str, Any], target: Target, notes: list[Note]
+) -> Iterator[Route]:
+    """The routes that the Ingress at `place` describes."""
+    given = {name: str(value) for name, value in annotations.items()}
+    settings = _read_settings(place, given, notes)
+    redirect = _translate_redirect(place, given, notes)
+    if redirect is not None:
+        # ingress-nginx answers with it before all other settings have an effect.
+        settings = {}
+    secure = {host for each in spec.tls or () for host in each.hosts or ()}
+    secure_everywhere = (
+        any(not each.hosts for each in spec.tls or ())
+        or any(_forces_https(annotation, value) for annotation, value in given.items())
+        or given.get(f"{_TRAEFIK}tls") == "true"
+        or "secure" in given.get(f"{_TRAEFIK}entrypoints", "")
+    )
+    if spec.default_backend is not None:
+        notes.append(Note(f"{place}.defaultBackend", "ignored: each domain needs a rule of its own"))
+    for i, rule in enumerate(spec.rules or ()):
+        where = f"{place}.rules[{i}]"
+        if not rule.host:
+            notes.append(
+                Note(f"{where}.host", "required, such as shop.example.com: a route has a domain", refused=True)
+            )
+            continue
+        is_secure = secure_everywhere or rule.host in secure or f"*.{rule.host.partition('.')[2]}" in secure
+        common = {**settings, "domain": rule.host, "tls": AUTO if is_secure else OFF}
+        for j, path in enumerate(() if rule.http is None else rule.http.paths):
+            try:
+                app, fields = _translate_route(path, given, target)
+                if redirect is not None:
+                    fields = {name: value for name, value in fields.items() if name in ("path", "exact")}
+                    fields["redirect"] = redirect.of_path(fields["path"]) if "exact" in fields else redirect
+                yield app, common | fields
+                yield from ((app, more) for more in _list_more_domains(rule.host, common, fields, given))
+            except ValueError as error:
+                notes.append(Note(f"{where}.paths[{j}]", str(error), refused=True))
+
+
+def _translate_route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route:
+    """The fields that differ between paths. Raises ValueError."""
+    service = path.backend.service
+    if service is None:
+        raise ValueError("expected `backend.service`")
+    app, port = target(service.name, service.port.number or service.port.name)
+    wanted, rewritten = path.path or "/", given.get(f"{NGINX}rewrite-target")
+    pattern = _PATTERN.fullmatch(wanted)
+    if pattern is None or (pattern[2] and path.path_type in ("Exact", "Prefix")):
+        raise ValueError(f"expected a path such as /api, got {wanted!r}: patterns are not supported")
+    is_exact = path.path_type == "Exact"
+    prefix = wanted if is_exact else pattern["path"].rstrip("/") or "/"
+    fields: dict[str, Any] = {"path": prefix, "port": port, **({"exact": True} if is_exact else {})}
+    if rewritten is not None:
+        if not re.fullmatch(r"/?(\$[12])?", rewritten):
+            raise ValueError(f"the annotation {NGINX}rewrite-target: expected / or /$2, got {rewritten!r}")
+        fields["strip_path"] = prefix != "/"
+    return app, fields
+
+
+def _list_more_domains(
+    domain: str, common: Mapping[str, Any], fields: Mapping[str, Any], given: Mapping[str, str]
+) -> Iterator[dict[str, Any]]:
+    """The routes of the other names that annotations give to `domain`, and the redirects. Raises ValueError."""
+    aliases = given.get(f"{NGINX}server-alias", "").replace(",", " ").split()
+    for alias in aliases:
+        yield {**common, **fields, "domain": alias}
+    if fields["path"] != "/":
+        return
+    tls, scheme = common["tls"], "http" if common["tls"] == OFF else "https"
+    if root := given.get(f"{NGINX}app-root"):
+        for name in (domain, *aliases):
+            if not root.startswith("/") or name.startswith(WILDCARD):
+                raise ValueError(f"the annotation {NGINX}app-root: expected a path and a host without *, got {root!r}")
+            redirect = Redirect(to=f"{scheme}://{name}{root}", status=302, keep_path=False)
+            yield {"domain": name, "exact": True, "tls": tls, "redirect": redirect}
+    if _read_flag(given, "from-to-www-redirect"):
+        other = domain.removeprefix("www.") if domain.startswith("www.") else f"www.{domain}"
+        yield {"domain": other, "tls": tls, "redirect": f"{scheme}://{domain}"}
+
+
+def _translate_redirect(place: str, given: Mapping[str, str], notes: list[Note]) -> Redirect | None:
+    """The redirect that answers all requests. A temporary one goes first."""
+    for name, statuses in _REDIRECTS.items():
+        if address := given.get(NGINX + name):
+            where = f"{place}.annotations.{NGINX}{name}"
+            to = address.removesuffix("$request_uri")
+            if "$" in to:
+                expected = f"expected an address without variables, except $request_uri at its end, got {address!r}"
+                notes.append(Note(where, expected, refused=True))
+            status = given.get(f"{NGINX}{name}-code", statuses[0])
+            if status not in statuses:
+                *others, last = sorted(statuses)
+                expected = f"expected {', '.join(others)} or {last}, got {status!r}"
+                notes.append(Note(f"{where}-code", expected, refused=True))
+                return None
+            return Redirect(to=to, status=int(status), keep_path=to != address)
+    return None
+
+
+def _read_flag(given: Mapping[str, str], name: str) -> bool:
+    return given.get(NGINX + name, "").lower() == "true"
+
+
+def _forces_https(annotation: str, value: str) -> bool:
+    return _ONLY_HTTPS.get(strip_controller_prefix(annotation) or "") == value.lower()
+
+
+def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> dict[str, Any]:
+    """The fields of all routes that follow from annotations."""
+    settings: dict[str, Any] = {}
+    for annotation, value in given.items():
+        where = f"{place}.annotations.{annotation}"
+        fields = _translate_guard(annotation, value, given)
+        if fields is not None:
+            if any(settings.setdefault(name, each) != each for name, each in fields.items()):
+                notes.append(refuse(where, "another annotation has a different value"))
+            continue
+        if annotation.startswith(NGINX):
+            fields = _translate_nginx(where, annotation.removeprefix(NGINX), value, notes)
+        if fields is not None:
+            settings |= fields
+        elif not _forces_https(annotation, value) and (note := note_untranslated(where, annotation, value)):
+            notes.append(note)
+    return settings
+
+
+def _translate_guard(annotation: str, value: str, given: Mapping[str, str]) -> dict[str, Any] | None:
+    """The fields for an allow list or a login of any controller; None for other annotations."""
+    prefix, name = annotation.partition("/")[0], strip_controller_prefix(annotation)
+    if name in _ALLOW_LISTS and value.strip():
+        return {"allow_from": value.replace(",", " ").split() or [value]}
+    if name == "auth-type" and value == "basic" and given.get(f"{prefix}/auth-secret"):
+        annotation, value = f"{prefix}/auth-secret", given[f"{prefix}/auth-secret"]
+        if annotation.startswith(NGINX):
+            return {"basic_auth": name_from(f"{value.rpartition('/')[2]}.auth")}
+    if annotation in _LOGINS and value:
+        return {"basic_auth": name_from(f"{value.rpartition('/')[2]}.{_LOGINS[annotation]}")}
+    return None
+
+
+def _translate_nginx(where: str, name: str, value: str, notes: list[Note]) -> dict[str, Any] | None:
+    """The fields for an annotation of ingress-nginx; None if routes have no counterpart."""
+    match name:
+        case "ssl-redirect":
+            return {"keep_http": value.lower() == "false"}
+        case "proxy-body-size":
+            return {} if value in ("0", "") else {"max_body": value}
+        case "proxy-read-timeout":
+            return {"timeout": value}
+        case "affinity" if value == "cookie":
+            return {"sticky": True}
+        case "backend-protocol" if value.upper() in _SCHEMES:
+            return {"scheme": _SCHEMES[value.upper()]}
+        case "backend-protocol":
+            notes.append(Note(where, f"not supported: {value!r}", refused=True))
+        case "ssl-passthrough" if value.lower() == "true":
+            notes.append(Note(where, "the node ends TLS, and opens another TLS connection to the app"))
+            return {"scheme": "https"}
+        case "ssl-passthrough" | "auth-secret":
+            pass
+        case "auth-secret-type" if value == "auth-file":
+            pass
+        case "rewrite-target" | "force-ssl-redirect" | "from-to-www-redirect" | "server-alias" | "app-root":
+            pass  # ingress_routes
+        case _ if name.removesuffix("-code") not in _REDIRECTS:
+            return None
+    return {}
+
+
+def merge_routes(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """One route for each domain and path: many Ingresses repeat a path with a slash at its end. A guarded one wins."""
+    result: dict[tuple[str, str, bool], dict[str, Any]] = {}
+    for fields in routes:
+        key = ascii_domain(fields["domain"]), fields.get("path", "/"), fields.get("exact", False)
+        if _count_guards(fields) > _count_guards(result.setdefault(key, fields)):
+            result[key] = fields
+    return list(result.values())
+
+
+def _count_guards(fields: Mapping[str, Any]) -> int:
+    return ("basic_auth" in fields) + ("allow_from" in fields)

@@ -1,0 +1,595 @@
+"""Turns Kubernetes manifests into apps, jobs, volumes, secrets and config files. Pure."""
+
+from __future__ import annotations
+
+from collections import ChainMap
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any, TypeVar, cast
+
+import msgspec
+from msgspec import Struct
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import ComposeContent, Wanted, convert_or_note
+from api.formats.kubernetes.annotations import refuse_on_service
+from api.formats.kubernetes.contents import Content, Contents, Kind, read_contents
+from api.formats.kubernetes.earlier import drop_service_ports, extract_fields, keep_others, keep_ports
+from api.formats.kubernetes.ingress import VERSION, merge_routes, translate_ingress
+from api.formats.kubernetes.objects import (
+    Budget,
+    ClaimSettings,
+    CronJobSettings,
+    IngressSettings,
+    Keys,
+    Labels,
+    Metadata,
+    PersistentVolumeSettings,
+    Pod,
+    PodTemplate,
+    PolicySettings,
+    Scaling,
+    ServicePortSettings,
+    ServiceSettings,
+    UpdateSettings,
+    Workload,
+)
+from api.formats.kubernetes.other_fields import check_fields
+from api.formats.kubernetes.pod import PodMapping
+from api.formats.kubernetes.policies import NotCarried, translate_policy
+from api.formats.kubernetes.storage import make_claimed_volumes, make_share_volume
+from consensus.model.app_spec import AppSpec
+from consensus.model.certificate import PemBundle
+from consensus.model.expansion import Allowance
+from consensus.model.job import JobSpec
+from consensus.model.network_policy import NetworkPolicy
+from consensus.model.volume import Volume
+
+T = TypeVar("T")
+S = TypeVar("S", bound=Struct)
+Document = Mapping[str, Any]
+_CHECKS = ("readiness_check", "startup_check")
+"""A job gets no requests, and is not checked."""
+APPS = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Pod")
+_NO_EFFECT = "ignored: containers get no access to the cluster's API"
+_IGNORED = {
+    "Namespace": "ignored: a namespace exists while it has objects",
+    "ServiceAccount": _NO_EFFECT,
+    "PriorityClass": "ignored: use `hivemind priority-class`",
+    "StorageClass": "ignored: claims without a PersistentVolume get volumes of the cluster",
+    "IngressClass": "ignored: every node answers the domains of Ingresses itself",
+}
+_GROWTH = "variables, `envFrom`, mounted files and the ports of Services"
+_COMPARISONS_PER_VALUE = 20
+_RIGHTS = ("Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding")
+
+
+def translate_manifests(
+    documents: Iterable[Document],
+    namespace: str,
+    existing: Mapping[tuple[Kind, str], Mapping[str, Content]] = {},
+    earlier: Mapping[str, AppSpec] = {},
+) -> Wanted:
+    """The objects that `documents` describe, all of them in `namespace`. Notes name what is done otherwise.
+
+    Args:
+        existing: ConfigMaps and Secrets that `documents` may use besides their own.
+        earlier: the apps of earlier manifests, to which Services and other objects in `documents` may belong.
+
+    Raises:
+        TooLarge: the objects exceed the limits of `consensus.model.expansion`.
+    """
+    return _Manifests(list(flatten_lists(documents)), namespace, existing, earlier).wanted()
+
+
+def flatten_lists(documents: Iterable[Any]) -> Iterator[Document]:
+    """The objects, also those inside a List. What is no object at all becomes one without a kind."""
+    for document in documents:
+        if not isinstance(document, dict):
+            yield {}
+        elif str(document.get("kind", "")).endswith("List") and isinstance(document.get("items"), list):
+            yield from flatten_lists(document["items"])
+        elif document:
+            yield document
+
+
+def is_named(document: Document) -> bool:
+    """Whether the object has a kind and a name."""
+    metadata = read_metadata(document)
+    return isinstance(document.get("kind"), str) and metadata is not None and bool(metadata.name)
+
+
+def read_metadata(document: Document) -> Metadata | None:
+    """None if it is malformed."""
+    try:
+        return msgspec.convert(document.get("metadata") or {}, Metadata)
+    except msgspec.ValidationError:
+        return None
+
+
+class _PortIndex:
+    """The ports of an app. `find` returns the first one that has a number or a name."""
+
+    def __init__(self, ports: list[dict[str, Any]]) -> None:
+        self.ports = ports
+        self._first: dict[tuple[int | str | None, str], dict[str, Any]] = {}
+        for port in ports:
+            self._note(port)
+
+    def _note(self, port: dict[str, Any]) -> None:
+        for target in (port["container_port"], port.get("name")):
+            self._first.setdefault((target, port["protocol"]), port)
+
+    def add(self, port: dict[str, Any]) -> None:
+        self.ports.append(port)
+        self._note(port)
+
+    def find(self, target: int | str, protocol: str) -> dict[str, Any] | None:
+        return self._first.get((target, protocol))
+
+
+class _Manifests:
+    def __init__(
+        self, documents: Sequence[Document], namespace: str, existing: Contents, earlier: Mapping[str, AppSpec]
+    ) -> None:
+        self._documents = documents
+        self._namespace = namespace
+        self._existing = existing
+        self._earlier = earlier
+        self._notes: list[Note] = []
+        self._allowance = Allowance(_GROWTH)
+        self._specs_allowance = Allowance(_GROWTH)
+        self._contents: dict[tuple[Kind, str], dict[str, Content]] = {}
+        self._labels: dict[str, Labels] = {}
+        """The labels of each app's pods by its name."""
+        self._certificates: dict[str, PemBundle] = {}
+        self._services: dict[str, tuple[list[str], ServiceSettings]] = {}
+        """By their names, with the apps that they select."""
+        self._pods: list[Pod] = []
+        """Those of the apps and jobs."""
+
+    def wanted(self) -> Wanted:
+        for document in self._documents:
+            if not is_named(document):
+                self._notes.append(Note("object", "expected kind and metadata.name", refused=True))
+        if self._notes:
+            return self._make_result({}, {}, {}, frozenset())
+        self._documents = list(_drop_owned(self._documents))
+        for kind in ("ConfigMap", "Secret"):
+            for document in self._list_kind(kind):
+                self._read_contents(kind, document)
+        apps: dict[str, dict[str, Any]] = {}
+        unsized = set()
+        for kind in APPS:
+            for document in self._list_kind(kind):
+                workload = None if _ends(document) else self._read_workload(document)
+                if workload is not None:
+                    name = document["metadata"]["name"].lower()
+                    apps[name] = self._map_app(_format_place(document), name, kind, workload)
+                    self._labels[name] = apps[name]["labels"]
+                    if workload.replicas is None and kind != "DaemonSet":
+                        unsized.add(name)
+        others = {name: extract_fields(spec) for name, spec in self._earlier.items() if name not in apps}
+        self._labels |= {name: dict(self._earlier[name].labels) for name in others}
+        services = {document["metadata"]["name"].lower() for document in self._list_kind("Service")}
+        for name, fields in others.items():
+            apps[name] = {**fields, "ports": drop_service_ports(fields["ports"], services)}
+        self._add_services(apps)
+        for name in apps.keys() & self._earlier.keys() - others.keys():
+            keep_ports(apps[name]["ports"], self._earlier[name], services)
+        self._add_routes(apps)
+        self._add_budgets_and_scaling(apps)
+        for name in apps.keys() & self._earlier.keys() - others.keys():
+            keep_others(apps[name], self._earlier[name])
+        apps = {name: fields for name, fields in apps.items() if fields != others.get(name)}
+        _free_domain_ports(apps, self._notes)
+        jobs = dict(self._map_jobs())
+        self._note_others()
+        specs = {name: self._validate(fields, AppSpec, f"app {name}") for name, fields in apps.items()}
+        return self._make_result(
+            {name: spec for name, spec in specs.items() if spec is not None},
+            {name: job for name, job in jobs.items() if job is not None},
+            dict(self._map_volumes()),
+            frozenset(unsized),
+            dict(self._map_policies(apps)),
+        )
+
+    def _make_result(
+        self,
+        apps: Mapping[str, AppSpec],
+        jobs: Mapping[str, JobSpec],
+        volumes: Mapping[str, Volume],
+        unsized: frozenset[str],
+        policies: Mapping[str, NetworkPolicy] = {},
+    ) -> Wanted:
+        def contents(kind: Kind) -> dict[str, ComposeContent]:
+            owners = (keys for (of, _), keys in self._contents.items() if of == kind)
+            return {each.name: each.content for keys in owners for each in keys.values() if not each.is_unset}
+
+        return Wanted(
+            apps=apps,
+            jobs=jobs,
+            volumes=volumes,
+            secrets=contents("Secret"),
+            configs=contents("ConfigMap"),
+            external=frozenset(),
+            unsized=unsized,
+            policies=policies,
+            certificates=self._certificates,
+            notes=tuple(self._notes),
+        )
+
+    def _list_kind(self, kind: str) -> Iterator[Document]:
+        return (document for document in self._documents if document["kind"] == kind)
+
+    def _read_spec(self, document: Document, kind: type[S]) -> S | None:
+        place, spec = _format_place(document), document.get("spec") or {}
+        found = convert_or_note(spec, kind, place, self._notes)
+        if found is not None:
+            self._notes += check_fields(place, spec, kind)
+        return found
+
+    def _read_specs(self, kind: str, settings: type[S]) -> dict[str, S]:
+        """The valid objects of `kind` by their names."""
+        found = {
+            document["metadata"]["name"]: self._read_spec(document, settings) for document in self._list_kind(kind)
+        }
+        return {name: spec for name, spec in found.items() if spec is not None}
+
+    def _read_workload(self, document: Document) -> Workload | None:
+        """The spec of an app or job. A pod is one with a single replica."""
+        if document["kind"] != "Pod":
+            return self._read_spec(document, Workload)
+        pod = self._read_spec(document, Pod)
+        if pod is None:
+            return None
+        template = PodTemplate(metadata=read_metadata(document), spec=pod)
+        return Workload(template=template, replicas=1, backoff_limit=0 if pod.restart_policy == "Never" else None)
+
+    def _validate(self, fields: Mapping[str, Any], kind: type[T], place: str) -> T | None:
+        spec = convert_or_note(fields, kind, place, self._notes)
+        if isinstance(spec, AppSpec | JobSpec | NetworkPolicy):
+            self._notes += [Note(f"{place}.{path}", text, refused=True) for path, text in spec.problems()]
+        return spec
+
+    def _read_contents(self, kind: str, document: Document) -> None:
+        of: Kind = "Secret" if kind == "Secret" else "ConfigMap"
+        keys, name = convert_or_note(document, Keys, _format_place(document), self._notes), document["metadata"]["name"]
+        try:
+            self._contents[of, name] = {} if keys is None else read_contents(of, name, keys)
+        except ValueError as error:
+            self._notes.append(Note(_format_place(document), f"expected base64 in `data`: {error}", refused=True))
+
+    # -- apps and jobs
+
+    def _map_pod(self, place: str, template: PodTemplate, claims: frozenset[str] = frozenset()) -> dict[str, Any]:
+        self._pods.append(template.spec)
+        labels: Labels = (template.metadata.labels if template.metadata is not None else None) or {}
+        contents = ChainMap(cast("dict[Any, Any]", self._contents), cast("dict[Any, Any]", self._existing))
+        mapping = PodMapping(place, template.spec, labels, contents, claims, self._allowance)
+        fields = mapping.make_fields()
+        # Texts of ConfigMaps are shared until here, and are copied for each container when the spec is encoded.
+        self._specs_allowance.spend_tree(fields)
+        self._notes += mapping.notes
+        return {**fields, "labels": {name: value or "" for name, value in labels.items()}}
+
+    def _map_app(self, place: str, name: str, kind: str, workload: Workload) -> dict[str, Any]:
+        claims = frozenset(claim.metadata.name for claim in workload.volume_claim_templates or ())
+        fields = self._map_pod(place, workload.template, claims)
+        for mount in fields["volumes"]:
+            if mount.get("per_replica"):
+                # As in Kubernetes, where data-web-0 is the claim `data` of the pod web-0.
+                mount["name"] = f"{mount['name']}-{name}"[:56].rstrip("-")
+        is_global, stateful = kind == "DaemonSet", kind == "StatefulSet"
+        return {
+            **fields,
+            "name": name,
+            "namespace": self._namespace,
+            "image_volumes": "discard",
+            "mode": "global" if is_global else "replicated",
+            "replicas": 1 if is_global or workload.replicas is None else workload.replicas,
+            **({"keep_lost": True, "stable_names": True} if stateful else {}),
+            **_update_strategy(workload, stateful=stateful or is_global),
+        }
+
+    def _map_jobs(self) -> Iterator[tuple[str, JobSpec | None]]:
+        for document in (*self._list_kind("Job"), *filter(_ends, self._list_kind("Pod"))):
+            workload = self._read_workload(document)
+            if workload is not None:
+                name = document["metadata"]["name"].lower()
+                yield name, self._map_job(_format_place(document), name, workload, {})
+        for document in self._list_kind("CronJob"):
+            cron = self._read_spec(document, CronJobSettings)
+            if cron is None:
+                continue
+            name = document["metadata"]["name"].lower()
+            given = {
+                "time_zone": cron.time_zone,
+                "starting_deadline": cron.starting_deadline_seconds,
+                "suspended": cron.suspend or None,
+            }
+            kept = {"succeeded": cron.successful_jobs_history_limit, "failed": cron.failed_jobs_history_limit}
+            schedule = {
+                "schedule": cron.schedule,
+                "concurrency_policy": cron.concurrency_policy.lower(),
+                "history": {key: value for key, value in kept.items() if value is not None},
+                **{key: value for key, value in given.items() if value is not None},
+            }
+            yield name, self._map_job(_format_place(document), name, cron.job_template.spec, schedule)
+
+    def _map_job(self, place: str, name: str, workload: Workload, schedule: Mapping[str, Any]) -> JobSpec | None:
+        fields = self._map_pod(place, workload.template)
+        del fields["ports"]
+        given = {
+            "completions": workload.completions,
+            "parallelism": workload.parallelism,
+            "backoff_limit": workload.backoff_limit,
+            "timeout": workload.active_deadline_seconds,
+            "suspended": workload.suspend or None,
+        }
+        spec = {
+            **{key: value for key, value in fields.items() if key in JobSpec.__struct_fields__ and key not in _CHECKS},
+            "name": name,
+            "namespace": self._namespace,
+            **{key: value for key, value in given.items() if value is not None},
+            **schedule,
+        }
+        return self._validate(spec, JobSpec, f"job {name}")
+
+    # -- objects that belong to apps
+
+    def _select_apps(self, selector: Labels) -> list[str]:
+        """The apps whose pods have the labels of `selector`."""
+        self._allowance.spend(values=len(self._labels) // _COMPARISONS_PER_VALUE)
+        return [name for name, labels in self._labels.items() if selector.items() <= labels.items()]
+
+    def _add_services(self, apps: Mapping[str, dict[str, Any]]) -> None:
+        for document in self._list_kind("Service"):
+            service = self._read_spec(document, ServiceSettings)
+            if service is None:
+                continue
+            name = document["metadata"]["name"].lower()
+            selected = self._select_apps(service.selector) if service.selector else []
+            self._services[document["metadata"]["name"]] = selected, service
+            if not selected:
+                self._notes.append(Note(_format_place(document), "selects none of the apps"))
+            for app in selected:
+                known = _PortIndex(apps[app]["ports"])
+                self._allowance.spend(values=len(known.ports) // 10 + 5 * len(service.ports or ()))
+                for port in service.ports or ():
+                    self._add_port(known, name, service, port, _format_place(document))
+
+    def _add_port(
+        self, ports: _PortIndex, name: str, service: ServiceSettings, port: ServicePortSettings, place: str
+    ) -> None:
+        """Adds the port to those of an app. A port of the pod that no service has yet gets its settings."""
+        protocol, target = port.protocol.lower(), port.target_port or port.port
+        known = ports.find(target, protocol)
+        if known is None and isinstance(target, str):
+            self._notes.append(Note(place, f"no container of the app has a port {target!r}"))
+            return
+        number = target if known is None else known["container_port"]
+        settings: dict[str, Any] = {"container_port": number, "protocol": protocol, "service": name}
+        if port.port != number and service.cluster_ip != "None":
+            settings["service_port"] = port.port
+        if service.type == "LoadBalancer":
+            settings["host_port"] = port.port
+        elif service.type == "NodePort" and port.node_port:
+            settings["host_port"] = port.node_port
+        elif service.type == "NodePort":
+            self._notes.append(
+                Note(place, f"port {port.port} is not published: `nodePort` must name a port of the nodes")
+            )
+        if known is not None and "service" not in known:
+            known.update(settings)
+        else:
+            ports.add(settings)
+
+    def _add_routes(self, apps: Mapping[str, dict[str, Any]]) -> None:
+        routes: dict[str, list[dict[str, Any]]] = {}
+        behind: set[str] = set()
+
+        def target(service: str, port: int | str | None) -> tuple[str, int]:
+            behind.add(service)
+            return self._find_backend(apps, service, port)
+
+        for document in self._list_kind("Ingress"):
+            place, metadata = _format_place(document), read_metadata(document)
+            if document.get("apiVersion") != VERSION:
+                problem = f"expected {VERSION}, got {document.get('apiVersion')!r}"
+                self._notes.append(Note(f"{place}.apiVersion", problem, refused=True))
+                continue
+            spec = self._read_spec(document, IngressSettings)
+            if spec is None:
+                continue
+            annotations = (metadata.annotations if metadata is not None else None) or {}
+            for app, fields in translate_ingress(place, spec, annotations, target, self._notes):
+                routes.setdefault(app, []).append(fields)
+            self._add_certificates(spec)
+        for app, given in routes.items():
+            apps[app]["routes"] = merge_routes(given)
+        for document in self._list_kind("Service"):
+            metadata = read_metadata(document)
+            if metadata is not None and document["metadata"]["name"] in behind:
+                self._notes += refuse_on_service(_format_place(document), metadata.annotations or {})
+
+    def _find_backend(
+        self, apps: Mapping[str, Mapping[str, Any]], service: str, port: int | str | None
+    ) -> tuple[str, int]:
+        """The app and the container port behind a port of a service. Raises ValueError."""
+        if service not in self._services:
+            known = [
+                (app, int(each["container_port"]))
+                for app, fields in apps.items()
+                for each in fields["ports"]
+                if each.get("service") == service.lower()
+                and port in (None, each.get("service_port", each["container_port"]), each.get("name"))
+            ]
+            if len(known) == 1:
+                return known[0]
+            raise ValueError(
+                f"service {service!r} is neither in these manifests nor in the namespace: apply it and its app first"
+            )
+        selected, settings = self._services[service]
+        if len(selected) != 1:
+            raise ValueError(f"expected a service of one app, and {service!r} selects {', '.join(selected) or 'none'}")
+        found = next((each for each in settings.ports or () if port in (None, each.port, each.name)), None)
+        if found is None:
+            raise ValueError(f"service {service!r} has no port {port!r}")
+        wanted, (app,) = found.target_port or found.port, selected
+        numbers = (each["container_port"] for each in apps[app]["ports"])
+        names = {each["name"]: each["container_port"] for each in apps[app]["ports"] if "name" in each}
+        if wanted not in names and wanted not in numbers:
+            raise ValueError(f"app {app!r} has no port {wanted!r}")
+        return app, names[wanted] if isinstance(wanted, str) else wanted
+
+    def _add_certificates(self, spec: IngressSettings) -> None:
+        """Those in Secrets of the manifests. Routes of the domains use them by themselves."""
+        for name in {each.secret_name for each in spec.tls or () if each.secret_name}:
+            keys = self._contents.get(("Secret", name), {})
+            chain, key = (keys[each].text if each in keys else None for each in ("tls.crt", "tls.key"))
+            if chain and key:
+                self._certificates[name.lower()] = PemBundle(chain=chain, key=key)
+
+    def _add_budgets_and_scaling(self, apps: Mapping[str, dict[str, Any]]) -> None:
+        for document in self._list_kind("PodDisruptionBudget"):
+            budget = self._read_spec(document, Budget)
+            for app in [] if budget is None else self._select_apps(budget.selector.match_labels):
+                if budget is not None and budget.min_available is not None:
+                    apps[app]["min_available"] = budget.min_available
+                elif apps[app].get("keep_lost") and apps[app]["replicas"] > 1:
+                    # Of other apps, successors start first.
+                    self._notes.append(Note(f"{_format_place(document)}.maxUnavailable", "ignored: use minAvailable"))
+        for document in self._list_kind("HorizontalPodAutoscaler"):
+            scaling = self._read_spec(document, Scaling)
+            if scaling is None:
+                continue
+            app, least = scaling.scale_target_ref.name.lower(), scaling.min_replicas
+            if app not in apps or scaling.cpu_target is None:
+                self._notes.append(
+                    Note(_format_place(document), "expected a target of CPU use for an app", refused=True)
+                )
+                continue
+            most = least if scaling.max_replicas is None else scaling.max_replicas
+            apps[app]["autoscale"] = {"min": least, "max": most, "cpu_target": scaling.cpu_target}
+
+    def _map_volumes(self) -> Iterator[tuple[str, Volume]]:
+        claims = self._read_specs("PersistentVolumeClaim", ClaimSettings)
+        persistent = self._read_specs("PersistentVolume", PersistentVolumeSettings)
+        yield from (
+            (each.name, each) for each in make_claimed_volumes(self._namespace, claims, persistent, self._notes)
+        )
+        for pod in self._pods:
+            for volume in pod.volumes or ():
+                if volume.nfs is not None:
+                    share = make_share_volume(self._namespace, volume.nfs)
+                    yield share.name, share
+
+    def _map_policies(self, apps: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, NetworkPolicy]]:
+        def port_numbers(protocol: str, name: str) -> list[int]:
+            ports = (port for app in apps.values() for port in app["ports"])
+            return sorted(
+                {port["container_port"] for port in ports if (port["protocol"], port.get("name")) == (protocol, name)}
+            )
+
+        for document in self._list_kind("NetworkPolicy"):
+            settings = self._read_spec(document, PolicySettings)
+            if settings is None:
+                continue
+            try:
+                fields = translate_policy(self._namespace, document["metadata"]["name"], settings, port_numbers)
+            except NotCarried as error:
+                self._notes.append(Note(_format_place(document), f"ignored: {error}"))
+                continue
+            policy = self._validate(fields, NetworkPolicy, _format_place(document))
+            if policy is not None:
+                yield policy.name, policy
+
+    def _note_others(self) -> None:
+        """Notes on the objects that have no counterpart."""
+        known = {*APPS, "ConfigMap", "Secret", "Service", "Job", "CronJob", "PersistentVolumeClaim"}
+        known |= {"PersistentVolume", "Ingress", "PodDisruptionBudget", "HorizontalPodAutoscaler", "NetworkPolicy"}
+        without_token = {
+            document["metadata"]["name"]
+            for document in self._list_kind("ServiceAccount")
+            if document.get("automountServiceAccountToken") is False
+        }
+        uses_api = any(_has_token(pod, without_token) for pod in self._pods)
+        for document in self._documents:
+            kind = document["kind"]
+            if kind in known:
+                continue
+            if kind in _IGNORED:
+                self._notes.append(Note(_format_place(document), _IGNORED[kind]))
+            elif kind in _RIGHTS and not uses_api:
+                self._notes.append(Note(_format_place(document), _NO_EFFECT))
+            elif kind in _RIGHTS:
+                self._notes.append(
+                    Note(_format_place(document), "not supported: there is no Kubernetes API", refused=True)
+                )
+            else:
+                self._notes.append(Note(_format_place(document), "not supported", refused=True))
+
+
+def _drop_owned(documents: Sequence[Document]) -> Iterator[Document]:
+    """Without the objects that Kubernetes made for others of `documents`: `kubectl get all -o yaml` prints both."""
+    present = {(document["kind"], document["metadata"]["name"]) for document in documents}
+    for document in documents:
+        metadata = read_metadata(document)
+        owners = (metadata.owner_references if metadata is not None else None) or ()
+        # Endpoints name no owner.
+        is_of_service = document["kind"] == "Endpoints" and ("Service", document["metadata"]["name"]) in present
+        if not is_of_service and not any((owner.kind, owner.name) in present for owner in owners):
+            yield document
+
+
+def _ends(document: Document) -> bool:
+    """Whether it is a pod that is not restarted after its success, as a job's."""
+    spec = document.get("spec")
+    return document["kind"] == "Pod" and isinstance(spec, dict) and spec.get("restartPolicy") in ("Never", "OnFailure")
+
+
+def _has_token(pod: Pod, without_token: Collection[str]) -> bool:
+    """Whether the pod gets a token for the Kubernetes API. It decides itself, or else its account."""
+    if pod.automount_service_account_token is not None:
+        return pod.automount_service_account_token
+    return pod.service_account_name not in without_token
+
+
+def _format_place(document: Document) -> str:
+    return f"{document['kind']} {document['metadata']['name']}"
+
+
+def _free_domain_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note]) -> None:
+    """Ports 80 and 443 of apps with routes are those of services of type LoadBalancer.
+
+    In Kubernetes, these have an address of their own.
+    """
+    for app, fields in apps.items():
+        for port in fields["ports"] if fields.get("routes") else ():
+            if port.get("host_port") in (80, 443):
+                note = f"{port.pop('host_port')} is not published: the nodes answer the domains of the Ingress there"
+                notes.append(Note(f"app {app}.ports", note))
+
+
+def _update_strategy(workload: Workload, *, stateful: bool) -> dict[str, Any]:
+    settings = workload.strategy or workload.update_strategy or UpdateSettings()
+    more = {
+        name: value
+        for name, value in (
+            ("min_healthy", workload.min_ready_seconds),
+            ("progress_deadline", workload.progress_deadline_seconds),
+        )
+        if value
+    }
+    if settings.type == "Recreate":
+        return {"update_strategy": {"type": "simple", **more}}
+    rolling = settings.rolling_update
+    strategy: dict[str, Any] = {"type": "rolling-update", **more}
+    if stateful:
+        strategy |= {"order": "stop-first", "max_unavailable": 1}
+    if rolling is not None:
+        if rolling.max_surge is not None and not stateful:
+            strategy["max_surge"] = rolling.max_surge
+        if rolling.max_unavailable is not None:
+            strategy["max_unavailable"] = rolling.max_unavailable
+    return {"update_strategy": strategy} if len(strategy) > 1 else {}

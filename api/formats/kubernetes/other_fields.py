@@ -1,0 +1,75 @@
+"""Notes on the fields of Kubernetes objects that have no counterpart. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import cache
+from typing import Any
+
+from msgspec import Struct, inspect
+
+from api.formats.apply.notes import Note
+
+_WITHOUT_EFFECT = frozenset((
+    "accessModes", "allocateLoadBalancerNodePorts", "apiVersion", "capacity", "clusterIPs", "enableServiceLinks",
+    "externalTrafficPolicy", "fsGroupChangePolicy", "internalTrafficPolicy", "ipFamilies", "ipFamilyPolicy", "kind",
+    "persistentVolumeReclaimPolicy", "podManagementPolicy", "preemptionPolicy",
+    "preferredDuringSchedulingIgnoredDuringExecution", "publishNotReadyAddresses", "revisionHistoryLimit",
+    "schedulerName", "seccompProfile", "serviceAccount", "status", "successThreshold", "terminationMessagePath",
+    "terminationMessagePolicy", "trafficDistribution", "ttlSecondsAfterFinished", "type",
+    "unhealthyPodEvictionPolicy", "volumeMode",
+))  # fmt: skip
+"""Those that the cluster decides by itself, or that only tune Kubernetes."""
+_DEFAULTS: Mapping[str, Any] = {
+    "completionMode": "NonIndexed",
+    "dnsPolicy": "ClusterFirst",
+    "loadBalancerSourceRanges": ["0.0.0.0/0"],
+    "sessionAffinity": "None",
+}
+_REFUSED: Mapping[str, str] = {
+    "completionMode": "expected NonIndexed: the containers of a job get no numbers",
+    "loadBalancerSourceRanges": "not supported: published ports are open to all clients",
+    "volumeDevices": "not supported: use volumeMounts",
+}
+_ADVICE: Mapping[str, str] = {"imagePullSecrets": "use `hivemind registry login`"}
+
+
+def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
+    """Notes on what `value`, the object at `place`, has beyond the fields of `kind`. It is valid for `kind`."""
+    ignored = []
+    for path, name, given in _find_unknown(value, inspect.type_info(kind), ""):
+        if name in _WITHOUT_EFFECT or given == _DEFAULTS.get(name):
+            continue
+        if name in _REFUSED:
+            yield Note(f"{place}.{path}", _REFUSED[name], refused=True)
+        elif name in _ADVICE:
+            yield Note(f"{place}.{path}", f"ignored: {_ADVICE[name]}")
+        else:
+            ignored.append(path)
+    if ignored:
+        yield Note(place, f"ignored: {', '.join(ignored)}")
+
+
+def _find_unknown(value: Any, info: inspect.Type, path: str) -> Iterator[tuple[str, str, Any]]:
+    """Path, name and value of each unknown field. Empty values are as if they were missing."""
+    for each in info.types if isinstance(info, inspect.UnionType) else (info,):
+        each = each.type if isinstance(each, inspect.Metadata) else each
+        if isinstance(each, inspect.StructType) and isinstance(value, Mapping):
+            known = _map_fields(each.cls)
+            for name, item in value.items():
+                inner = f"{path}.{name}".lstrip(".")
+                if name in known:
+                    yield from _find_unknown(item, known[name], inner)
+                elif item not in (None, False, "", [], {}):
+                    yield inner, name, item
+        elif isinstance(each, inspect.ListType) and isinstance(value, list):
+            for i, item in enumerate(value):
+                key = item.get("name", i) if isinstance(item, Mapping) else i
+                yield from _find_unknown(item, each.item_type, f"{path}[{key}]")
+
+
+@cache
+def _map_fields(kind: type[Struct]) -> Mapping[str, inspect.Type]:
+    info = inspect.type_info(kind)
+    assert isinstance(info, inspect.StructType)
+    return {field.encode_name: field.type for field in info.fields}

@@ -1,0 +1,506 @@
+"""Turns the containers and volumes of a pod into fields of an app or job. Pure."""
+
+from __future__ import annotations
+
+import math
+import posixpath
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.kubernetes.contents import Content, Contents, Kind
+from api.formats.kubernetes.objects import (
+    ConfigMapVolume,
+    Container,
+    ContainerPort,
+    Handler,
+    HttpGet,
+    KeyReference,
+    Labels,
+    Limits,
+    Mount,
+    Pod,
+    PodVolume,
+    Probe,
+    ResourceReference,
+    SecretVolume,
+    SecurityContext,
+    ValueSource,
+)
+from api.formats.kubernetes.quantities import parse_quantity
+from api.formats.kubernetes.storage import make_share_volume
+from consensus.model.expansion import Allowance
+from consensus.model.quantity import is_count
+
+_FACTS = {
+    "metadata.name": "name",
+    "metadata.namespace": "namespace",
+    "metadata.uid": "id",
+    "spec.nodeName": "node",
+    "status.hostIP": "node_address",
+    "status.podIP": "address",
+    "status.podIPs": "address",
+}
+_LABEL = re.compile(r"metadata\.(labels|annotations)\['([^']+)'\]")
+_REFERENCE = re.compile(r"\$(\$?)\(([A-Za-z_][\w.-]*)\)")
+_OPERATING_SYSTEM = ("kubernetes.io/os", "beta.kubernetes.io/os")
+_CHOICES = {"In": "in", "NotIn": "notin"}
+_PULL = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
+
+
+class PodMapping:
+    """The fields of the spec for one pod. `notes` has what the app does otherwise. Methods raise TooLarge."""
+
+    def __init__(
+        self, place: str, pod: Pod, labels: Labels, contents: Contents, claims: frozenset[str], allowance: Allowance
+    ) -> None:
+        self._allowance = allowance
+        self._place = place
+        self._pod = pod
+        self._labels = labels
+        self._contents = contents
+        self._claims = claims
+        self._volumes = {volume.name: volume for volume in pod.volumes or ()}
+        self.notes: list[Note] = []
+
+    def _note(self, field: str, message: str, *, refused: bool = False) -> None:
+        self._allowance.spend(size=len(self._place) + len(field) + len(message), values=1)
+        self.notes.append(Note(f"{self._place}.{field}", message, refused))
+
+    def _parse_quantity(self, field: str, value: str | float) -> float:
+        """0 if it is malformed, which a note says."""
+        try:
+            return parse_quantity(value)
+        except ValueError as error:
+            self._note(field, str(error), refused=True)
+            return 0.0
+
+    def make_fields(self) -> dict[str, Any]:
+        pod = self._pod
+        main, *sides = pod.containers
+        inits = pod.init_containers or []
+        # Init containers that are restarted are sidecars, which start before the others.
+        early = [container for container in inits if container.restart_policy == "Always"]
+        context = pod.security_context or SecurityContext()
+        fields: dict[str, Any] = {
+            **self._map_container(main),
+            "ports": self._map_ports([main, *early, *sides]),
+            "init_containers": [
+                self._map_side(container) for container in inits if container.restart_policy != "Always"
+            ],
+            "sidecars": [self._map_side(container) for container in (*early, *sides)],
+            "extra_hosts": {name: alias.ip for alias in pod.host_aliases or () for name in alias.hostnames},
+            "tolerations": [
+                _drop_unset(key=each.key, operator=each.operator, value=each.value, effect=each.effect)
+                for each in pod.tolerations or ()
+            ],
+            "stop_grace_period": f"{30 if (grace := pod.termination_grace_period_seconds) is None else grace}s",
+            "sysctls": {each.name: _format_text(each.value) for each in context.sysctls or ()},
+            **_drop_unset(
+                hostname=pod.hostname,
+                fs_group=context.fs_group,
+                network_mode="host" if pod.host_network else None,
+                pid="host" if pod.host_pid else None,
+                ipc="host" if pod.host_ipc else None,
+                priority_class=pod.priority_class_name,
+            ),
+        }
+        if terms := [*self._map_selected_nodes(), *self._map_required_nodes()]:
+            fields["node_affinity"] = ", ".join(terms)
+        return fields
+
+    def _map_selected_nodes(self) -> Iterator[str]:
+        for name, value in (self._pod.node_selector or {}).items():
+            if value and name not in _OPERATING_SYSTEM:
+                yield f"{_translate_node_label(name)}={value}"
+
+    def _map_required_nodes(self) -> Iterator[str]:
+        """The terms of the pod's node affinity, if nodes can be chosen by them."""
+        affinity = self._pod.affinity
+        required = None if affinity is None or affinity.node_affinity is None else affinity.node_affinity.required
+        if required is None:
+            return
+        conditions = [each for term in required.node_selector_terms for each in term.match_expressions or ()]
+        if len(required.node_selector_terms) > 1 or any(each.operator not in _CHOICES for each in conditions):
+            self._note("affinity.nodeAffinity", "ignored: expected one term with In and NotIn")
+            return
+        for each in conditions:
+            if each.key not in _OPERATING_SYSTEM:
+                yield f"{_translate_node_label(each.key)} {_CHOICES[each.operator]} ({', '.join(each.values or ())})"
+
+    def _map_ports(self, containers: Sequence[Container]) -> list[dict[str, Any]]:
+        """The ports of all containers, which share an address. A name belongs to the first port that has it."""
+        ports: list[dict[str, Any]] = []
+        names: set[tuple[str, str]] = set()
+        for port in (port for container in containers for port in container.ports or ()):
+            fields = self._map_port(port)
+            if port.name is not None and (port.name, port.protocol) in names:
+                del fields["name"]
+            names.add((port.name or "", port.protocol))
+            ports.append(fields)
+        return ports
+
+    def _map_port(self, port: ContainerPort) -> dict[str, Any]:
+        host_port = None if self._pod.host_network else port.host_port or None
+        address = None if host_port is None or port.host_ip in ("0.0.0.0", "::") else port.host_ip
+        return {
+            "container_port": port.container_port,
+            "protocol": port.protocol.lower(),
+            **_drop_unset(name=port.name, host_port=host_port, host_address=address),
+        }
+
+    def _map_side(self, container: Container) -> dict[str, Any]:
+        return {"name": container.name, **self._map_container(container)}
+
+    def _map_container(self, container: Container) -> dict[str, Any]:
+        place = f"containers[{container.name}]"
+        env, env_fields, secrets = self._map_variables(place, container)
+        hidden = {secret["env"] for secret in secrets}
+        mounts = self._map_mounts(
+            place, [self._expand_sub_path(place, each, env) for each in container.volume_mounts or ()]
+        )
+        mounts["secrets"] += secrets
+        probes = {
+            "health_check": self._map_probe(f"{place}.livenessProbe", container, container.liveness_probe),
+            "readiness_check": self._map_probe(f"{place}.readinessProbe", container, container.readiness_probe),
+            "startup_check": self._map_probe(f"{place}.startupProbe", container, container.startup_probe),
+        }
+        lifecycle = container.lifecycle
+        if lifecycle is not None:
+            probes["post_start"] = self._map_handler(f"{place}.lifecycle.postStart", container, lifecycle.post_start)
+            probes["pre_stop"] = self._map_handler(f"{place}.lifecycle.preStop", container, lifecycle.pre_stop)
+        return {
+            "image": container.image,
+            "env": env,
+            "env_fields": env_fields,
+            "resources": self._map_resources(place, container.resources),
+            **mounts,
+            **self._map_security(container.security_context or SecurityContext()),
+            **_drop_unset(
+                command=self._expand_words(f"{place}.command", container.command, env, hidden),
+                args=self._expand_words(f"{place}.args", container.args, env, hidden),
+                working_dir=container.working_dir or None,
+                pull_policy=_PULL.get(container.image_pull_policy or ""),
+                stdin_open=container.stdin or container.tty,
+                **probes,
+            ),
+        }
+
+    # -- variables
+
+    def _map_variables(
+        self, place: str, container: Container
+    ) -> tuple[dict[str, str], dict[str, str], list[dict[str, Any]]]:
+        """The container's `env`, `env_fields`, and the secrets that are variables."""
+        env: dict[str, str] = {}
+        facts: dict[str, str] = {}
+        secrets: dict[str, dict[str, Any]] = {}
+        for source in container.env_from or ():
+            kind: Kind = "ConfigMap" if source.secret_ref is None else "Secret"
+            reference = source.secret_ref or source.config_map_ref
+            if reference is None:
+                continue
+            for key, value in self._find_keys(f"{place}.envFrom", kind, reference.name, reference.optional).items():
+                name = self._allowance.spend_text(source.prefix + key)
+                for earlier in (env, secrets):
+                    earlier.pop(name, None)
+                if value.is_unset:
+                    env[name] = ""
+                elif kind == "Secret":
+                    secrets[name] = {"name": value.name, "env": name}
+                elif value.text is not None:
+                    env[name] = value.text
+        for variable in container.env or ():
+            name, source_of = variable.name, variable.value_from
+            for earlier in (env, facts, secrets):
+                earlier.pop(name, None)
+            if source_of is None:
+                env[name] = self._expand_references(f"{place}.env.{name}", _format_text(variable.value), env, secrets)
+            elif source_of.secret_key_ref is not None:
+                content = self._find_key(f"{place}.env.{name}", "Secret", source_of.secret_key_ref)
+                if content is not None and content.is_unset:
+                    env[name] = ""
+                elif content is not None:
+                    secrets[name] = {"name": content.name, "env": name}
+            else:
+                self._add_sourced_variable(f"{place}.env.{name}", name, source_of, container, env, facts)
+        return env, facts, list(secrets.values())
+
+    def _add_sourced_variable(
+        self,
+        place: str,
+        name: str,
+        source: ValueSource,
+        container: Container,
+        env: dict[str, str],
+        facts: dict[str, str],
+    ) -> None:
+        if source.config_map_key_ref is not None:
+            content = self._find_key(place, "ConfigMap", source.config_map_key_ref)
+            if content is not None and content.text is not None:
+                env[name] = content.text
+        elif source.resource_field_ref is not None:
+            value = self._read_resource(place, container.resources or Limits(), source.resource_field_ref)
+            if value is not None:
+                env[name] = value
+        elif source.field_ref is not None:
+            path = source.field_ref.field_path
+            label = _LABEL.fullmatch(path)
+            if path in _FACTS:
+                facts[name] = _FACTS[path]
+            elif label is not None and label[1] == "labels":
+                env[name] = self._labels.get(label[2]) or ""
+            elif path == "spec.serviceAccountName":
+                env[name] = "default"
+            else:
+                self._note(place, f"expected a field of the pod such as metadata.name, got {path!r}", refused=True)
+
+    def _expand_words(
+        self, place: str, words: list[str] | None, env: Mapping[str, str], secrets: Collection[str]
+    ) -> list[str] | None:
+        return None if words is None else [self._expand_references(place, word, env, secrets) for word in words]
+
+    def _expand_references(self, place: str, text: str, env: Mapping[str, str], secrets: Collection[str]) -> str:
+        """`text` with the values of variables for ``$(NAME)``. Unknown names stay: a shell may run them."""
+
+        def value(match: re.Match[str]) -> str:
+            if match[1]:
+                return f"$({match[2]})"
+            if match[2] in secrets:
+                self._note(place, f"expected no secret in a text, got $({match[2]}); use the variable", refused=True)
+            return self._allowance.spend_text(env.get(match[2], match[0]))
+
+        return _REFERENCE.sub(value, text)
+
+    def _find_keys(self, place: str, kind: Kind, name: str, optional: bool) -> Mapping[str, Content]:
+        keys = self._contents.get((kind, name))
+        if keys is None and not optional:
+            self._note(place, f"{kind} {name!r} is neither in the files nor in the namespace", refused=True)
+        return keys or {}
+
+    def _find_key(self, place: str, kind: Kind, reference: KeyReference) -> Content | None:
+        content = self._find_keys(place, kind, reference.name, reference.optional).get(reference.key)
+        if content is None and not reference.optional and (kind, reference.name) in self._contents:
+            self._note(place, f"{kind} {reference.name!r} has no key {reference.key!r}", refused=True)
+        return content
+
+    # -- files
+
+    def _expand_sub_path(self, place: str, mount: Mount, env: Mapping[str, str]) -> Mount:
+        """`mount` with the `sub_path` that its expression gives."""
+        if not mount.sub_path_expr:
+            return mount
+        spend = self._allowance.spend_text
+        path = _REFERENCE.sub(
+            lambda match: match[0] if match[1] else spend(env.get(match[2], match[0])), mount.sub_path_expr
+        )
+        if "$(" in path:
+            expected = f"expected only variables with a `value`, got {mount.sub_path_expr!r}"
+            self._note(f"{place}.volumeMounts[{mount.name}].subPathExpr", expected, refused=True)
+        return replace(mount, sub_path=path)
+
+    def _map_mounts(self, place: str, mounts: Sequence[Mount]) -> dict[str, list[dict[str, Any]]]:
+        fields: dict[str, list[dict[str, Any]]] = {
+            name: [] for name in ("volumes", "binds", "scratch", "secrets", "configs")
+        }
+        for mount in mounts:
+            volume = self._volumes.get(mount.name)
+            where = f"{place}.volumeMounts[{mount.name}]"
+            path = posixpath.normpath(mount.mount_path)
+            if mount.name in self._claims:
+                claim = {"name": mount.name, "mount_path": path, "per_replica": True}
+                fields["volumes"].append({**claim, **_drop_unset(read_only=mount.read_only, sub_path=mount.sub_path)})
+            elif volume is None:
+                self._note(where, "the pod has no such volume", refused=True)
+            elif volume.empty_dir is not None:
+                fields["scratch"].append(self._map_scratch(where, volume, mount, path))
+            elif volume.persistent_volume_claim is not None:
+                claim = {"name": volume.persistent_volume_claim.claim_name, "mount_path": path}
+                fields["volumes"].append({**claim, **_drop_unset(read_only=mount.read_only, sub_path=mount.sub_path)})
+            elif volume.nfs is not None:
+                read_only = mount.read_only or volume.nfs.read_only
+                share = {"name": make_share_volume("", volume.nfs).name, "mount_path": path}
+                fields["volumes"].append({**share, **_drop_unset(read_only=read_only, sub_path=mount.sub_path)})
+            elif volume.host_path is not None:
+                source = posixpath.join(volume.host_path.path, mount.sub_path or "").rstrip("/") or "/"
+                fields["binds"].append(
+                    {"host_path": source, "mount_path": path, **_drop_unset(read_only=mount.read_only)}
+                )
+            else:
+                files = list(self._list_files(where, volume))
+                if not files and not _is_optional(volume):
+                    self._note(where, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True)
+                for field, name, target, mode in files:
+                    self._allowance.spend(size=len(path) + len(target), values=4)
+                    if mount.sub_path is None:
+                        target = posixpath.join(path, target)
+                    elif posixpath.normpath(mount.sub_path) == target:
+                        target = path
+                    else:
+                        continue
+                    fields[field].append({"name": name, "target": target, **_drop_unset(mode=_format_mode(mode))})
+        for field in ("secrets", "configs"):
+            # Of several sources with one path, the last one counts.
+            fields[field] = list({each["target"]: each for each in fields[field]}.values())
+        return fields
+
+    def _list_files(self, place: str, volume: PodVolume) -> Iterator[tuple[str, str, str, int | None]]:
+        """Field, name, relative path and mode of each file of a configMap, secret or projected volume."""
+        sources: list[ConfigMapVolume | SecretVolume | None] = [volume.config_map, volume.secret]
+        default = None
+        if volume.projected is not None:
+            default = volume.projected.default_mode
+            sources = [each for source in volume.projected.sources for each in (source.config_map, source.secret)]
+        for source in sources:
+            if source is None:
+                continue
+            is_secret = isinstance(source, SecretVolume)
+            name = source.secret_name or source.name if isinstance(source, SecretVolume) else source.name
+            kind: Kind = "Secret" if is_secret else "ConfigMap"
+            known = self._find_keys(place, kind, name, source.optional)
+            keys = {key: content for key, content in known.items() if not content.is_unset}
+            if len(keys) < len(known):
+                self._note(place, f"without the empty files {', '.join(sorted(known.keys() - keys))}")
+            field = "secrets" if is_secret else "configs"
+            mode = default if source.default_mode is None else source.default_mode
+            if source.items is None:
+                yield from ((field, content.name, key, mode) for key, content in keys.items())
+                continue
+            for item in source.items:
+                content = keys.get(item.key)
+                if content is not None:
+                    yield field, content.name, item.path, mode if item.mode is None else item.mode
+                elif known and item.key not in known and not source.optional:
+                    self._note(place, f"{kind} {name!r} has no key {item.key!r}", refused=True)
+
+    def _map_scratch(self, where: str, volume: PodVolume, mount: Mount, path: str) -> dict[str, Any]:
+        """An emptyDir. Its parts are directories of their own, unless a container mounts it whole."""
+        part = re.sub(r"[^a-z0-9._-]", "-", (mount.sub_path or "").lower()).strip("._-")
+        memory = volume.empty_dir is not None and volume.empty_dir.medium == "Memory"
+        size = volume.empty_dir.size_limit if memory and volume.empty_dir is not None else None
+        name = f"{mount.name}.{part}" if part else mount.name
+        limit = None if size is None else int(self._parse_quantity(where, size))
+        return {"name": name, "mount_path": path, **_drop_unset(memory=memory, size=limit or None)}
+
+    # -- checks, resources, rights
+
+    def _map_probe(self, place: str, container: Container, probe: Probe | None) -> dict[str, Any] | None:
+        if probe is None:
+            return None
+        target = self._map_handler(place, container, probe)
+        if target is None:
+            return None
+        seconds = {"interval": probe.period_seconds or 10, "timeout": probe.timeout_seconds or 1}
+        return {
+            **target,
+            **{name: f"{value}s" for name, value in seconds.items()},
+            "retries": probe.failure_threshold or 3,
+            "start_period": f"{probe.initial_delay_seconds or 0}s",
+        }
+
+    def _map_handler(self, place: str, container: Container, handler: Handler | None) -> dict[str, Any] | None:
+        if handler is None:
+            return None
+        if handler.exec is not None:
+            return {"command": handler.exec.command}
+        if handler.http_get is not None:
+            return {"http": _map_http(handler.http_get, container)}
+        if handler.tcp_socket is not None:
+            return {"tcp": {"port": _resolve_port_number(handler.tcp_socket.port, container)}}
+        if handler.grpc is not None:
+            return {"grpc": {"port": handler.grpc.port, "service": handler.grpc.service or ""}}
+        if handler.sleep is not None:
+            return {"command": ["sleep", str(handler.sleep.seconds)]}
+        self._note(place, "expected exec, httpGet, tcpSocket or grpc", refused=True)
+        return None
+
+    def _map_resources(self, place: str, resources: Limits | None) -> dict[str, Any]:
+        given = resources or Limits()
+        fields: dict[str, Any] = {}
+        for suffix, amounts in (("", given.requests or {}), ("_limit", given.limits or {})):
+            convert: tuple[tuple[str, Callable[[float], float]], ...] = (("cpu", float), ("memory", int))
+            for name, kind in convert:
+                if name in amounts:
+                    fields[name + suffix] = kind(self._parse_quantity(f"{place}.resources", amounts[name]))
+            devices = [name for name in amounts if "/" in name]
+            if devices:
+                self._note(f"{place}.resources", f"not supported: {', '.join(devices)}", refused=True)
+        # Kubernetes takes the limit where a request is missing.
+        for name in ("cpu", "memory"):
+            if name not in fields and f"{name}_limit" in fields:
+                fields[name] = fields[f"{name}_limit"]
+        return fields
+
+    def _read_resource(self, place: str, resources: Limits, reference: ResourceReference) -> str | None:
+        """``limits.cpu`` in whole cores, ``limits.memory`` in bytes, or in the unit `divisor`, rounded up."""
+        kind, _, resource = reference.resource.partition(".")
+        limits, requests = resources.limits or {}, resources.requests or {}
+        amount = {**limits, **requests}.get(resource, 0) if kind == "requests" else limits.get(resource)
+        if amount is None and resource == "cpu":
+            return "1"
+        if amount is None:
+            self._note(place, f"ignored: the container has no {reference.resource}")
+            return None
+        unit = self._parse_quantity(place, reference.divisor or 1) or 1
+        return str(math.ceil(round(self._parse_quantity(place, amount) / unit, 6)))
+
+    def _map_security(self, own: SecurityContext) -> dict[str, Any]:
+        of_pod = self._pod.security_context or SecurityContext()
+        user = own.run_as_user if own.run_as_user is not None else of_pod.run_as_user
+        group = own.run_as_group if own.run_as_group is not None else of_pod.run_as_group
+        capabilities = own.capabilities
+        names = str(user) if user is not None else "0" if group is not None else None
+        return _drop_unset(
+            user=names if group is None else f"{names}:{group}",
+            group_add=of_pod.supplemental_groups,
+            read_only=own.read_only_root_filesystem,
+            privileged=own.privileged,
+            security_opt=["no-new-privileges"] if own.allow_privilege_escalation is False else None,
+            cap_add=None if capabilities is None else capabilities.add,
+            cap_drop=None if capabilities is None else capabilities.drop,
+        )
+
+
+def _drop_unset(**fields: Any) -> dict[str, Any]:
+    """The fields with a value. 0 is one: the group of root."""
+    return {name: value for name, value in fields.items() if value is not False and value not in (None, [], "")}
+
+
+def _format_text(value: Any) -> str:
+    return "" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _translate_node_label(name: str) -> str:
+    return {"kubernetes.io/arch": "node.arch", "kubernetes.io/hostname": "node.id"}.get(
+        name.removeprefix("beta."), name
+    )
+
+
+def _format_mode(mode: int | None) -> str | None:
+    return None if mode is None else f"0{mode & 0o777:03o}"
+
+
+def _is_optional(volume: PodVolume) -> bool:
+    own = (volume.config_map, volume.secret)
+    return volume.projected is not None or any(source is not None for source in own)
+
+
+def _resolve_port_number(port: int | str, container: Container) -> int | str:
+    """The number of a port that `container` may have named."""
+    if isinstance(port, str) and is_count(port):
+        return int(port)
+    return next((each.container_port for each in container.ports or () if each.name == port), port)
+
+
+def _map_http(get: HttpGet, container: Container) -> dict[str, Any]:
+    headers = {header.name: header.value for header in get.http_headers or ()}
+    path, port = get.path if get.path.startswith("/") else f"/{get.path}", _resolve_port_number(get.port, container)
+    return {
+        "path": path,
+        "port": port,
+        "scheme": get.scheme.lower(),
+        **({"headers": headers} if headers else {}),
+    }

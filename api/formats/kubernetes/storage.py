@@ -1,0 +1,69 @@
+"""Volumes for PersistentVolumeClaims and NFS shares. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from api.formats.apply.notes import Note
+from api.formats.kubernetes.objects import ClaimSettings, PersistentVolumeSettings, Share
+from api.formats.kubernetes.quantities import parse_quantity
+from consensus.model.namespace import name_from
+from consensus.model.volume import Volume
+
+
+def make_claimed_volumes(
+    namespace: str,
+    claims: Mapping[str, ClaimSettings],
+    persistent: Mapping[str, PersistentVolumeSettings],
+    notes: list[Note],
+) -> Iterator[Volume]:
+    """A volume for each of `claims`: the `persistent` one that fits, or else one of the cluster."""
+    free = dict(persistent)
+    # Those that name a volume come first.
+    for name, claim in sorted(claims.items(), key=lambda item: item[1].volume_name is None):
+        place = f"PersistentVolumeClaim {name}"
+        found = _find_fitting(name, claim, free)
+        if found is not None:
+            fields = _translate_source(free.pop(found))
+            if fields is None:
+                notes.append(Note(f"PersistentVolume {found}", "expected nfs, hostPath or local", refused=True))
+                continue
+        else:
+            if claim.volume_name:
+                message = f"ignored: PersistentVolume {claim.volume_name!r} is not in these manifests"
+                notes.append(Note(f"{place}.volumeName", message))
+            try:
+                requested = (claim.resources.requests or {}).get("storage")
+                fields = {"size": None if requested is None else int(parse_quantity(requested))}
+            except ValueError as error:
+                notes.append(Note(f"{place}.storage", str(error), refused=True))
+                continue
+        yield Volume(name=name.lower(), namespace=namespace, created_at_s=0.0, **fields)
+    notes += [Note(f"PersistentVolume {name}", "ignored: no claim in these manifests fits") for name in free]
+
+
+def make_share_volume(namespace: str, share: Share) -> Volume:
+    """The volume for a share that pods name without a claim. All of them use the same one."""
+    name = name_from(f"{share.server}{share.path}".replace("/", "."))
+    return Volume(name=name, namespace=namespace, type="nfs", server=share.server, path=share.path, created_at_s=0.0)
+
+
+def _find_fitting(name: str, claim: ClaimSettings, free: Mapping[str, PersistentVolumeSettings]) -> str | None:
+    if claim.volume_name:
+        return claim.volume_name if claim.volume_name in free else None
+    reserved = (key for key, each in free.items() if each.claim_ref is not None and each.claim_ref.name == name)
+    of_class = (
+        key
+        for key, each in free.items()
+        if each.claim_ref is None and each.storage_class_name == (claim.storage_class_name or "")
+    )
+    return next(reserved, None) or next(of_class, None)
+
+
+def _translate_source(settings: PersistentVolumeSettings) -> dict[str, Any] | None:
+    if settings.nfs is not None:
+        options = ",".join(settings.mount_options or ()) or None
+        return {"type": "nfs", "server": settings.nfs.server, "path": settings.nfs.path, "mount_options": options}
+    directory = settings.host_path or settings.local
+    return None if directory is None else {"type": "hostpath", "path": directory.path}

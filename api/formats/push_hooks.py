@@ -1,0 +1,161 @@
+"""Reads the webhooks of GitHub, Gitea, Forgejo and GitLab about pushes. Pure.
+
+Sources: "Validating webhook deliveries" (GitHub), "Webhooks" (Gitea, Forgejo), "Webhook events: delivery headers"
+(GitLab), "Standard Webhooks". Most sign no time, so repeated deliveries are known by their ids.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+from collections.abc import Mapping
+from urllib.parse import parse_qs
+
+import msgspec
+from msgspec import Struct
+
+from consensus.encoding.signature import sign_hex, sign_standard
+from consensus.model.pipeline import PipelineSpec
+from consensus.model.pipeline_run import Commit, is_commit_id
+
+_HEX_SIGNATURES = ("x-forgejo-signature", "x-gitea-signature")
+_DELIVERIES = (
+    "x-github-delivery",
+    "x-forgejo-delivery",
+    "x-gitea-delivery",
+    "idempotency-key",
+    "webhook-id",
+    "x-gitlab-event-uuid",
+)
+_LONGEST_ID = 200
+_LONGEST_TIME = 12
+_TOLERANCE_S = 300.0
+"""How old a request with a signed time may be, as the Standard Webhooks specification recommends."""
+MOST_BYTES = 25 * 1000 * 1000
+"""GitHub sends no larger payloads."""
+_BRANCH, _TAG = "refs/heads/", "refs/tags/"
+_MOST_COMMITS = 2048
+_MOST_FILES = 3000
+"""GitHub leaves out further ones without saying so."""
+
+
+class _Author(Struct, frozen=True):
+    name: str = ""
+
+
+class _Commit(Struct, frozen=True):
+    id: str = ""
+    message: str = ""
+    author: _Author = _Author()
+    added: list[str] | None = None
+    modified: list[str] | None = None
+    removed: list[str] | None = None
+
+
+class _Payload(Struct, frozen=True):
+    """The fields that the events of all four have, and those of some that say how much is left out.
+
+    Attributes:
+        checkout_sha: the commit of an annotated tag, whose own id is in `after` (GitLab; the others have it in
+            `head_commit`).
+        total_commits, total_commits_count: how many there are, of which `commits` has some (Gitea and GitLab).
+        forced: whether the branch lost commits (GitHub).
+    """
+
+    ref: str = ""
+    before: str = ""
+    after: str = ""
+    checkout_sha: str | None = None
+    head_commit: _Commit | None = None
+    commits: list[_Commit] | None = None
+    total_commits: int | None = None
+    total_commits_count: int | None = None
+    forced: bool = False
+
+    def list_changed_paths(self) -> list[str] | None:
+        """The files that the pushed commits change; None if the payload does not have them all."""
+        commits = self.commits or []
+        total = self.total_commits or self.total_commits_count or len(commits)
+        if not commits or total > len(commits) or len(commits) >= _MOST_COMMITS or self.forced:
+            return None
+        lists = [files or [] for each in commits for files in (each.added, each.modified, each.removed)]
+        if not self.before.strip("0") or not any(lists) or any(len(files) >= _MOST_FILES for files in lists):
+            return None
+        return [path for files in lists for path in files]
+
+
+class Push(Struct, frozen=True):
+    """A push to `branch`, or of the tag in `commit`.
+
+    Attributes:
+        paths: the changed files; None if they are not known.
+    """
+
+    branch: str
+    commit: Commit
+    paths: list[str] | None = None
+
+    def find_obstacle(self, spec: PipelineSpec) -> str:
+        """Why it begins no run; "" if it does. It may take long for thousands of files."""
+        triggers, tag = spec.trigger_config, self.commit.tag
+        if triggers.tags:
+            return "" if tag and triggers.takes_tag(tag) else f"no new tag that matches {', '.join(triggers.tags)}"
+        if self.branch != spec.branch:
+            return f"no push to branch {spec.branch}"
+        if self.paths is not None and not triggers.concern(self.paths):
+            return "no changed file matches the paths of the pipeline"
+        return ""
+
+
+def make_signing_token(secret: str) -> str:
+    """`secret`, which is hexadecimal, in the form of the Standard Webhooks specification."""
+    return f"whsec_{base64.b64encode(bytes.fromhex(secret)).decode()}"
+
+
+def is_genuine(headers: Mapping[str, str], body: bytes, secret: str, now_s: float) -> bool:
+    """Whether the sender knows `secret`. The first header that proves it decides. `now_s` is Unix time."""
+    if "webhook-signature" in headers:
+        return _has_standard_signature(headers, body, bytes.fromhex(secret), now_s)
+    digest = sign_hex(secret, body)
+    if "x-hub-signature-256" in headers:
+        return _is_same(headers["x-hub-signature-256"], f"sha256={digest}")
+    for name in _HEX_SIGNATURES:
+        if name in headers:
+            return _is_same(headers[name], digest)
+    return _is_same(headers.get("x-gitlab-token", ""), secret)
+
+
+def _has_standard_signature(headers: Mapping[str, str], body: bytes, key: bytes, now_s: float) -> bool:
+    sent_at = headers.get("webhook-timestamp", "")
+    if not sent_at.isdecimal() or len(sent_at) > _LONGEST_TIME or abs(now_s - int(sent_at)) > _TOLERANCE_S:
+        return False
+    expected = sign_standard(key, headers.get("webhook-id", ""), sent_at, body)
+    # There are several while a token is replaced.
+    return any(_is_same(given, expected) for given in headers["webhook-signature"].split())
+
+
+def _is_same(given: str, expected: str) -> bool:
+    return hmac.compare_digest(given.encode(errors="replace"), expected.encode())
+
+
+def get_delivery_id(headers: Mapping[str, str]) -> str:
+    """The id that repetitions of a delivery have, too; "" if the sender gives none."""
+    return next((headers[name][:_LONGEST_ID] for name in _DELIVERIES if name in headers), "")
+
+
+def parse_push(headers: Mapping[str, str], body: bytes) -> Push | None:
+    """The push of a commit or a tag; None for any other event, and for what was deleted. Raises ValueError."""
+    if headers.get("content-type", "").startswith("application/x-www-form-urlencoded"):
+        body = parse_qs(body.decode(errors="replace")).get("payload", [""])[0].encode()
+    payload = msgspec.json.decode(body, type=_Payload)
+    if not payload.ref.startswith((_BRANCH, _TAG)) or not payload.after.strip("0"):
+        return None
+    tag = payload.ref.removeprefix(_TAG) if payload.ref.startswith(_TAG) else ""
+    known = [payload.head_commit] if payload.head_commit is not None else payload.commits or []
+    of_tag = payload.checkout_sha or (payload.head_commit or _Commit()).id if tag else ""
+    commit_id = of_tag or payload.after
+    if not is_commit_id(commit_id):
+        raise ValueError(f"after: expected the id of a commit, got {commit_id[:80]!r}")
+    commit = next((each for each in known if each.id == commit_id), _Commit())
+    about = Commit(commit_id, commit.message.partition("\n")[0][:200], commit.author.name[:200], tag=tag)
+    return Push("" if tag else payload.ref.removeprefix(_BRANCH), about, None if tag else payload.list_changed_paths())

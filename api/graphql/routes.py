@@ -1,0 +1,88 @@
+"""GraphQL over HTTP and over a WebSocket. graphql-core is imported for the first query, because that is slow."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import Struct
+
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.dispatch.sockets import SocketCall, SocketRoute
+from api.http.errors import InvalidRequest
+from api.http.responses import JSON, Raw, encode
+from api.resources.route import Route
+
+
+class GraphQLBody(Struct, frozen=True):
+    """GraphQL over HTTP."""
+
+    query: str
+    variables: dict[str, Any] | None = None
+    operationName: str | None = None
+    extensions: dict[str, Any] | None = None
+
+
+class GraphQLProblem(Struct, frozen=True):
+    message: str
+
+
+class GraphQLRefusal(Struct, frozen=True):
+    """The errors of an invalid query, which was not executed."""
+
+    errors: list[GraphQLProblem]
+
+
+class GraphQLAnswer(Struct, frozen=True):
+    """The result of a query. There may be `errors` besides `data`."""
+
+    data: dict[str, Any] | None
+
+
+async def graphql(call: Call) -> Raw:
+    """Answer a GraphQL query."""
+    from api.graphql.execution import AnswerTooLarge, Rejected, Request, execute, prepare
+
+    body = await call.decode_body(GraphQLBody)
+    try:
+        prepared = prepare(Request(body.query, body.variables, body.operationName))
+        if prepared.subscribes:
+            raise InvalidRequest("subscriptions need a WebSocket at this path (protocol graphql-transport-ws)")
+    except Rejected as rejected:
+        return Raw(encode({"errors": [error.formatted for error in rejected.errors]}), JSON, status=400)
+    result = await execute(prepared, call.deps, call.identity)
+    is_refused = any(isinstance(error, AnswerTooLarge) for error in result.errors or ())
+    return Raw(encode(result.formatted), JSON, status=400 if is_refused else 200)
+
+
+async def graphql_socket(call: SocketCall) -> None:
+    from api.graphql.socket import PROTOCOL, Conversation
+
+    protocols = call.headers.get("sec-websocket-protocol", "").split(",")
+    if PROTOCOL not in map(str.strip, protocols):
+        raise InvalidRequest(f"header Sec-WebSocket-Protocol: expected {PROTOCOL}")
+    await call.socket.accept(subprotocol=PROTOCOL)
+    services = call.services
+    conversation = Conversation(
+        call.socket, services.deps, call.identity, services.closing, still_allowed=call.still_allowed
+    )
+    await conversation.run()
+
+
+ROUTES = (
+    Route(
+        method="POST",
+        path="/graphql",
+        access=Access.SELF,
+        handler=graphql,
+        body=GraphQLBody,
+        answer=GraphQLAnswer,
+        other_answers=((400, GraphQLRefusal),),
+        enveloped=False,
+        batchable=False,
+        replicated=False,
+    ),
+)
+SOCKETS = (
+    SocketRoute(path="/graphql", access=Access.VIEW, permission="events:read", handler=graphql_socket, sifted=True),
+)

@@ -1,0 +1,61 @@
+"""Response bodies of any length that are sent piece by piece."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager
+from types import TracebackType
+from typing import Generic, TypeVar
+
+from api.http.closing import Closing
+
+T = TypeVar("T")
+
+
+class ByteBody(Generic[T]):
+    """Renders the items of `pieces` as bytes. An exception on entering the body still becomes an error response."""
+
+    def __init__(self, pieces: AbstractAsyncContextManager[AsyncIterator[T]], render: Callable[[T], bytes]) -> None:
+        self._pieces = pieces
+        self._render = render
+        self._iterator: AsyncIterator[T] | None = None
+
+    async def __aenter__(self) -> ByteBody[T]:
+        self._iterator = await self._pieces.__aenter__()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self._pieces.__aexit__(kind, error, trace)
+
+    def __aiter__(self) -> ByteBody[T]:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if self._iterator is None:
+            raise RuntimeError("enter the body before reading it")
+        return self._render(await self._iterator.__anext__())
+
+
+class LongBody(ByteBody[T]):
+    """A body that may take long. The response is aborted when the node shuts down."""
+
+    def __init__(
+        self, pieces: AbstractAsyncContextManager[AsyncIterator[T]], render: Callable[[T], bytes], closing: Closing
+    ) -> None:
+        super().__init__(pieces, render)
+        self._closing = closing
+
+    async def __anext__(self) -> bytes:
+        with self._closing.wait_scope(math.inf):
+            return await super().__anext__()
+        raise ConnectionAbortedError("the node shuts down")
+
+
+class Archive(LongBody[bytes]):
+    """An archive of any length."""
+
+    def __init__(self, pieces: AbstractAsyncContextManager[AsyncIterator[bytes]], closing: Closing) -> None:
+        super().__init__(pieces, bytes, closing)

@@ -1,0 +1,68 @@
+"""Which web pages of other origins may use this API from a browser (CORS in the Fetch standard). Pure.
+
+Browsers open WebSockets without a preflight request, so the server checks their origin itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+from typing import Any
+from urllib.parse import urlsplit
+
+from api.http.proxies import came_by_domain
+from api.http.responses import Reply
+from consensus.store.state import State
+
+_METHODS = "GET, HEAD, POST, PUT, PATCH, DELETE"
+_EXPOSED = (
+    "ETag, Retry-After, X-RateLimit-Limit, X-RateLimit-Remaining, X-RateLimit-Reset,"
+    " X-Hivemind-Index, X-Hivemind-Leader, X-Hivemind-Last-Contact-Ms"
+)
+_REMEMBER_S = 7200
+"""The longest time for which browsers cache the answer to a preflight request."""
+
+
+def list_member_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
+    """The origins of all nodes' APIs, where the dashboard comes from.
+
+    They have the scheme of the request in the ASGI `scope`, so that a page that came by TLS never goes on without it.
+    A page from the API's domain gets none: its browser does not trust their certificates, and DNS finds another node.
+    """
+    if came_by_domain(scope):
+        return frozenset()
+    scheme = "https" if scope["scheme"] in ("https", "wss") else "http"
+    return frozenset(
+        f"{scheme}://{_format_host(node.facts.address)}:{node.facts.api_port}" for node in state.nodes.values()
+    )
+
+
+def _format_host(address: str) -> str:
+    return f"[{address}]" if ":" in address else address
+
+
+def handle_preflight(method: str, headers: Mapping[str, str], origins: Set[str]) -> Reply | None:
+    """The answer to a preflight request; None if the request is not one. `headers` are by lowercase name."""
+    if method != "OPTIONS" or headers.get("origin") not in origins or "access-control-request-method" not in headers:
+        return None
+    allowed = {
+        "Access-Control-Allow-Methods": _METHODS,
+        "Access-Control-Allow-Headers": headers.get("access-control-request-headers", ""),
+        "Access-Control-Max-Age": str(_REMEMBER_S),
+    }
+    return Reply(204, {name: value for name, value in allowed.items() if value}, b"")
+
+
+def allow(answer: dict[str, str], origin: str | None, origins: Set[str]) -> None:
+    """Adds the CORS headers for a page of `origin` to the headers in `answer`; none if `origins` is empty."""
+    if not origins:
+        return
+    answer["Vary"] = ", ".join(filter(None, (answer.get("Vary"), "Origin")))
+    if origin in origins:
+        answer["Access-Control-Allow-Origin"] = str(origin)
+        answer["Access-Control-Allow-Credentials"] = "true"
+        answer["Access-Control-Expose-Headers"] = _EXPOSED
+
+
+def may_connect(origin: str | None, host: str | None, origins: Set[str]) -> bool:
+    """Whether a page of `origin` may open a WebSocket at `host`. Clients other than browsers send no origin."""
+    return not origins or origin is None or origin in origins or urlsplit(origin).netloc == host

@@ -1,0 +1,264 @@
+"""The HTTP status and error code of every exception. No other module decides them.
+
+ApiError
+├── InvalidRequest          400 invalid_request
+├── AuthenticationFailed    401 authentication_failed
+├── PermissionDenied        403 permission_denied
+├── NotFound                404 resource_not_found
+├── MethodNotAllowed        405 method_not_allowed
+├── RequestTimeout          408 request_timeout
+├── NotAcceptable           406 not_acceptable
+├── Conflict                409 resource_conflict
+├── PreconditionFailed      412 precondition_failed
+├── PayloadTooLarge         413 payload_too_large
+├── UnsupportedMediaType    415 unsupported_media_type
+├── HeadTooLarge            431 request_head_too_large
+├── RateLimited             429 rate_limit_exceeded
+│   └── LockedOut
+├── InternalError           500 internal_error
+├── Unavailable             503 unavailable
+│   └── StorageFull         503 storage_full
+└── Timeout                 504 timeout
+"""
+
+from __future__ import annotations
+
+import math
+import secrets
+from collections.abc import Callable, Mapping
+
+import structlog
+from msgspec import Struct
+from werkzeug.exceptions import HTTPException
+
+from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown
+from api.interfaces.upkeep import LeadershipKept, LeaveRefused
+from consensus.log import errors as consensus_errors
+from consensus.model.cloud_instance import CloudAway, CloudMissing, CloudRefusal
+from consensus.model.container_access import ContainerGone, EngineRefusal, FileMissing, GatewayError
+from consensus.model.expansion import TooLarge
+from consensus.model.image_scan import ImageNotScanned, ScannerMissing
+from consensus.model.node_images import LoginRefused
+from consensus.model.volume_data import (
+    ArchiveRefused,
+    BackupMissing,
+    BackupStoreFailed,
+    VolumeError,
+    VolumeNotHere,
+    VolumeStorageFull,
+    VolumeUnreachable,
+)
+from consensus.outcomes import Refusal, RefusalCode
+
+log = structlog.get_logger()
+
+STORAGE_RETRY_S = 10.0
+"""Longer than the usual second, because it takes a while to free space on a full disk."""
+
+SCANNER_RETRY_S = 600.0
+"""A person must install something, so that clients must not repeat the request by themselves."""
+
+
+class ApiError(Exception):
+    """Base of the exceptions that become an error response; `headers` are added to the response."""
+
+    status = 500
+    code = "internal_error"
+
+    def __init__(self, message: str, *, headers: Mapping[str, str] | None = None) -> None:
+        super().__init__(message)
+        self.message = message
+        self.headers = dict(headers or {})
+
+    @classmethod
+    def from_message(cls, message: str, headers: Mapping[str, str]) -> ApiError:
+        """An error of this class with exactly this message and these headers, whatever its constructor takes."""
+        error = cls.__new__(cls)
+        ApiError.__init__(error, message, headers=headers)
+        return error
+
+
+class InvalidRequest(ApiError):
+    status, code = 400, "invalid_request"
+
+
+class AuthenticationFailed(ApiError):
+    status, code = 401, "authentication_failed"
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, headers={"WWW-Authenticate": 'Bearer realm="hivemind", Basic realm="hivemind"'})
+
+
+class PermissionDenied(ApiError):
+    status, code = 403, "permission_denied"
+
+
+class NotFound(ApiError):
+    status, code = 404, "resource_not_found"
+
+
+class MethodNotAllowed(ApiError):
+    status, code = 405, "method_not_allowed"
+
+
+class NotAcceptable(ApiError):
+    status, code = 406, "not_acceptable"
+
+
+class RequestTimeout(ApiError):
+    status, code = 408, "request_timeout"
+
+
+class Conflict(ApiError):
+    status, code = 409, "resource_conflict"
+
+
+class PreconditionFailed(ApiError):
+    status, code = 412, "precondition_failed"
+
+
+class PayloadTooLarge(ApiError):
+    status, code = 413, "payload_too_large"
+
+
+class UnsupportedMediaType(ApiError):
+    status, code = 415, "unsupported_media_type"
+
+
+class HeadTooLarge(ApiError):
+    status, code = 431, "request_head_too_large"
+
+
+class RateLimited(ApiError):
+    status, code = 429, "rate_limit_exceeded"
+
+    def __init__(self, retry_after_s: float) -> None:
+        seconds = max(1, math.ceil(retry_after_s))
+        super().__init__(f"Rate limit exceeded. Try again in {seconds} seconds.", headers={"Retry-After": str(seconds)})
+
+
+class LockedOut(RateLimited):
+    """Too many wrong passwords were tried."""
+
+    def __init__(self, retry_after_s: float) -> None:
+        super().__init__(retry_after_s)
+        self.message = f"Too many wrong passwords. Try again in {self.headers['Retry-After']} seconds."
+
+
+class InternalError(ApiError):
+    status, code = 500, "internal_error"
+
+
+class Unavailable(ApiError):
+    status, code = 503, "unavailable"
+
+    def __init__(self, message: str, *, retry_after_s: float = 1.0) -> None:
+        super().__init__(message, headers={"Retry-After": str(max(1, math.ceil(retry_after_s)))})
+
+
+class StorageFull(Unavailable):
+    code = "storage_full"
+
+
+class Timeout(ApiError):
+    status, code = 504, "timeout"
+
+
+_BY_REFUSAL = {
+    RefusalCode.INVALID: InvalidRequest,
+    RefusalCode.NOT_FOUND: NotFound,
+    RefusalCode.CONFLICT: Conflict,
+    RefusalCode.CHANGED: PreconditionFailed,
+    RefusalCode.DENIED: PermissionDenied,
+}
+
+
+def translate_refusal(refusal: Refusal) -> ApiError:
+    """The error for a command that the cluster refused."""
+    return _BY_REFUSAL[refusal.code](refusal.message)
+
+
+def _make_unavailable(error: Exception) -> ApiError:
+    retry_after_s = error.retry_after_s if isinstance(error, consensus_errors.Unavailable) else 1.0
+    return Unavailable(str(error), retry_after_s=retry_after_s)
+
+
+_TRANSLATIONS: tuple[tuple[type[Exception], Callable[[Exception], ApiError]], ...] = (
+    (consensus_errors.StorageFull, lambda error: StorageFull(str(error), retry_after_s=STORAGE_RETRY_S)),
+    (consensus_errors.Unavailable, _make_unavailable),
+    (consensus_errors.OutcomeUnknown, lambda error: Timeout(str(error))),
+    (ScannerMissing, lambda error: Unavailable(str(error), retry_after_s=SCANNER_RETRY_S)),
+    (TooLarge, lambda error: InvalidRequest(str(error))),
+    (ImageNotScanned, lambda error: InvalidRequest(str(error))),
+    (ContainerGone, lambda error: NotFound(str(error) or "the container is no longer on its node")),
+    (FileMissing, lambda error: NotFound(str(error))),
+    (EngineRefusal, lambda error: Conflict(str(error))),
+    (GatewayError, _make_unavailable),
+    (CloudMissing, lambda error: NotFound(str(error))),
+    (CloudRefusal, lambda error: Conflict(str(error))),
+    (CloudAway, _make_unavailable),
+    (LoginRefused, lambda error: InvalidRequest(str(error))),
+    (LeaveRefused, lambda error: Conflict(str(error))),
+    (VolumeUnreachable, _make_unavailable),
+    (BackupStoreFailed, _make_unavailable),
+    (VolumeNotHere, lambda error: NotFound(str(error))),
+    (BackupMissing, lambda error: NotFound(str(error))),
+    (ArchiveRefused, lambda error: InvalidRequest(str(error))),
+    (VolumeStorageFull, lambda error: StorageFull(str(error), retry_after_s=STORAGE_RETRY_S)),
+    (VolumeError, lambda error: Conflict(str(error))),
+    (LeadershipKept, lambda error: Conflict(str(error))),
+    (KeyUnknown, lambda error: NotFound(str(error))),
+    (KeyRoundRefused, lambda error: Conflict(str(error))),
+    (KeyRoundIncomplete, _make_unavailable),
+)
+
+_HTTP_MESSAGES: dict[int, tuple[type[ApiError], str]] = {
+    400: (InvalidRequest, "the request is malformed"),
+    404: (NotFound, "there is nothing at this path"),
+    405: (MethodNotAllowed, "this path does not answer this method"),
+    408: (RequestTimeout, "the request took too long to arrive"),
+    413: (PayloadTooLarge, "the request's body is too large"),
+    415: (UnsupportedMediaType, "expected a body of type application/json"),
+    431: (HeadTooLarge, "the request's head is too large"),
+    501: (InvalidRequest, "the request uses something that is not supported here"),
+}
+
+
+def translate_status(status: int) -> ApiError:
+    """The error for a status code that the HTTP server or werkzeug chose."""
+    kind, message = _HTTP_MESSAGES.get(status, (InvalidRequest, "the request was refused"))
+    return kind(message)
+
+
+def translate(error: BaseException) -> ApiError:
+    """The error that the client gets. An unexpected one is logged under an id, and the client gets only the id."""
+    if isinstance(error, ApiError):
+        return error
+    if isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        return translate(error.exceptions[0])
+    if isinstance(error, HTTPException):
+        answer = translate_status(error.code or 500)
+        valid_methods = getattr(error, "valid_methods", None)
+        if valid_methods:
+            answer.headers["Allow"] = ", ".join(sorted(valid_methods))
+        return answer
+    for kind, translation in _TRANSLATIONS:
+        if isinstance(error, kind):
+            return translation(error)
+    error_id = secrets.token_hex(6)
+    log.error("internal_error", error_id=error_id, exc_info=error)
+    return InternalError(f"internal error {error_id}; the node's log says more")
+
+
+class ErrorBody(Struct, frozen=True):
+    code: str
+    message: str
+
+
+class ErrorEnvelope(Struct, frozen=True, kw_only=True):
+    success: bool = False
+    error: ErrorBody
+
+
+def make_envelope(error: ApiError) -> ErrorEnvelope:
+    return ErrorEnvelope(error=ErrorBody(error.code, error.message))

@@ -1,0 +1,73 @@
+"""``?wait=<index>``: delays the response until the replica is past that index (as in Consul's blocking queries).
+
+With If-None-Match, it also waits until the response itself has changed, so that changes of other resources do not wake
+the client.
+"""
+
+from __future__ import annotations
+
+import trio
+
+from api.http.closing import Closing
+from api.http.errors import InvalidRequest
+from api.http.query import Query
+from consensus.model.quantity import duration_s
+from consensus.replica.state_machine import Machine
+
+DEFAULT_S = 30.0
+LONGEST_S = 600.0
+SETTLE_S = 0.05
+"""Log entries often come in bursts. After this pause, one new response covers the whole burst."""
+
+
+class LongPoll:
+    """The wait of one request. Raises InvalidRequest if `wait` or `timeout` has an invalid value.
+
+    Attributes:
+        index: the log index before the answer was made. Of later entries, it may lack some.
+    """
+
+    def __init__(self, query: Query, machine: Machine, closing: Closing) -> None:
+        self._after = query.integer("wait")
+        self._machine = machine
+        self._closing = closing
+        self.index = machine.index
+        self._deadline_s = trio.current_time() + _parse_timeout_s(query)
+
+    @property
+    def waits(self) -> bool:
+        """Whether the client asked to wait."""
+        return self._after is not None
+
+    async def wait_for_index(self) -> None:
+        """Returns when the replica is past the requested index, or the time is up."""
+        if self._after is not None:
+            await self._wait_past(self._after)
+        self.index = self._machine.index
+
+    async def wait_for_change(self) -> bool:
+        """Whether the answer may have changed; False if the time is up, or the client did not ask to wait."""
+        if self._after is None or not await self._wait_past(self.index):
+            return False
+        with self._closing.wait_scope(SETTLE_S):
+            await trio.sleep_forever()
+        self.index = self._machine.index
+        return True
+
+    async def _wait_past(self, index: int) -> bool:
+        with self._closing.wait_scope(self._deadline_s - trio.current_time()):
+            await self._machine.watch.wait_past(index)
+        return self._machine.index > index and not self._closing.closed
+
+
+def _parse_timeout_s(query: Query) -> float:
+    text = query.text("timeout")
+    if text is None:
+        return DEFAULT_S
+    try:
+        timeout_s = duration_s(text)
+    except ValueError as error:
+        raise InvalidRequest(f"parameter 'timeout': {error}") from None
+    if timeout_s > LONGEST_S:
+        raise InvalidRequest(f"parameter 'timeout': expected at most {LONGEST_S:g}s, got {text[:20]!r}")
+    return timeout_s

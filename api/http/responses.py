@@ -1,0 +1,86 @@
+"""The results of handlers, the JSON envelope, and the reply that is sent to the client."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from api.http.errors import ApiError, make_envelope
+
+JSON = "application/json"
+_encoder = msgspec.json.Encoder()
+
+
+class Answer(Struct, frozen=True):
+    """A JSON result; `data` is sent inside the envelope."""
+
+    data: Any
+    status: int = 200
+
+
+class Raw(Struct, frozen=True):
+    """A result that is sent unchanged. `digest`: the digest of `body` if it is known, else ""."""
+
+    body: bytes
+    content_type: str
+    status: int = 200
+    digest: str = ""
+
+
+StreamedBody = AbstractAsyncContextManager[AsyncIterator[bytes]]
+"""A body that is produced while it is sent. An exception on entering it still becomes an error response."""
+
+
+class Stream(Struct, frozen=True):
+    body: StreamedBody
+    content_type: str
+
+
+class Reply(Struct, frozen=True):
+    """A complete HTTP response. Each header occurs once."""
+
+    status: int
+    headers: dict[str, str]
+    body: bytes | StreamedBody
+
+
+class Message(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The result of a change: a message, and the `name` or `id` of the changed resource."""
+
+    name: str | None = None
+    id: str | None = None
+    message: str
+
+
+class _Envelope(Struct, frozen=True, kw_only=True):
+    success: bool = True
+    data: Any
+
+
+def encode_success(data: Any) -> bytes:
+    return _encoder.encode(_Envelope(data=data))
+
+
+def encode_response(answer: Answer) -> Raw:
+    return Raw(encode_success(answer.data), JSON, answer.status)
+
+
+def encode_error(error: ApiError) -> bytes:
+    return _encoder.encode(make_envelope(error))
+
+
+def make_reply(status: int, body: bytes, content_type: str, headers: Mapping[str, str]) -> Reply:
+    return Reply(status, {"Content-Type": content_type, "Content-Length": str(len(body)), **headers}, body)
+
+
+def make_error_reply(error: ApiError) -> Reply:
+    return make_reply(error.status, encode_error(error), JSON, error.headers)
+
+
+def encode(value: Any) -> bytes:
+    """`value` as JSON, without an envelope."""
+    return _encoder.encode(value)

@@ -1,0 +1,45 @@
+"""Finds the container that a client means by a short name, such as ``web`` or ``web.2`` for ``web.2.d05bb500bb``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from consensus.model.task import Task, TaskState
+from consensus.queries.namespaces import WORKLOADS
+from consensus.store.state import State
+
+_NUMBERED = re.compile(r"(?P<name>.+)[.-](?P<slot>[0-9]{1,9})")
+
+
+def resolve_container_id(state: State, reference: str, find: Callable[[str, str], str | None]) -> str:
+    """The id of the container that `reference` means; `reference` itself where there is none.
+
+    The name of an app or a job means its first container, and NAME.N or NAME-N the one in slot N. Running containers
+    come before others, and newer before older ones. Ids and names come before numbers: ``web-1`` is the app of that
+    name, if there is one.
+
+    Args:
+        find: finds the key of a row by its table and name, as `Names.find`.
+    """
+    if reference in state.tasks:
+        return reference
+    for table in WORKLOADS:
+        if (name := find(table, reference)) is not None:
+            return _pick_first(state.list_app_tasks(name)) or reference
+    numbered = _NUMBERED.fullmatch(reference)
+    if numbered is not None:
+        for table in WORKLOADS:
+            if (name := find(table, numbered["name"])) is not None:
+                slot = int(numbered["slot"])
+                return _pick_first([task for task in state.list_app_tasks(name) if task.slot == slot]) or reference
+    return reference
+
+
+def _pick_first(tasks: list[Task]) -> str | None:
+    if not tasks:
+        return None
+    return min(
+        tasks,
+        key=lambda task: (task.status.state is not TaskState.RUNNING, task.ended, task.slot, -task.created_at_s),
+    ).id

@@ -1,0 +1,63 @@
+"""ETags (RFC 9110, 8.8.3): ``"<row>.<content>"``.
+
+`content` is a digest of the response body; If-None-Match compares the whole tag. `row` is the version of the row that
+the response is about, without values that are computed from other data, such as a node's load or an app's running
+replicas. If-Match compares only `row`, so an update fails if another client updated the row, but not if a container
+started meanwhile.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from api.http.errors import InvalidRequest
+from api.resources.route import Route
+from consensus.encoding.digest import digest_row
+from consensus.model.origin import Guard
+from consensus.store.state import State
+
+_TAG = re.compile(r'(?:W/)?"([^"]*)"')
+
+
+def digest_body(body: bytes) -> str:
+    return hashlib.blake2b(body, digest_size=8).hexdigest()
+
+
+def make_etag(content: str, row: str) -> str:
+    """The ETag of a response. `content`: the digest of the body; `row`: the version of the row, or ""."""
+    return f'"{row}.{content}"' if row else f'"{content}"'
+
+
+def digest_subject(route: Route[Any], path: Mapping[str, str], state: State) -> str:
+    """The version of the row that `route` is about; "" if there is none."""
+    if route.subject is None:
+        return ""
+    row = getattr(state, route.subject.table).get(path[route.subject.variable])
+    return "" if row is None else digest_row(row)
+
+
+def matches(if_none_match: str | None, tag: str) -> bool:
+    """Whether the client already has the response with this `tag` (weak comparison)."""
+    if not if_none_match:
+        return False
+    return if_none_match.strip() == "*" or tag.strip('"') in _TAG.findall(if_none_match)
+
+
+def parse_if_match(if_match: str | None, table: str, key: str) -> Guard | None:
+    """The condition of an If-Match header, which is checked when the command is applied.
+
+    Raises:
+        InvalidRequest: the header is neither ``*`` nor a single ETag of a resource.
+    """
+    if if_match is None:
+        return None
+    if if_match.strip() == "*":
+        return Guard(table, key, "*")
+    tags = _TAG.findall(if_match)
+    row = tags[0].partition(".")[0] if len(tags) == 1 else ""
+    if not re.fullmatch(r"[0-9a-f]{12}", row):
+        raise InvalidRequest("header If-Match: expected the ETag of the resource, or *")
+    return Guard(table, key, row)

@@ -1,0 +1,295 @@
+"""Filters, sorting, pagination and selection of fields, the same for the lists of all nouns.
+
+Items are frozen Structs. Lists can be filtered and sorted by every scalar field.
+"""
+
+from __future__ import annotations
+
+import enum
+import types
+import typing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache
+from typing import Any, Union
+
+import msgspec
+from msgspec import Struct, field
+
+from api.http.errors import InvalidRequest
+from api.http.query import COMMON, Query
+from api.resources.names import REFERENCES, Selector
+from consensus.model.namespace import split
+
+DEFAULT_LIMIT = 100
+MAX_LIMIT = 1000
+_OWN = ("limit", "offset", "sort", "order", "fields", *(parameter.name for parameter in COMMON))
+_SCALARS = (str, int, float, bool)
+
+
+class Listing(Struct, frozen=True):
+    """A list of `item` Structs, under `key` in the response. `aliases`: other names of filters → field."""
+
+    key: str
+    item: type[Struct]
+    aliases: Mapping[str, str] = field(default_factory=dict)
+
+
+class Pagination(Struct, frozen=True):
+    """The position of a page in a list.
+
+    Attributes:
+        total: the number of items that match the filters.
+        next_offset: null on the last page.
+        prev_offset: null on the first page.
+    """
+
+    total: int
+    limit: int
+    offset: int
+    next_offset: int | None
+    prev_offset: int | None
+
+
+class _Field(Struct, frozen=True):
+    """A scalar field, or a mapping with arbitrary keys (`open`). `path` leads through nested Structs."""
+
+    path: tuple[str, ...]
+    kind: type
+    open: bool = False
+
+
+def _unwrap(annotation: Any) -> Any:
+    if typing.get_origin(annotation) in (Union, types.UnionType):
+        inner = [arg for arg in typing.get_args(annotation) if arg is not type(None)]
+        scalars = [arg for arg in inner if arg in _SCALARS]
+        return inner[0] if len(inner) == 1 else (str if scalars else None)
+    return annotation
+
+
+@cache
+def map_fields(item: type[Struct]) -> Mapping[str, _Field]:
+    """The scalar fields of `item` by dotted name."""
+
+    def walk(struct: type[Struct], prefix: tuple[str, ...]) -> Iterator[tuple[str, _Field]]:
+        for info in msgspec.structs.fields(struct):
+            annotation = _unwrap(info.type)
+            path = (*prefix, info.encode_name)
+            name = ".".join(path)
+            if annotation in _SCALARS:
+                yield name, _Field(path, annotation)
+            elif isinstance(annotation, type) and issubclass(annotation, enum.Enum):
+                yield name, _Field(path, str)
+            elif isinstance(annotation, type) and issubclass(annotation, Struct):
+                yield from walk(annotation, path)
+            elif typing.get_origin(annotation) is dict:
+                yield name, _Field(path, str, open=True)
+
+    return dict(walk(item, ()))
+
+
+def _find(item: type[Struct], name: str) -> _Field | None:
+    fields = map_fields(item)
+    if name in fields and not fields[name].open:
+        return fields[name]
+    for prefix, mapping in fields.items():
+        # The keys of mappings (labels, environment) may contain dots.
+        if mapping.open and name.startswith(prefix + "."):
+            return _Field((*mapping.path, name.removeprefix(prefix + ".")), str)
+    return None
+
+
+def _get_value(item: Any, path: Sequence[str]) -> Any:
+    for step in path:
+        if item is None:
+            return None
+        item = item.get(step) if isinstance(item, Mapping) else getattr(item, step)
+    return item.value if isinstance(item, enum.Enum) else item
+
+
+def _parse_value(name: str, text: str, kind: type) -> Any:
+    try:
+        if kind is bool:
+            return {"true": True, "false": False}[text.lower()]
+        return kind(text)
+    except (ValueError, KeyError):
+        raise InvalidRequest(f"parameter {name!r}: expected {kind.__name__}, got {text[:40]!r}") from None
+
+
+Predicate = Callable[[Any], bool]
+
+
+class Request(Struct, frozen=True):
+    """The parsed query of a list."""
+
+    filters: tuple[Predicate, ...]
+    sort_path: tuple[str, ...] | None
+    numeric: bool
+    descending: bool
+    limit: int
+    offset: int
+    fields: tuple[str, ...] | None
+
+    @property
+    def as_they_come(self) -> bool:
+        """Whether the page is a slice of the unfiltered, unsorted items, so that only that slice must be converted."""
+        return not self.filters and self.sort_path is None and not self.descending
+
+    def wants(self, item: Any) -> bool:
+        return all(passes(item) for passes in self.filters)
+
+
+def read(query: Query, listing: Listing, selector: Selector | None = None) -> Request:
+    """What `query` asks of `listing`.
+
+    `selector` finds the rows that filters name, as in ``?app=web``. Without it, a name matches in every namespace.
+
+    Raises:
+        InvalidRequest: names the parameter that is unknown or has an invalid value.
+    """
+    order = query.text("order")
+    if order not in (None, "asc", "desc"):
+        raise InvalidRequest(f"parameter 'order': expected asc or desc, got {order!r}")
+    sort = _sort_field(query, listing)
+    limit = query.integer("limit", least=1, most=MAX_LIMIT)
+    fields = query.words("fields") if "fields" in query.values else None
+    if fields is not None:
+        _check_fields(fields, listing.item)
+    return Request(
+        filters=tuple(_parse_filters(query, listing, selector)),
+        sort_path=None if sort is None else sort.path,
+        numeric=sort is not None and sort.kind in (int, float, bool),
+        descending=order == "desc",
+        limit=DEFAULT_LIMIT if limit is None else limit,
+        offset=query.integer("offset") or 0,
+        fields=fields,
+    )
+
+
+def make_page(page: list[Any], total: int, request: Request, listing: Listing) -> dict[str, Any]:
+    """The response data for `page`, the items from `request.offset` on, of `total` items."""
+    limit, offset = request.limit, request.offset
+    if request.fields is not None:
+        page = _select_fields(page, request.fields, listing.item)
+    return {
+        listing.key: page,
+        "total": total,
+        "pagination": Pagination(
+            total=total,
+            limit=limit,
+            offset=offset,
+            next_offset=offset + limit if offset + limit < total else None,
+            prev_offset=max(0, offset - limit) if offset > 0 else None,
+        ),
+    }
+
+
+def sort_items(items: list[Any], request: Request) -> list[Any]:
+    """The items in the requested order. Items without the field come last."""
+    path = request.sort_path
+    if path is None:
+        return items[::-1] if request.descending else items
+    keyed = [(_get_value(item, path), item) for item in items]
+    having = [(value if request.numeric else str(value), item) for value, item in keyed if value is not None]
+    having.sort(key=lambda pair: pair[0], reverse=request.descending)
+    return [item for _, item in having] + [item for value, item in keyed if value is None]
+
+
+def _parse_filters(query: Query, listing: Listing, selector: Selector | None) -> Iterator[Predicate]:
+    namespaced = "namespace" in map_fields(listing.item)
+    for name, text in query.values.items():
+        if name in _OWN:
+            continue
+        target = _find(listing.item, listing.aliases.get(name, name))
+        if target is None:
+            raise InvalidRequest(f"unknown parameter {name!r}; filters are: {', '.join(_filter_names(listing))}")
+        if namespaced:
+            namespace, text = _split_namespace(target.path, text, selector)
+            if namespace is not None:
+                yield _make_equality(("namespace",), namespace)
+        yield _make_equality(target.path, _parse_value(name, text, target.kind))
+
+
+def _split_namespace(path: tuple[str, ...], text: str, selector: Selector | None) -> tuple[str | None, str]:
+    """The namespace that a filter's `text` chooses, None where it chooses none, and the value of the field."""
+    if path == ("name",):
+        return split(text)
+    tables = REFERENCES.get(path[0]) if len(path) == 1 else None
+    return (None, text) if tables is None or selector is None else selector.select(tables, text)
+
+
+def _make_equality(path: tuple[str, ...], expected: Any) -> Predicate:
+    return lambda item: bool(_get_value(item, path) == expected)
+
+
+def _sort_field(query: Query, listing: Listing) -> _Field | None:
+    name = query.text("sort")
+    if name is None:
+        return None
+    target = _find(listing.item, listing.aliases.get(name, name))
+    if target is None:
+        names = ", ".join(_filter_names(listing))
+        raise InvalidRequest(f"parameter 'sort': unknown field {name!r}; there are: {names}")
+    return target
+
+
+def _filter_names(listing: Listing) -> list[str]:
+    fields = map_fields(listing.item)
+    return sorted({*listing.aliases, *(f"{name}.<key>" if each.open else name for name, each in fields.items())})
+
+
+def _check_fields(wanted: Sequence[str], item: type[Struct]) -> None:
+    if not wanted:
+        raise InvalidRequest("parameter 'fields': expected names, separated by commas")
+    known = _list_field_names(item)
+    for name in wanted:
+        if name not in known and _find(item, name) is None:
+            raise InvalidRequest(f"parameter 'fields': unknown field {name!r}; there are: {', '.join(sorted(known))}")
+
+
+def _select_fields(page: list[Any], wanted: Sequence[str], item: type[Struct]) -> list[dict[str, Any]]:
+    steps = [_split_field(name, item) for name in wanted]
+    return [_pick_fields(msgspec.to_builtins(entry), steps) for entry in page]
+
+
+@cache
+def _list_field_names(item: type[Struct]) -> frozenset[str]:
+    """Every name that the parameter `fields` accepts, including Structs, lists, and fields of Structs in lists."""
+
+    def walk(annotation: Any, prefix: str) -> Iterator[str]:
+        annotation = _unwrap(annotation)
+        if typing.get_origin(annotation) in (list, tuple):
+            annotation = _unwrap(typing.get_args(annotation)[0])
+        if isinstance(annotation, type) and issubclass(annotation, Struct):
+            for info in msgspec.structs.fields(annotation):
+                yield prefix + info.encode_name
+                yield from walk(info.type, f"{prefix}{info.encode_name}.")
+
+    return frozenset(walk(item, ""))
+
+
+def _split_field(name: str, item: type[Struct]) -> tuple[str, ...]:
+    key = None if name in _list_field_names(item) else _find(item, name)
+    return key.path if key else tuple(name.split("."))
+
+
+def _pick_fields(entry: dict[str, Any], steps: Sequence[tuple[str, ...]]) -> dict[str, Any]:
+    picked: dict[str, Any] = {}
+    for path in steps:
+        _pick(entry, path, picked)
+    return picked
+
+
+def _pick(source: Any, path: tuple[str, ...], into: dict[str, Any]) -> None:
+    head, rest = path[0], path[1:]
+    if head not in source:
+        return
+    value = source[head]
+    if not rest or value is None:
+        into[head] = value
+    elif isinstance(value, list):
+        # All selected fields of an element go into the same new element.
+        elements = into.setdefault(head, [{} for _ in value])
+        for element, target in zip(value, elements, strict=True):
+            _pick(element, rest, target)
+    else:
+        _pick(value, rest, into.setdefault(head, {}))

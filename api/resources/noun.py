@@ -1,0 +1,161 @@
+"""The description of a noun, from which REST lists and details, GraphQL types and CLI tables are derived."""
+
+from __future__ import annotations
+
+import builtins
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property
+from typing import Any, TypeVar
+
+from msgspec import Struct
+
+from api.auth.access import Access, Need
+from api.auth.identity import Identity
+from api.deps import ClusterView, Deps, MemberView
+from api.resources.listing import Listing
+from api.resources.names import get_read_need
+from api.views.domain import Routed, routes_by_domain
+from api.views.env import without_env_values
+from api.views.namespace import NamespaceItem, namespace_items
+from api.views.pipeline import last_runs
+from api.views.stack import apps_by_stack
+from api.views.volume import users_by_volume
+from consensus.model.app import App
+from consensus.model.pipeline_run import PipelineRun
+from consensus.queries.certificates import CertificateChoice
+from consensus.queries.namespaces import NAMED_TABLES
+from consensus.store.state import State
+from consensus.store.tables import find_namespace
+
+T = TypeVar("T")
+
+
+class ReadContext:
+    """The State from which a whole response is made, and the client who reads it."""
+
+    def __init__(self, deps: Deps, identity: Identity) -> None:
+        self.state: State = deps.replica.state
+        self.cluster: ClusterView = deps.cluster
+        self.identity = identity
+        self.now_s = deps.now_s()
+
+    @cached_property
+    def members(self) -> Mapping[str, MemberView]:
+        return self.cluster.members()
+
+    @cached_property
+    def volume_users(self) -> Mapping[str, list[str]]:
+        """Volume → the ids of the containers that mount it."""
+        return users_by_volume(self.state)
+
+    @cached_property
+    def stacks(self) -> Mapping[str, Sequence[App]]:
+        """The apps of each stack."""
+        return apps_by_stack(self.state)
+
+    @cached_property
+    def last_pipeline_runs(self) -> Mapping[str, PipelineRun]:
+        """The newest run of each pipeline."""
+        return last_runs(self.state)
+
+    @cached_property
+    def domains(self) -> Mapping[str, Routed]:
+        """The routes of each domain that the client may see, by domain."""
+        return routes_by_domain(self.state, self.identity.reach(get_read_need("apps")))
+
+    @cached_property
+    def certificate_choice(self) -> CertificateChoice:
+        return CertificateChoice(self.state.certificates)
+
+    @cached_property
+    def namespaces(self) -> Mapping[str, NamespaceItem]:
+        """The namespaces that the client may see, by name."""
+        readable = {table: self.identity.reach(get_read_need(table)) for table in NAMED_TABLES}
+        return namespace_items(self.state, readable)
+
+
+class Noun(Struct, frozen=True, kw_only=True):
+    """A kind of resource that clients can read.
+
+    Attributes:
+        name: the GraphQL type, such as ``BackupSchedule``.
+        plural: the GraphQL list, such as ``backup_schedules``.
+        permission: the permission to read it for users without the role of `access`.
+        table: the table of the State that has its rows; "" if there is no such table, or if it has only some of them.
+        has: whether a row exists; by default whether `table` has its key.
+        order: the keys of all rows in the order of lists; by default sorted.
+        item: converts the row of a key to an item of a list.
+        detail: converts the row of a key to its details; by default the same as `item`.
+        listing: key, items and filters of the REST list.
+        type: the type that `detail` returns; by default the items of the list.
+        strings: detail field → GraphQL field, for fields that hold the name of another noun. For example, ``app`` is an
+            App in GraphQL, and its name is `app_name`.
+        hidden: fields of the detail that GraphQL represents in another way.
+        as_json: fields of the detail that GraphQL returns as JSON: specs, which clients send back as a whole.
+        visible: whether the client may see a row, if that does not depend on the row's namespace.
+        env_need: the permission to see the values of environment variables in the details; others see their names.
+    """
+
+    name: str
+    plural: str
+    permission: str
+    table: str = ""
+    has: Callable[[State, str], bool] | None = None
+    order: Callable[[State], Iterable[str]] | None = None
+    item: Callable[[ReadContext, str], Any]
+    detail: Callable[[ReadContext, str], Any] | None = None
+    listing: Listing
+    type: type[Struct] | None = None
+    strings: Mapping[str, str] = {}
+    hidden: frozenset[str] = frozenset()
+    as_json: frozenset[str] = frozenset()
+    visible: Callable[[ReadContext, str], bool] | None = None
+    access: Access = Access.VIEW
+    env_need: Need | None = None
+
+    @property
+    def need(self) -> Need:
+        return Need(self.access, self.permission)
+
+    @property
+    def single(self) -> str:
+        """The name with underscores: ``audit_record`` for an AuditRecord."""
+        return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", self.name).lower()
+
+    @property
+    def words(self) -> str:
+        """The name for use in sentences: "audit record"."""
+        return self.single.replace("_", " ")
+
+    @property
+    def detail_type(self) -> builtins.type[Struct]:
+        return self.type or self.listing.item
+
+    def keys(self, state: State) -> Iterable[str]:
+        """The keys of all rows, in the order of lists."""
+        return sorted(getattr(state, self.table)) if self.order is None else self.order(state)
+
+    def details(self, context: ReadContext, key: str) -> Any:
+        """The details of a row, without what the client may not see."""
+        return self.hide_values(context, key, (self.detail or self.item)(context, key))
+
+    def hide_values(self, context: ReadContext, key: str, details: T) -> T:
+        """`details` of the row `key`, without values of environment variables if the client may not see them."""
+        need = self.env_need
+        if need is None or context.identity.reach(need).holds(find_namespace(context.state, self.table, key)):
+            return details
+        return without_env_values(details)
+
+    def exists(self, state: State, key: str) -> bool:
+        return self.has(state, key) if self.has is not None else key in getattr(state, self.table)
+
+    def filter_visible(self, context: ReadContext, keys: Iterable[str]) -> list[str]:
+        """Those of `keys` that the client may see. Raises PermissionDenied if it may not see any row of this noun."""
+        reach = context.identity.authorise(self.need)
+        if reach.everywhere:
+            return [key for key in keys if self.shows(context, key)]
+        return [key for key in keys if reach.holds(find_namespace(context.state, self.table, key))]
+
+    def shows(self, context: ReadContext, key: str) -> bool:
+        return self.visible is None or self.visible(context, key)

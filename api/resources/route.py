@@ -1,0 +1,172 @@
+"""The type of a route, and the route table, which rejects routes without a complete declaration of access."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Generic, TypeVar
+
+from msgspec import Struct
+
+from api.auth.access import NAMESPACED, RESOURCES, VERBS, Access, Need
+from api.http.parameter import Parameter
+from api.http.responses import Answer, Raw, Stream
+from api.resources.listing import Listing
+from api.resources.subject import Subject
+from consensus.store.tables import NAMESPACED_TABLES
+
+PROVEN_OTHERWISE = ("/auth/login", "/cicd/webhooks/{hook_id}")
+"""Public routes that change something: a password or a signature in the request proves who asks."""
+C = TypeVar("C")
+"""The argument of handlers, which is `api.dispatch.call.Call`.
+
+A Call holds its Route, so this module cannot import it.
+"""
+
+
+class Route(Struct, Generic[C], frozen=True, kw_only=True):
+    """One operation. `path` is below ``/api``, with ``{name}`` for its variables.
+
+    Attributes:
+        permission: ``resource:verb``; "" only if `access` is PUBLIC or SELF.
+        parameters: the query parameters besides the common ones.
+        body: the Struct that describes the body, or None.
+        answer: the type of `data` in the response; None for lists, and for responses without an envelope.
+        other_answers: status and type of `data` of other responses: successes that depend on parameters, and errors
+            with a format of their own.
+        enveloped: False if the JSON is sent without the envelope.
+        streams: the media types of the streams that the query can request instead.
+        listing: set if the response is a list.
+        subject: the row that the ETag and If-Match refer to.
+        owner: the row whose namespace determines the permission, if that is not the subject.
+        sifted: whether the handler itself leaves out everything outside `Call.reach`.
+        of_state: whether the response depends only on the State, the query, `Call.reach` and the reach of SEE_ENV, and
+            not on the node.
+        counted: False if the request itself does not count for the user's rate limit, because its operations do.
+        probe: whether monitors and load balancers call it all the time, so that it counts for no rate limit.
+        upload: whether the body is read piece by piece (`Call.pieces`) and may have any length.
+        body_limit_bytes: the largest body; by default that of the settings.
+        batchable: False if it cannot be part of a batch.
+        replicated: whether a change consists of exactly one command, so that it can be part of an atomic batch.
+    """
+
+    method: str
+    path: str
+    access: Access
+    handler: Callable[[C], Awaitable[Answer | Raw | Stream]]
+    permission: str = ""
+    parameters: tuple[Parameter, ...] = ()
+    body: Any = None
+    answer: Any = None
+    status: int = 200
+    other_answers: tuple[tuple[int, Any], ...] = ()
+    media_type: str = "application/json"
+    enveloped: bool = True
+    streams: tuple[str, ...] = ()
+    listing: Listing | None = None
+    subject: Subject | None = None
+    owner: Subject | None = None
+    sifted: bool = False
+    of_state: bool = False
+    counted: bool = True
+    probe: bool = False
+    upload: bool = False
+    body_limit_bytes: int | None = None
+    batchable: bool = True
+    replicated: bool = True
+
+    @property
+    def need(self) -> Need:
+        return Need(self.access, self.permission)
+
+    @property
+    def place(self) -> Subject | None:
+        """The row whose namespace determines the permission. None: it is checked for each row of a list or command."""
+        subject = self.owner or self.subject
+        return subject if subject is not None and subject.table in NAMESPACED_TABLES else None
+
+    @property
+    def takes_namespace(self) -> bool:
+        """Whether `namespace` selects the namespace of names. In lists it is a filter if the items have that field."""
+        return self.need.resource in NAMESPACED and (self.place is not None or self.listing is None)
+
+    @property
+    def reads(self) -> bool:
+        return self.method == "GET"
+
+    @property
+    def name(self) -> str:
+        return f"{self.method} {self.path}"
+
+    @property
+    def rule(self) -> str:
+        """The path in werkzeug's syntax."""
+        return "/api" + re.sub(r"\{(\w+)\}", r"<\1>", self.path)
+
+
+class RouteTableError(Exception):
+    """The declaration of a route is incomplete, or contradicts another one."""
+
+
+class RouteTable(Generic[C]):
+    """All routes, with a lookup by method and path. `needs`: the distinct permissions that they require."""
+
+    def __init__(self, routes: Iterable[Route[C]]) -> None:
+        self.routes = check(routes)
+        self.needs = tuple(dict.fromkeys(route.need for route in self.routes if route.access > Access.SELF))
+        self._patterns = [
+            (route, re.compile(re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", route.path))) for route in self.routes
+        ]
+
+    def find(self, method: str, path: str) -> tuple[Route[C], dict[str, str]] | None:
+        """The route and the variables of `path`, which is below ``/api`` and without a query. Nothing is decoded."""
+        for route, pattern in self._patterns:
+            if route.method == method and (match := pattern.fullmatch(path)):
+                return route, match.groupdict()
+        return None
+
+
+def _names_permission(text: str) -> bool:
+    resource, _, verb = text.partition(":")
+    return resource in RESOURCES and verb in VERBS
+
+
+def _heeds_scopes(route: Route[C]) -> bool:
+    """Whether the route enforces permissions that are limited to namespaces."""
+    if route.place is not None or route.sifted:
+        return True
+    if "{" in route.path:
+        return False
+    if not route.reads:
+        # The state machine checks the namespaces of a command when it applies it.
+        return route.replicated
+    return route.listing is not None and "namespace" in route.listing.item.__struct_fields__
+
+
+def check(routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
+    """The routes, after a check that each declares its access and occurs once.
+
+    Raises:
+        RouteTableError: a declaration is incomplete, or two routes are the same.
+    """
+    table: dict[str, Route[C]] = {}
+    for route in routes:
+        if not isinstance(route.access, Access):
+            raise RouteTableError(f"{route.name} does not say who may use it")
+        if route.access > Access.SELF and not _names_permission(route.permission):
+            raise RouteTableError(
+                f"{route.name} does not say which permission it needs: got {route.permission!r}, expected one of the"
+                " RESOURCES and VERBS in api/auth/access.py"
+            )
+        if route.access is Access.PUBLIC and not route.reads and route.path not in PROVEN_OTHERWISE:
+            raise RouteTableError(f"{route.name} would allow changes without authentication")
+        if route.need.resource in NAMESPACED and not _heeds_scopes(route):
+            raise RouteTableError(
+                f"{route.name} does not limit permissions to namespaces: declare `owner`, `sifted` or a list with"
+                " `namespace`"
+            )
+        key = re.sub(r"\{\w+\}", "{}", route.name)
+        if key in table:
+            raise RouteTableError(f"{route.name} is declared twice")
+        table[key] = route
+    return tuple(table.values())

@@ -1,0 +1,62 @@
+"""The limits of what a client may hand out: no rights that it lacks, and none for longer than its API key lasts.
+
+Every handler that creates or changes credentials, or who has which rights, calls one of these functions.
+tests/api/test_delegation.py fails for a route that proposes such a command without a case there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from api.auth.access import Need
+from api.auth.grants import Grant
+from api.auth.identity import Identity
+from api.dispatch.call import Call
+from api.http.errors import PermissionDenied
+from consensus.encoding.timestamp import format_utc
+
+
+def find_excess(needs: Iterable[Need], identity: Identity, grant: Grant, *limits: Grant) -> Need | None:
+    """The first of `needs` that `grant` allows, within `limits`, in a namespace in which `identity` lacks it."""
+    for need in needs:
+        reach = grant.reach(need)
+        for limit in limits:
+            reach &= limit.reach(need)
+        if not identity.reach(need).includes(reach):
+            return need
+    return None
+
+
+def require_rights(call: Call, grant: Grant, *limits: Grant, what: str) -> None:
+    """Raises PermissionDenied unless the client has all that `grant` allows within `limits`.
+
+    `what` names the holder of the grant in the message: ``role admin``.
+    """
+    excess = find_excess(call.services.table.needs, call.identity, grant, *limits)
+    if excess is not None:
+        client = "this API key" if call.identity.keys else call.identity.username
+        raise PermissionDenied(f"{what} has permission {excess.permission} where {client} does not have it")
+
+
+def require_lasting(call: Call, what: str) -> None:
+    """Raises PermissionDenied if the client's API key expires. `what` names the access without end: ``a user``."""
+    end_s = call.identity.key_expires_at_s
+    if end_s is not None:
+        raise PermissionDenied(
+            f"{what} would outlast this API key, which expires at {format_utc(end_s)}:"
+            " log in, or use a key without expiry"
+        )
+
+
+def authorise_grant(call: Call, grant: Grant, *, what: str) -> None:
+    """Checks that the client may give somebody `grant` without an end. Raises PermissionDenied."""
+    require_rights(call, grant, what=what)
+    require_lasting(call, what)
+
+
+def limit_expiry(call: Call, wanted_s: float | None) -> float | None:
+    """The end of a new key or join token: `wanted_s`, or the end of the client's API key if that is earlier.
+
+    Times are Unix time, and None is never.
+    """
+    return min((end_s for end_s in (wanted_s, call.identity.key_expires_at_s) if end_s is not None), default=None)

@@ -1,0 +1,33 @@
+"""The operations that delete everything in a tenant's namespaces."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.dispatch.batch import Operation
+from consensus.model.namespace import short
+from consensus.model.tenant import Tenant
+from consensus.queries.namespaces import NAMED_TABLES
+from consensus.store.state import State
+from consensus.store.tables import find_namespace
+
+_PATHS = {"secrets": "security/secrets", "config_files": "config-files", "pipelines": "cicd/pipelines"}
+_TABLES = ("pipelines", "apps", "jobs", "services", "secrets", "config_files", "certificates")
+_DATA = ("backup_schedules", "volumes")
+assert {*_TABLES, *_DATA} == NAMED_TABLES, "deletions would leave something behind"
+
+
+def deletions(state: State, tenant: Tenant, *, volumes: bool) -> Iterator[Operation]:
+    """In an order that the cluster accepts. Services of apps end with them."""
+    tables = _TABLES + _DATA if volumes else _TABLES
+    for table in tables:
+        for key in sorted(getattr(state, table)):
+            namespace = find_namespace(state, table, key)
+            if namespace not in tenant.namespaces or (table == "services" and state.apps_by_service.get(key)):
+                continue
+            force = "&force=true" if table == "volumes" else ""
+            path = _PATHS.get(table, table.replace("_", "-"))
+            yield Operation("DELETE", f"/{path}/{short(key)}?namespace={namespace}{force}")
+    for key, copy in sorted(state.kept_copies.items()) if volumes else ():
+        if copy.namespace in tenant.namespaces:
+            yield Operation("DELETE", f"/kept-copies/{key}")

@@ -1,0 +1,8 @@
+"""The paths outside of ``/api``.
+
+acme_challenges.py  ``/.well-known/acme-challenge/TOKEN``: what ACME servers ask any node before they issue a
+                    certificate
+install.py          ``/install`` and ``/install/program``: how a new machine gets Hivemind from a node
+registry.py         ``/v2/``: the cluster's image registry for users
+static.py           serves the files of the dashboard and the manual to everybody
+"""

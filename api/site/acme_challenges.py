@@ -1,0 +1,18 @@
+"""``/.well-known/acme-challenge/TOKEN``: what ACME servers ask any node before they issue a certificate."""
+
+from __future__ import annotations
+
+from api.http.errors import MethodNotAllowed, NotFound
+from api.http.request import Request
+from api.http.responses import Reply, make_reply
+from consensus.replica.challenges import Challenges
+
+
+async def respond(challenges: Challenges, request: Request) -> Reply:
+    """Raises NotFound, MethodNotAllowed."""
+    if request.method not in ("GET", "HEAD"):
+        raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "GET, HEAD"})
+    text = await challenges.find_response(request.path)
+    if text is None:
+        raise NotFound("no certificate is ordered with this token")
+    return make_reply(200, text.encode(), "application/octet-stream", {"Cache-Control": "no-store"})

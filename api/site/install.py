@@ -1,0 +1,53 @@
+"""``/install`` and ``/install/program``: how a new machine gets Hivemind from a node.
+
+They are outside of ``/api``, since people type the first into their shells, and only its script asks for the second.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from api.http.errors import InvalidRequest, MethodNotAllowed
+from api.http.proxies import came_by_domain, find_client_scheme
+from api.http.request import Request
+from api.http.responses import Reply, make_reply
+from api.interfaces.installer import Installer
+from runtime.user_urls import Network
+
+SCRIPT = "/install"
+PROGRAM = "/install/program"
+_HOST = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?")
+"""The script has the host's name between quotes of the shell."""
+_NONCE = re.compile(r"[0-9a-f]{32,64}")
+
+
+async def respond(installer: Installer, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
+    """The reply to a request for one of the two paths.
+
+    Raises:
+        InvalidRequest, MethodNotAllowed, consensus.errors.Unavailable.
+    """
+    if request.method not in ("GET", "HEAD"):
+        raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "GET, HEAD"})
+    if request.path == SCRIPT:
+        host = request.headers.get("host", "")
+        if _HOST.fullmatch(host) is None:
+            raise InvalidRequest(f"the header Host: expected a name or an address, got {host!r}")
+        if came_by_domain(request.scope):
+            # The script pins the cluster's CA and joins at the peer port, and the domain may lead to neither.
+            script = installer.script_for_own_address()
+        else:
+            script = installer.script(find_client_scheme(request.scope, trusted_proxies), host)
+        return make_reply(200, script, "text/x-shellscript; charset=utf-8", {"Cache-Control": "no-store"})
+    nonce = request.parse_query().text("nonce") or ""
+    if nonce and _NONCE.fullmatch(nonce) is None:
+        raise InvalidRequest("nonce: expected 32 to 64 hexadecimal digits")
+    program = await installer.program(nonce)
+    headers = {
+        "Content-Type": "application/gzip",
+        "Content-Length": str(program.size_bytes),
+        "Cache-Control": "no-store",
+        **program.headers,
+    }
+    return Reply(200, headers, b"" if request.method == "HEAD" else program.body)

@@ -1,0 +1,87 @@
+"""Serves the files of the dashboard and the manual to everybody. Only the dashboard's API requests need credentials."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
+
+from api.deps import StaticFile
+from api.http import compression
+from api.http.errors import MethodNotAllowed
+from api.http.request import Request
+from api.http.responses import Reply, make_reply
+from api.resources import etags
+
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+    "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+"""Pages load only files of this server, run no inline scripts, and cannot be embedded in other pages."""
+_BASE = b'<base href="./">'
+
+
+_compressed = lru_cache(512)(compression.compress_now)
+"""The same files are sent again and again."""
+
+
+def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
+    """`members`: returns the origins of all nodes, with which an app goes on when its own node ends."""
+    if not (file.app or file.framed):
+        return _POLICY
+    nodes = ("'self'", *members())
+    if file.framed:
+        changed = {"style-src": "'self' 'unsafe-inline'", "frame-ancestors": " ".join(nodes)}
+    else:
+        sockets = (node.replace("http", "ws", 1) for node in nodes if node != "'self'")
+        changed = {"connect-src": " ".join((*nodes, *sockets)), "frame-src": " ".join(nodes), "base-uri": "'self'"}
+    parts = dict(part.split(" ", 1) for part in _POLICY.split("; "))
+    return "; ".join(f"{name} {values}" for name, values in {**parts, **changed}.items())
+
+
+def _find(files: Mapping[str, StaticFile], path: str) -> StaticFile | None:
+    """The file at `path`, or the app whose pages are below its first part."""
+    file = files.get(path)
+    if file is None:
+        first = files.get(path[: path.find("/", 1)] if path.count("/") > 1 else path)
+        file = first if first is not None and first.app else None
+    return file
+
+
+def respond(
+    files: Mapping[str, StaticFile], request: Request, members: Callable[[], Iterable[str]] = tuple
+) -> Reply | None:
+    """The reply with the file that `request` names; None if there is no such file.
+
+    Args:
+        members: returns the origins of all nodes.
+
+    Raises:
+        MethodNotAllowed: the method is neither GET nor HEAD.
+    """
+    file = _find(files, request.path)
+    if file is None:
+        return None
+    if request.method not in ("GET", "HEAD"):
+        raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "GET, HEAD"})
+    body, policy = file.body, _make_policy(file, members)
+    if file.app:
+        # Relative links work at any depth, also behind a proxy that adds a prefix.
+        body = body.replace(_BASE, b'<base href="%s">' % (b"../" * (request.path.count("/") - 1) or b"./"))
+    # Browsers keep the old headers of an unchanged file.
+    tag = etags.make_etag(etags.digest_body(body + policy.encode()), "")
+    headers = {
+        "ETag": tag,
+        "Cache-Control": "public, max-age=31536000, immutable" if file.lasting else "no-cache",
+        "Content-Security-Policy": policy,
+        "Referrer-Policy": "no-referrer",
+        "X-Content-Type-Options": "nosniff",
+    }
+    if etags.matches(request.headers.get("if-none-match"), tag):
+        return Reply(304, headers, b"")
+    if len(body) >= compression.LEAST_BYTES and file.content_type.startswith(("text/", "image/svg")):
+        headers["Vary"] = "Accept-Encoding"
+        coding = compression.choose(request.headers.get("accept-encoding"))
+        if coding is not None:
+            body = _compressed(body, coding)
+            headers |= {"Content-Encoding": coding, "ETag": f"W/{tag}"}
+    return make_reply(200, body, file.content_type, headers)

@@ -1,0 +1,10 @@
+"""Checks and completes the specs of apps and jobs, and warns about them.
+
+anonymous_data.py   warnings about data in anonymous volumes, which does not survive the loss of its node
+app_updates.py      updates of an app to a new spec, which its update strategy rolls out
+data_access.py      who may use secrets and config files in containers and routes
+data_body.py        the values of secrets and the contents of config files in request bodies
+engine_warnings.py  warnings about what container engines make of a spec otherwise than its author may expect
+image_pins.py       resolves the images of a deploy to digests, once, at the node that receives the request
+secret_values.py    compares the sealed values of secrets with given ones
+"""

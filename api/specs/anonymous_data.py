@@ -1,0 +1,73 @@
+"""Warnings about data in anonymous volumes, which does not survive the loss of its node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+import trio
+
+from api.deps import ImageVolumes
+from api.dispatch.call import Call
+from consensus.apply.rollout import must_roll, target_spec
+from consensus.log.features import ANONYMOUS_VOLUMES
+from consensus.model.anonymous_volume import containers_of, keeps_image_volumes
+from consensus.model.app_spec import AppSpec
+from consensus.model.deployment import Deployment
+from consensus.model.image import pinned
+from consensus.model.namespace import short
+from consensus.model.strategy import Strategy
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.namespaces import map_homes
+from consensus.store.anonymous_volumes import describe_loss
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+
+async def warn_of_loss(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
+    """A warning for each app that will have anonymous volumes, as far as that is known before it runs.
+
+    The `VOLUME` paths of an image are known if this node has the image, or from the app's present replicas.
+    """
+    apps = [spec for spec in specs if isinstance(spec, AppSpec) and call.reach.holds(spec.namespace)]
+    images = {
+        (pinned(container.image, container.image_digest), spec.namespace)
+        for spec in filter(keeps_image_volumes, apps)
+        for container in containers_of(spec).values()
+    }
+    found = await _find_image_volumes(call.deps.image_volumes, images)
+    state, warnings = call.state, []
+    for spec in apps:
+        paths = {
+            name: known
+            for name, container in containers_of(spec).items()
+            if (known := found.get((pinned(container.image, container.image_digest), spec.namespace))) is not None
+        }
+        key = find_or_make_key(map_homes(state, "apps"), spec.namespace, short(spec.name))
+        warnings.append(describe_loss(state, key, spec, paths, is_kept=state.feature_level >= ANONYMOUS_VOLUMES))
+    return list(filter(None, warnings))
+
+
+async def _find_image_volumes(
+    look_up: ImageVolumes, images: Iterable[tuple[str, str]]
+) -> Mapping[tuple[str, str], Sequence[str] | None]:
+    found: dict[tuple[str, str], Sequence[str] | None] = {}
+
+    async def look_up_one(image: str, namespace: str) -> None:
+        found[image, namespace] = await look_up(image, namespace)
+
+    async with trio.open_nursery() as nursery:
+        for image, namespace in images:
+            nursery.start_soon(look_up_one, image, namespace)
+    return found
+
+
+def warn_of_strategy(state: State, requested: Strategy, deployment: Deployment) -> list[str]:
+    """A warning if the deployment is or will be a rolling update, because the replicas pass on anonymous volumes."""
+    app = state.apps.get(deployment.app)
+    if app is None or deployment.in_place or not must_roll(state, app, target_spec(app, deployment), requested):
+        return []
+    return [
+        f"update_strategy.{requested.side_by_side} does not hold: the new replicas of app {short(deployment.app)!r}"
+        " need the anonymous volumes of the old ones, so each old replica ends before its successor starts;"
+        " with `image_volumes: discard`, new replicas start beside the old ones, without their data"
+    ]

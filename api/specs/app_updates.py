@@ -1,0 +1,57 @@
+"""Updates of an app to a new spec, which its update strategy rolls out."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.dispatch.call import Call
+from api.http.errors import InternalError
+from api.specs import image_pins
+from api.specs.anonymous_data import warn_of_loss, warn_of_strategy
+from api.specs.data_access import authorise_data_access
+from api.specs.engine_warnings import list_engine_warnings
+from api.specs.image_pins import Pins
+from consensus.commands import CreateDeployment
+from consensus.model.app_spec import AppSpec
+from consensus.model.deployment import Change
+from consensus.model.strategy import Strategy
+from consensus.outcomes import Recorded
+from consensus.queries.writers import describe_broken_limit
+
+
+class Update(Struct, frozen=True):
+    """`warnings`: what the update cannot do as requested."""
+
+    deployment_id: str
+    warnings: list[str]
+
+
+async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None) -> Update:
+    """Replaces the spec of the app with the key `name`. Raises ApiError."""
+    authorise_data_access(call, spec)
+    spec = image_pins.drop_stale_digests(replace(spec, name=name), before)
+    pins = await image_pins.resolve(
+        call, image_pins.list_unresolved_images(spec, spec.update_strategy), spec.namespace, before
+    )
+    strategy = pins.pin_strategy(None, spec.update_strategy)
+    command = CreateDeployment(app=name, change=Change(spec=pins.pin_spec(spec)), strategy=strategy, execute=True)
+    recorded = await record(call, command)
+    warnings = list_update_warnings(call, recorded, pins, spec.update_strategy)
+    warnings += [*list_engine_warnings(call, spec), *await warn_of_loss(call, [pins.pin_spec(spec)])]
+    return Update(recorded.deployment_id, warnings)
+
+
+async def record(call: Call, command: CreateDeployment) -> Recorded:
+    outcome = await call.propose(command)
+    if not isinstance(outcome, Recorded):
+        raise InternalError(f"unexpected outcome of a deployment: {type(outcome).__name__}")
+    return outcome
+
+
+def list_update_warnings(call: Call, recorded: Recorded, pins: Pins, requested: Strategy | None = None) -> list[str]:
+    """Warnings about unresolved images, and about what the deployment cannot keep of the `requested` strategy."""
+    deployment, app = call.state.deployments.get(recorded.deployment_id), call.state.apps.get(recorded.app)
+    broken = "" if deployment is None or app is None else describe_broken_limit(call.state, app, deployment.strategy)
+    replaced = [] if deployment is None else warn_of_strategy(call.state, requested or deployment.strategy, deployment)
+    return [*pins.warnings, *call.image_warnings, *([broken] if broken else []), *replaced]

@@ -1,0 +1,22 @@
+"""Who may use secrets and config files in containers and routes. Whoever chooses a container's program can read them
+there."""
+
+from __future__ import annotations
+
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.resources.names import get_read_need
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+
+
+def authorise_data_access(call: Call, spec: WorkloadSpec) -> None:
+    """Checks the permission to deploy or change `spec`. Raises PermissionDenied if it uses a secret or a config file
+    that the user may not read."""
+    if call.identity.access >= Access.VIEW:
+        return
+    for table in data_uses.FIELDS:
+        if any(data_uses.list_data_mounts(spec, table)) or (
+            table == "secrets" and any(data_uses.list_route_logins(spec))
+        ):
+            call.identity.authorise_in(get_read_need(table), spec.namespace)

@@ -1,0 +1,61 @@
+"""Warnings about what container engines make of a spec otherwise than its author may expect."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from api.dispatch.call import Call
+from api.views.guard_warnings import warn_of_placement
+from consensus.model.app_spec import AppSpec
+from consensus.model.engine_support import PROCESS, process_ignores
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
+from consensus.model.published_port import PublishedPort
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.domains import get_domain_ports
+
+
+def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
+    """The warnings about `spec` on the present nodes."""
+    ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_placement(call.state, [spec])]
+    return [*_warn_of_stored_variables(call, spec), *ignored, *warn_of_domain_ports(call, [spec])]
+
+
+def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
+    """Warnings about apps that publish the ports of domains, if one of `specs` has a domain."""
+    if not any(isinstance(spec, AppSpec) and spec.routes for spec in specs):
+        return []
+    return [
+        f"routes: the nodes cannot answer domains at port {port}, because {noun} publishes it"
+        for port in get_domain_ports(call.state)
+        for noun, publisher in (
+            ("an app", call.state.find_publisher(PublishedPort(port, "tcp"))),
+            ("a service", call.state.service_by_host_port.get((port, "tcp"))),
+        )
+        if publisher is not None
+    ]
+
+
+def warn_of_ignored_settings(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
+    """Warnings about settings that the process engine ignores, if there are nodes with it."""
+    if not any(
+        node.facts.engine == PROCESS for node in call.state.nodes.values() if node.status is not NodeStatus.LEFT
+    ):
+        return []
+    names = dict.fromkeys(name for spec in specs for name in process_ignores(spec))
+    return [f"{name} has no effect on nodes with the process engine" for name in names]
+
+
+def _warn_of_stored_variables(call: Call, spec: WorkloadSpec) -> list[str]:
+    """Warnings about secrets that are environment variables, where a container engine stores them."""
+    variables = sorted(
+        {short(mount.name) for mount in data_uses.list_data_mounts(spec, "secrets") if mount.env is not None}
+    )
+    if not variables or all(node.facts.engine == PROCESS for node in call.state.nodes.values()):
+        return []
+    return [
+        f"secret {name!r} is an environment variable, which the container engine stores on the node's disk;"
+        " a file is only in memory"
+        for name in variables
+    ]

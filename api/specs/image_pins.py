@@ -1,0 +1,129 @@
+"""Resolves the images of a deploy to digests, once, at the node that receives the request.
+
+The digest is stored with the spec, so that all replicas run the same image, whenever and wherever they start. Images
+are resolved when a client names them: in a deploy, in a PUT of a whole spec without `image_digest`, in the `image` of a
+deployment, and in its hooks and variants. Scaling, restarts, rollbacks and deployments that change other settings keep
+the stored digest.
+
+An unreachable registry does not prevent a deploy. An image that the app already has keeps its digest; any other is
+deployed by its tag, which each node then resolves itself. The response says so in `warnings`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TypeVar
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.deps import ImageUnresolved, ResolveImage
+from api.dispatch.call import Call
+from consensus.log.features import FIELDS_SINCE
+from consensus.model.app_spec import AppSpec
+from consensus.model.image import ImageFound, lacks_digest, with_digest
+from consensus.model.image_pin import images_without_digest, with_digests
+from consensus.model.side_container import SideContainer
+from consensus.model.strategy import Strategy
+from consensus.model.workload import WorkloadSpec
+from consensus.store.state import State
+
+W = TypeVar("W", bound=WorkloadSpec)
+C = TypeVar("C", bound=WorkloadSpec | SideContainer)
+
+
+class Pins(Struct, frozen=True):
+    """The resolved images by name. `warnings`: the images that could not be resolved, and the reasons."""
+
+    resolved: dict[str, ImageFound]
+    warnings: list[str]
+
+    def pin_spec(self, spec: W) -> W:
+        """`spec` with the digests of the images of all its containers."""
+        return with_digest(spec, self.resolved).with_sides(lambda side: with_digest(side, self.resolved))
+
+    def pin_strategy(self, given: Strategy | None, default: Strategy | None = None) -> Strategy | None:
+        """`given`, or else `default`, with the digests of its images; `given` unchanged if none was resolved."""
+        wanted = given or default
+        if wanted is None or self.resolved.keys().isdisjoint(images_without_digest(wanted)):
+            return given
+        return with_digests(wanted, self.resolved)
+
+
+def drop_stale_digests(spec: W, before: WorkloadSpec | None) -> W:
+    """`spec` without the digests of previous images, which stay in the spec if a client edits only `image`."""
+    if before is None:
+        return spec
+    sides = {side.name: side for side in before.side_containers}
+    return _drop_stale_digest(spec, before).with_sides(lambda side: _drop_stale_digest(side, sides.get(side.name)))
+
+
+def _drop_stale_digest(one: C, before: WorkloadSpec | SideContainer | None) -> C:
+    stale = before is not None and one.image != before.image and one.image_digest == before.image_digest
+    return replace(one, image_digest="", image_architectures=[]) if one.image_digest and stale else one
+
+
+def list_unresolved_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
+    """The images to resolve before `spec` is deployed with `strategy`.
+
+    With `pull_policy: never`, the name means the image on each node, whatever the registry has.
+    """
+    if not spec.resolve_image:
+        return []
+    named: list[WorkloadSpec | SideContainer] = [spec, *spec.side_containers]
+    images = [one.image for one in named if one.pull_policy != "never" and lacks_digest(one)]
+    return images if spec.pull_policy == "never" else [*images, *images_without_digest(strategy)]
+
+
+def pin_held_images(state: State, specs: Iterable[WorkloadSpec], namespace: str) -> Pins:
+    """The images of `specs` that the cluster itself holds."""
+    resolved = {}
+    for image in {image for spec in specs for image in list_unresolved_images(spec)} if state.cluster_images else ():
+        version = state.find_held_image(image, namespace)
+        if version is not None:
+            resolved[image] = ImageFound(version.digest, version.architectures)
+    return Pins(resolved, [])
+
+
+async def resolve(call: Call, images: Iterable[str], namespace: str, before: WorkloadSpec | None = None) -> Pins:
+    """Resolves `images` concurrently, with the logins of `namespace`.
+
+    `before`: the spec that is replaced; its digests serve if a registry fails.
+    """
+    resolved: dict[str, ImageFound] = {}
+    failures: dict[str, str] = {}
+
+    async def resolve_one(resolver: ResolveImage, image: str) -> None:
+        try:
+            digest = await resolver(image, namespace)
+        except ImageUnresolved as error:
+            failures[image] = str(error)
+        else:
+            if digest is not None:
+                resolved[image] = digest
+
+    resolver = call.deps.resolve_image
+    # Logins serve only users of their namespace. For others, the cluster refuses the whole request later.
+    if call.reach.holds(namespace):
+        async with trio.open_nursery() as nursery:
+            for image in dict.fromkeys(images):
+                nursery.start_soon(resolve_one, resolver, image)
+    if resolved and call.state.feature_level < FIELDS_SINCE[AppSpec, "image_digest"]:
+        failures |= dict.fromkeys(resolved, "not all nodes are upgraded")
+        resolved = {}
+    return _make_pins(resolved, failures, before)
+
+
+def _make_pins(resolved: dict[str, ImageFound], failures: dict[str, str], before: WorkloadSpec | None) -> Pins:
+    warnings = []
+    containers: list[WorkloadSpec | SideContainer] = [] if before is None else [*before.side_containers, before]
+    known = {one.image: one for one in containers if one.image_digest}
+    for image, reason in sorted(failures.items()):
+        if image in known:
+            digest = known[image].image_digest
+            resolved = {**resolved, image: ImageFound(digest, known[image].image_architectures)}
+            warnings.append(f"image {image} stays at {digest}: {reason}")
+        else:
+            warnings.append(f"image {image} is not pinned to a digest, and nodes may run different ones: {reason}")
+    return Pins(resolved, warnings)

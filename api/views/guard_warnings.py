@@ -1,0 +1,40 @@
+"""Warnings about workloads whose guards a node without the overlay cannot enforce. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.job import JobSpec
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus, name_nodes
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.isolation_needs import UNGUARDED_LABEL, may_run_on, name_guard
+from consensus.store.state import State
+
+
+def warn_of_placement(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[str]:
+    """Warnings about the `specs` that may run unguarded, or that no node may run because of their guards."""
+    nodes = [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT]
+    bare = [node for node in nodes if not node.filters_packets]
+    for written in specs if bare else ():
+        spec = written.task_spec if isinstance(written, JobSpec) else written
+        if not isinstance(spec, AppSpec) or not (guard := name_guard(state, spec.name, spec)):
+            continue
+        if allowed := [node.id for node in bare if may_run_on(state, spec.name, spec, node)]:
+            yield f"{short(spec.name)} may run on {name_nodes(allowed)}, where no overlay enforces {guard}"
+        elif len(bare) == len(nodes):
+            yield (
+                f"{short(spec.name)} will not start: {guard} needs the overlay, which no node has. To run it unguarded,"
+                f" an admin adds {spec.namespace} to the label {UNGUARDED_LABEL} of {name_nodes(n.id for n in bare)}"
+            )
+
+
+def warn_of_replicas(state: State, app: App) -> list[str]:
+    """A warning if replicas of the app run without their guard."""
+    bare = {node.id for node in state.nodes.values() if not node.filters_packets}
+    tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and task.node_id in bare] if bare else []
+    if not tasks or not (guard := name_guard(state, app.name, app.spec)):
+        return []
+    return [f"{guard} is not enforced on {name_nodes(str(task.node_id) for task in tasks)}: the overlay is off there"]

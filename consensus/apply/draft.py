@@ -1,0 +1,419 @@
+"""A draft: the next State in the making while one command is applied.
+
+The apply functions write to a draft; where they refuse, the draft is thrown away and the old State stands. It keeps
+the indexes in step with the tables, and collects the events.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import Any, TypeVar
+
+import msgspec
+from immutables import Map
+from msgspec import Struct
+
+from consensus.encoding.timestamp import format_utc
+from consensus.log.entry import CommandId
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.audit import REMEMBERED, AuditNote, AuditRecord
+from consensus.model.cluster import Cluster
+from consensus.model.deployment import Deployment
+from consensus.model.event import Event, EventPosition, EventType
+from consensus.model.job import Job
+from consensus.model.node import Node, RemovedNode
+from consensus.model.origin import OnceRecord
+from consensus.model.run import Run
+from consensus.model.service import Service
+from consensus.model.task import Task
+from consensus.model.tenant import NOTHING, Tenant
+from consensus.model.user import RevokedToken
+from consensus.steps import Steps
+from consensus.store.declaration import Table
+from consensus.store.state import State
+from consensus.store.tables import TABLE_OF, find_resource_namespace
+from consensus.store.tenancy import compute_changed_uses, list_counted_rows
+
+K = TypeVar("K")
+V = TypeVar("V")
+REMEMBERED_DEPLOYMENTS = 1000
+TOMBSTONE_S = 100 * 24 * 3600.0
+"""How long a removed node is remembered: longer than its certificate lasts."""
+MAX_ONCE = 4096
+"""Idempotency keys that are remembered; at least half of them at any time."""
+
+
+def _add_member(index: Map[K, Map[str, None]], key: K, member: str) -> Map[K, Map[str, None]]:
+    return index.set(key, index.get(key, Map()).set(member, None))
+
+
+def _remove_member(index: Map[K, Map[str, V]], key: K, member: str) -> Map[K, Map[str, V]]:
+    rest = index[key].delete(member)
+    return index.set(key, rest) if rest else index.delete(key)
+
+
+def _choose_index(task: Task) -> str:
+    if task.node_id is None:
+        return "unplaced_task_ids"
+    return "ended_task_ids_by_node" if task.ended else "task_ids_by_node"
+
+
+def _require_unindexed(kind: type[Struct]) -> Table:
+    table = TABLE_OF[kind]
+    if table.indexed:
+        raise TypeError(
+            f"the table {table.name!r} has indexes or limits to keep: write {kind.__name__}s by their method"
+        )
+    return table
+
+
+class Draft:
+    """Reads go to `state`, which always is the draft's newest State; writes through the methods.
+
+    `touched_apps` are the names of the apps and jobs of which the noun itself, a task or a run was written; `written`
+    are all rows that were, as (table, key): the fingerprint needs to know. `reach` are the namespaces whose rows
+    the client may hear of; None: all. `before` is the State that the draft began with, and `recounted` are the
+    namespaces in which something has changed that quotas count.
+    """
+
+    def __init__(self, state: State, *, index: int, time_s: float, command_id: CommandId) -> None:
+        self.state = state
+        self.index = index
+        self.time_s = time_s
+        self.events: list[Event] = []
+        self.touched_apps: set[str] = set()
+        self.written: dict[tuple[str, Any], None] = {}
+        self.reach: frozenset[str] | None = None
+        self.recounted: frozenset[str] = frozenset()
+        self.before = state
+        self._command_id = command_id
+        self._minted = 0
+        self._timestamp = format_utc(time_s)
+
+    def start_over(self) -> Draft:
+        """A new draft from where this one began."""
+        return Draft(self.before, index=self.index, time_s=self.time_s, command_id=self._command_id)
+
+    def may_reveal(self, namespace: str) -> bool:
+        """Whether the client may hear of rows in `namespace`."""
+        return self.reach is None or namespace in self.reach
+
+    def mint(self) -> str:
+        """Ten hex digits, unique for all time and the same on every node: made from the command's id."""
+        self._minted += 1
+        seed = f"{self._command_id.session}/{self._command_id.number}/{self._minted}"
+        return hashlib.sha256(seed.encode()).hexdigest()[:10]
+
+    def emit(self, event_type: EventType, resources: list[str], **data: Any) -> None:
+        self.events.append(
+            Event(
+                position=EventPosition(self.index, len(self.events)),
+                type=event_type,
+                resources=resources,
+                data={**data, "timestamp": self._timestamp},
+                namespace=self._find_namespace(resources),
+            )
+        )
+
+    def _find_namespace(self, resources: list[str]) -> str | None:
+        """Of what is deleted, as it was before."""
+        for resource in resources:
+            for state in (self.state, self.before):
+                namespace = find_resource_namespace(state, resource)
+                if namespace is not None:
+                    return namespace
+        return None
+
+    def _put(self, table: str, key: Any, row: Any, **indexes: Any) -> None:
+        """The one way to write a row of a table, with the indexes that follow from it."""
+        self.written[table, key] = None
+        changes = {table: getattr(self.state, table).set(key, row), **indexes}
+        self.state = msgspec.structs.replace(self.state, **changes)
+
+    def _delete(self, table: str, key: Any, **indexes: Any) -> None:
+        """The one way to delete a row. Raises KeyError where there is none."""
+        self.written[table, key] = None
+        changes = {table: getattr(self.state, table).delete(key), **indexes}
+        self.state = msgspec.structs.replace(self.state, **changes)
+
+    def put(self, row: Struct) -> None:
+        """Writes `row` to the table of its type. Raises TypeError if the table has a method of its own here."""
+        table = _require_unindexed(type(row))
+        self._put(table.name, getattr(row, table.key), row)
+
+    def delete(self, kind: type[Struct], key: Any) -> None:
+        """Deletes a row of type `kind`. Raises KeyError if it does not exist, and TypeError as `put` does."""
+        self._delete(_require_unindexed(kind).name, key)
+
+    def put_cluster(self, cluster: Cluster) -> None:
+        self.written["cluster", ""] = None
+        self.state = msgspec.structs.replace(self.state, cluster=cluster)
+
+    def put_node(self, node: Node) -> None:
+        if node.id in self.state.removed_nodes:
+            self._delete("removed_nodes", node.id)
+        self._put("nodes", node.id, node)
+
+    def delete_node(self, node_id: str) -> None:
+        """Leaves a tombstone, until a node of that id is put again or it is older than any certificate."""
+        for old in [r.id for r in self.state.removed_nodes.values() if r.removed_at_s <= self.time_s - TOMBSTONE_S]:
+            self._delete("removed_nodes", old)
+        self._put("removed_nodes", node_id, RemovedNode(node_id, self.time_s))
+        self._delete("nodes", node_id)
+
+    def put_task(self, task: Task) -> None:
+        self.touched_apps.add(task.app)
+        state = self.state
+        old = state.tasks.get(task.id)
+        changes: dict[str, Any] = {}
+        if old is None:
+            changes["task_ids_by_app"] = _add_member(state.task_ids_by_app, task.app, task.id)
+        if old is None or old.node_id != task.node_id or old.ended is not task.ended:
+            if old is not None:
+                changes |= self._unindex_place(old)
+            index = _choose_index(task)
+            known = changes.get(index, getattr(state, index))
+            if task.node_id is None:
+                changes[index] = known.set(task.id, None)
+            else:
+                changes[index] = _add_member(known, task.node_id, task.id)
+        self._put("tasks", task.id, task, **changes)
+
+    def _unindex_place(self, task: Task) -> dict[str, Any]:
+        """The index in which it is found by its place, without it."""
+        index = _choose_index(task)
+        known = getattr(self.state, index)
+        if task.node_id is None:
+            return {index: known.delete(task.id)}
+        return {index: _remove_member(known, task.node_id, task.id)}
+
+    def delete_task(self, task: Task) -> None:
+        self.touched_apps.add(task.app)
+        self._delete(
+            "tasks",
+            task.id,
+            task_ids_by_app=_remove_member(self.state.task_ids_by_app, task.app, task.id),
+            **self._unindex_place(task),
+        )
+        if task.id in self.state.moves:
+            self._delete("moves", task.id)
+        if task.id in self.state.task_volumes:
+            self._delete("task_volumes", task.id)
+        self._forget_unused_spec(task.app, task.revision)
+
+    def put_app(self, app: App) -> None:
+        """Stores `app` and what it publishes."""
+        self.touched_apps.add(app.name)
+        old = self.state.apps.get(app.name)
+        changing = self.state.changing_apps
+        if app.rollout or app.standby:
+            changing = changing.set(app.name, None)
+        elif app.name in changing:
+            changing = changing.delete(app.name)
+        by_service = self.state.apps_by_service
+        before, after = () if old is None else old.service_names, app.service_names
+        if before != after:
+            for service in before:
+                by_service = _remove_member(by_service, service, app.name)
+            for service in after:
+                by_service = _add_member(by_service, service, app.name)
+        published = self._index_ports(app.name, None if old is None else old.spec, app.spec)
+        routed = self._index_domains(app.name, frozenset() if old is None else old.spec.domains, app.spec.domains)
+        self._put("apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed)
+
+    def _index_ports(self, app: str, before: AppSpec | None, after: AppSpec | None) -> dict[str, Any]:
+        """The indexes of published ports, in which `app` has those of `after` instead of `before`."""
+        if ([] if before is None else before.ports) == ([] if after is None else after.ports):
+            return {}
+        old, new = ({} if spec is None else spec.published_addresses for spec in (before, after))
+        if old == new:
+            return {}
+        everywhere, at_address = self.state.app_by_host_port.mutate(), self.state.apps_by_host_address
+        for key, addresses in old.items():
+            for address in () if new.get(key) == addresses else addresses:
+                if address:
+                    at_address = _remove_member(at_address, key, address)
+                else:
+                    del everywhere[key]
+        for key, addresses in new.items():
+            for address in () if old.get(key) == addresses else addresses:
+                if address:
+                    at_address = at_address.set(key, at_address.get(key, Map()).set(address, app))
+                else:
+                    everywhere[key] = app
+        return {"app_by_host_port": everywhere.finish(), "apps_by_host_address": at_address}
+
+    def _index_domains(self, app: str, before: frozenset[str], after: frozenset[str] = frozenset()) -> dict[str, Any]:
+        """The index of domains, in which `app` has those of `after` instead of `before`."""
+        if before == after:
+            return {}
+        by_domain = self.state.apps_by_domain
+        for domain in before - after:
+            by_domain = _remove_member(by_domain, domain, app)
+        for domain in after - before:
+            by_domain = _add_member(by_domain, domain, app)
+        return {"apps_by_domain": by_domain}
+
+    def put_spec(self, spec: AppSpec) -> int:
+        """Stores `spec` for tasks to refer to; returns its revision: the log index.
+
+        An entry that stores several specs of one app has the others counted below zero, where no log index is.
+        """
+        revision, number = self.index, 0
+        while (spec.name, revision) in self.state.specs:
+            number += 1
+            revision = -(self.index * 64 + number)
+        self._put("specs", (spec.name, revision), spec)
+        return revision
+
+    def change_spec(self, revision: int, spec: AppSpec) -> None:
+        """Stores `spec` in the place of the one at `revision`, that differs in nothing that replicas are made of."""
+        self._put("specs", (spec.name, revision), spec)
+
+    def forget_unused_specs(self, app: str, revisions: Iterable[int]) -> None:
+        for revision in revisions:
+            if (app, revision) in self.state.specs:
+                self._forget_unused_spec(app, revision)
+
+    def delete_app(self, app: App) -> None:
+        self.touched_apps.add(app.name)
+        changing = self.state.changing_apps
+        if app.name in changing:
+            changing = changing.delete(app.name)
+        by_service = self.state.apps_by_service
+        for service in app.service_names:
+            by_service = _remove_member(by_service, service, app.name)
+        published = self._index_ports(app.name, app.spec, None)
+        routed = self._index_domains(app.name, app.spec.domains)
+        self._delete("apps", app.name, apps_by_service=by_service, changing_apps=changing, **published, **routed)
+        for name, revision in [key for key in self.state.specs if key[0] == app.name]:
+            self._forget_unused_spec(name, revision)
+
+    def _forget_unused_spec(self, app: str, revision: int) -> None:
+        current = self.state.apps.get(app)
+        if current is not None and self._is_spec_kept(current, revision):
+            return
+        job = self.state.jobs.get(app)
+        if (job is not None and job.revision == revision) or self._runs_by(app, revision):
+            return
+        if all(self.state.tasks[i].revision != revision for i in self.state.task_ids_by_app.get(app, Map())):
+            self._delete("specs", (app, revision))
+
+    def _is_spec_kept(self, app: App, revision: int) -> bool:
+        if revision == app.revision or any(entry.revision == revision for entry in app.history):
+            return True
+        if app.standby is not None and app.standby.revision == revision:
+            return True
+        deployment = self.state.find_deployment(app)
+        return deployment is not None and revision in (deployment.old_revision, *deployment.new_revisions)
+
+    def _runs_by(self, owner: str, revision: int) -> bool:
+        return any(self.state.runs[i].revision == revision for i in self.state.run_ids_by_owner.get(owner, Map()))
+
+    def put_job(self, job: Job) -> None:
+        self.touched_apps.add(job.name)
+        self._put("jobs", job.name, job)
+
+    def delete_job(self, job: Job) -> None:
+        self.touched_apps.add(job.name)
+        self._delete("jobs", job.name)
+        self.forget_unused_specs(job.name, [job.revision])
+
+    def put_run(self, run: Run) -> None:
+        self.touched_apps.add(run.owner)
+        by_owner = self.state.run_ids_by_owner
+        if run.id not in self.state.runs:
+            by_owner = _add_member(by_owner, run.owner, run.id)
+        self._put("runs", run.id, run, run_ids_by_owner=by_owner)
+
+    def delete_run(self, run: Run) -> None:
+        self.touched_apps.add(run.owner)
+        by_owner = _remove_member(self.state.run_ids_by_owner, run.owner, run.id)
+        self._delete("runs", run.id, run_ids_by_owner=by_owner)
+        self.forget_unused_specs(run.owner, [run.revision])
+
+    def put_deployment(self, deployment: Deployment) -> None:
+        """Forgets the oldest of REMEMBERED_DEPLOYMENTS finished ones; what goes on, or waits, crowds out none."""
+        self._put("deployments", deployment.id, deployment)
+        deployments = self.state.deployments
+        if len(deployments) > REMEMBERED_DEPLOYMENTS:
+            finished = [d for d in deployments.values() if d.status.finished]
+            finished.sort(key=lambda d: (d.created_at_s, d.id))
+            for old in finished[: max(0, len(finished) - REMEMBERED_DEPLOYMENTS)]:
+                self._delete("deployments", old.id)
+
+    def put_service(self, service: Service) -> None:
+        by_port, by_address = self._unindex_service(service.name)
+        for key in service.host_ports:
+            by_port = by_port.set(key, service.name)
+        if service.virtual_ip:
+            by_address = by_address.set(service.virtual_ip, service.name)
+        indexes = {"service_by_host_port": by_port, "service_by_address": by_address}
+        self._put("services", service.name, service, **indexes)
+
+    def delete_service(self, service: Service) -> None:
+        by_port, by_address = self._unindex_service(service.name)
+        indexes = {"service_by_host_port": by_port, "service_by_address": by_address}
+        self._delete("services", service.name, **indexes)
+
+    def _unindex_service(self, name: str) -> tuple[Map[tuple[int, str], str], Map[str, str]]:
+        by_port, by_address = self.state.service_by_host_port, self.state.service_by_address
+        old = self.state.services.get(name)
+        if old is None:
+            return by_port, by_address
+        for key in old.host_ports:
+            by_port = by_port.delete(key)
+        return by_port, by_address.delete(old.virtual_ip) if old.virtual_ip else by_address
+
+    def put_tenant(self, tenant: Tenant) -> None:
+        self._put(
+            "tenants",
+            tenant.id,
+            tenant,
+            tenant_by_namespace=self._unindex_tenant(tenant.id).update(dict.fromkeys(tenant.namespaces, tenant.id)),
+        )
+
+    def delete_tenant(self, tenant: Tenant) -> None:
+        self._delete("tenants", tenant.id, tenant_by_namespace=self._unindex_tenant(tenant.id))
+
+    def _unindex_tenant(self, tenant_id: str) -> Map[str, str]:
+        by_namespace = self.state.tenant_by_namespace
+        old = self.state.tenants.get(tenant_id)
+        for namespace in () if old is None else old.namespaces:
+            by_namespace = by_namespace.delete(namespace)
+        return by_namespace
+
+    def count_use(self) -> Steps[None]:
+        """Updates the index of what quotas count, once for all that the draft has written."""
+        rows = frozenset(list_counted_rows(self.before, self.state, self.written))
+        changed = yield from compute_changed_uses(self.before, self.state, rows)
+        if changed:
+            self.recounted = frozenset(changed)
+            use = self.before.use_by_namespace.update(changed)
+            for namespace in [name for name, amount in changed.items() if amount == NOTHING]:
+                use = use.delete(namespace)
+            self.state = msgspec.structs.replace(self.state, use_by_namespace=use)
+
+    def put_revoked_token(self, token: RevokedToken) -> None:
+        for old in [t.id for t in self.state.revoked_tokens.values() if t.expires_at_s <= self.time_s]:
+            self._delete("revoked_tokens", old)
+        self._put("revoked_tokens", token.id, token)
+
+    def add_audit_note(self, note: AuditNote) -> None:
+        """Keeps the newest records."""
+        number = self.state.next_audit_number
+        fields = {name: getattr(note, name) for name in AuditNote.__struct_fields__}
+        record = AuditRecord(number=number, index=self.index, **fields)
+        self._put("audit", number, record, next_audit_number=number + 1)
+        if number - REMEMBERED in self.state.audit:
+            self._delete("audit", number - REMEMBERED)
+
+    def put_once(self, record: OnceRecord) -> None:
+        """Forgets the older half where there are too many."""
+        known = self.state.once
+        if len(known) >= MAX_ONCE:
+            for old in sorted(known.values(), key=lambda r: (r.time_s, r.key))[: MAX_ONCE // 2]:
+                self._delete("once", old.key)
+        self._put("once", record.key, record)

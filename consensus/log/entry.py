@@ -1,0 +1,122 @@
+"""The encoding of commands in the log: msgpack maps, so that new fields get their defaults in old entries."""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec import Struct
+
+from consensus.commands import AnyCommand
+from consensus.log import features
+from consensus.model.origin import Origin
+
+
+class CommandId(Struct, frozen=True):
+    """The unique id of a command: the proposer's session, and a number in it that begins at 1.
+
+    The state machine applies each id once, and repeats the answer after that (Ongaro's thesis, §6.3).
+    """
+
+    session: str
+    number: int
+
+
+class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One command in the log.
+
+    Attributes:
+        answered_below: the proposer no longer needs answers to commands with a lower number.
+        time_s: the proposer's wall clock, in Unix seconds.
+        origin: the user and the request, if a user asked for the command.
+        level: the feature level that a node needs to apply the command.
+    """
+
+    id: CommandId
+    answered_below: int = 1
+    time_s: float
+    command: AnyCommand
+    origin: Origin | None = None
+    level: int = 1
+
+
+class Part(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A part of an Entry that is too large for one log entry. It is applied with the last part."""
+
+    id: CommandId
+    number: int
+    of: int
+    data: bytes
+
+
+class NewerEntry(msgspec.DecodeError):
+    """The entry needs a higher feature level than this version supports."""
+
+
+MAX_ENTRY_BYTES = 128 * 1024
+_PART_DATA_BYTES = MAX_ENTRY_BYTES - 1024
+_ENTRY, _PART = b"\x01", b"\x02"
+
+
+class _Level(Struct, frozen=True):
+    """The field that can be read from the entries of any version."""
+
+    level: int = 1
+
+
+_encoder = msgspec.msgpack.Encoder()
+_entry_decoder = msgspec.msgpack.Decoder(Entry)
+_level_decoder = msgspec.msgpack.Decoder(_Level)
+_part_decoder = msgspec.msgpack.Decoder(Part)
+
+
+def encode(entry: Entry) -> list[bytes]:
+    """The log entries for `entry`, which must be proposed in this order."""
+    return _split(entry, _encoder.encode(entry))
+
+
+def encode_checked(entry: Entry) -> list[bytes]:
+    """As `encode`, for an entry that every node must be able to read: one that cannot be decoded would stop them all.
+
+    Structs check their types and bounds only when they are decoded, so a command can be made with any value.
+
+    Raises:
+        ValueError: the entry has a value that its type does not allow. The message names the field.
+    """
+    try:
+        data = _encoder.encode(entry)
+        _entry_decoder.decode(data)
+    except (OverflowError, UnicodeError, msgspec.ValidationError) as error:
+        what, _, path = str(error).partition(" - at `")
+        field = path.rstrip("`").removeprefix("$.command.") or "a value"
+        raise ValueError(f"{field}: {what[:1].lower()}{what[1:]}") from None
+    return _split(entry, data)
+
+
+def _split(entry: Entry, data: bytes) -> list[bytes]:
+    if len(data) < MAX_ENTRY_BYTES:
+        return [_ENTRY + data]
+    pieces = [data[i : i + _PART_DATA_BYTES] for i in range(0, len(data), _PART_DATA_BYTES)]
+    return [
+        _PART + _encoder.encode(Part(id=entry.id, number=n, of=len(pieces), data=piece))
+        for n, piece in enumerate(pieces)
+    ]
+
+
+def decode(data: bytes) -> Entry | Part:
+    """Decode one log entry.
+
+    Raises:
+        msgspec.DecodeError: this version does not know the entry.
+    """
+    if data[:1] == _ENTRY:
+        return decode_entry(memoryview(data)[1:])
+    if data[:1] == _PART:
+        return _part_decoder.decode(memoryview(data)[1:])
+    raise msgspec.DecodeError(f"unknown kind of log entry {data[:1]!r}")
+
+
+def decode_entry(data: bytes | memoryview) -> Entry:
+    """Decode a whole entry. Raises msgspec.DecodeError if this version does not know it."""
+    level = _level_decoder.decode(data).level
+    if level > features.LEVEL:
+        raise NewerEntry(features.describe_unknown_level(level, "the entry"))
+    return _entry_decoder.decode(data)

@@ -1,0 +1,467 @@
+"""Feature levels, which keep commands out of the log that some node cannot apply.
+
+A version supports all levels up to LEVEL. The cluster has agreed on a level that all of its nodes support, and commands
+that need a higher one are refused. After the last node is upgraded, the leader raises the cluster's level
+(orchestrator/features.py). From then on, nodes that do not support it cannot join.
+
+A new command, or a new field that changes the effect of a command, needs a higher LEVEL than the latest release, and an
+entry in COMMANDS_SINCE or FIELDS_SINCE. A field that is only stored and shown can do without, but older versions drop
+it. The tests fail until the field is also in the list of its level (tests/consensus/entry_fields.py).
+
+A struct of stored rows must not grow beyond 15 fields: msgspec then encodes all of its rows with a longer header, also
+where the new field is left out, and nodes of both versions would disagree about the state.
+
+Commands that the daemon proposes by itself, such as reports and placements, must leave new fields at their defaults
+while `state.feature_level` is lower. Otherwise they would be refused during an upgrade. An entry must have the same
+effect in every version: if the effect of an old command changes, `apply` must check `draft.state.feature_level`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
+from types import UnionType
+from typing import Any, Union, get_args, get_origin
+
+from msgspec import NODEFAULT, Struct
+from msgspec.structs import fields
+
+from consensus.commands.alert_receiver import RecordSentAlerts
+from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
+from consensus.commands.app import ScaleApp
+from consensus.commands.backup import (
+    BeginBackup,
+    CreateBackupSchedule,
+    DeleteBackupSchedule,
+    EndBackup,
+    TriggerBackup,
+    UpdateBackupSchedule,
+)
+from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
+from consensus.commands.certificate import (
+    CreateCertificate,
+    DeleteCertificate,
+    IssueCertificate,
+    RecordAcmeAccount,
+    RenewCertificate,
+    ReplaceCertificate,
+    ReportOrder,
+    RequestCertificate,
+)
+from consensus.commands.cloud import CreateCloudMachine, DeleteCloudMachine, ForgetCloudMachine, ReportCloudMachine
+from consensus.commands.cluster import FoundCluster, RotateMemberKey
+from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
+from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
+from consensus.commands.deployment import AdvanceDeployment, CreateDeployment
+from consensus.commands.image_scan import RecordImageScan
+from consensus.commands.join_token import UseJoinToken
+from consensus.commands.node import EvacuateNode, ReportConditions, ReportFacts, ReportPaths, ReportPorts
+from consensus.commands.node_pool import ReportNodePool
+from consensus.commands.overlay import EncryptOverlay, ExtendOverlay
+from consensus.commands.pipeline import (
+    AdvancePipelineRun,
+    AssignPipelineRun,
+    CancelPipelineRun,
+    DeletePipeline,
+    DeployPipelineRun,
+    EndPipelineNotice,
+    EndPipelineRun,
+    PushToPipeline,
+    RerunPipeline,
+    SchedulePipeline,
+    SetPipelineHook,
+    TriggerPipeline,
+    UpdatePipeline,
+)
+from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
+from consensus.commands.service import CreateService
+from consensus.commands.setting import ChangeSettings
+from consensus.commands.task import Placement, RemoveTasks, TaskReport
+from consensus.commands.tenant import (
+    AssignNamespace,
+    CreateTenant,
+    DeleteTenant,
+    SetMember,
+    SuspendTenant,
+    UpdateTenant,
+)
+from consensus.commands.user import UpdateUser
+from consensus.commands.volume import (
+    BindVolume,
+    ClaimCopy,
+    CreateVolume,
+    DeleteKeptCopy,
+    RenewCopy,
+    ReportCopies,
+    ResetVolume,
+    RestoreKeptCopy,
+    SealMountOptions,
+)
+from consensus.model.alert import Alert, AlertKind
+from consensus.model.alert_receiver import Silence
+from consensus.model.app_spec import AppSpec, Port
+from consensus.model.audit import AuditNote
+from consensus.model.backup import S3Target
+from consensus.model.cluster import Cluster
+from consensus.model.container_settings import ContainerSettings
+from consensus.model.dependency import Dependency
+from consensus.model.deployment import Change
+from consensus.model.health_check import HealthCheck, HttpProbe, TcpProbe
+from consensus.model.hook import Hook
+from consensus.model.job import JobSpec
+from consensus.model.join_token import JoinToken
+from consensus.model.mounts import VolumeMount
+from consensus.model.namespace import Reference
+from consensus.model.network import Network
+from consensus.model.network_policy import NetworkPolicy, Selector
+from consensus.model.node import NodeCondition
+from consensus.model.origin import Origin
+from consensus.model.pipeline import Pipeline
+from consensus.model.service import ServiceCheck, ServicePort
+from consensus.model.side_container import SideContainer
+from consensus.model.strategy import Variant
+from consensus.model.user import ApiKey, User
+from consensus.model.volume import Volume
+from consensus.store.tables import TABLES, find_command_table
+
+LEVEL = 4
+"""The latest release supports level 3. Changes before the next release belong to level 4."""
+NAMES_PER_NAMESPACE = 3
+"""From this level on, names are unique in their namespace; before, in the whole cluster. Older versions cannot decode
+references such as ``shop/web``."""
+TENANTS = 3
+"""From this level on, a user of some namespaces cannot preempt containers of others."""
+TRACES = 3
+"""From this level on, log entries name the trace of their request."""
+APP_EVENTS = 3
+"""From this level on, the creation and deletion of an app are events, which older versions would not count."""
+REPEATED_ROLLBACKS = 3
+"""From this level on, a rollback of a deployment that already rolls back is accepted."""
+RETURNS_TO_STANDBY = 3
+"""From this level on, a blue-green deployment of the revision that stands by gets its replicas, not new ones."""
+DOMAINS_OF_NAMESPACES = 4
+"""From this level on, a user of some namespaces cannot add routes to the domains of others."""
+ANONYMOUS_VOLUMES = 4
+"""From this level on, replicas pass on the data in their images' `VOLUME` paths and in their anonymous volumes."""
+VOLUME_COPIES = 4
+"""From this level on, the cluster has records of the copies of local volumes' data."""
+BOUND_CREDENTIALS = 4
+"""From this level on, log entries name the credentials of their request, keys and join tokens end with the key or user
+that created them, names of keys are unique for each user, and the scopes of a tenant end with it."""
+CONFINED_WORKLOADS = 4
+"""From this level on, apps, jobs and pipelines note that their author's rights are limited."""
+GUARDED_SERVERS = 4
+"""From this level on, volumes and backup schedules note that a user without power over nodes has named their server."""
+GUARDED_PLACEMENT = 4
+"""From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
+COMMANDS_SINCE: Mapping[type[Struct], int] = {
+    CreateBackupSchedule: 2,
+    UpdateBackupSchedule: 2,
+    DeleteBackupSchedule: 2,
+    TriggerBackup: 2,
+    BeginBackup: 2,
+    EndBackup: 2,
+    EncryptOverlay: 2,
+    ReportPorts: 2,
+    ReportPaths: 3,
+    ReportFacts: 3,
+    ReportConditions: 3,
+    EvacuateNode: 3,
+    RotateMemberKey: 3,
+    UseJoinToken: 3,
+    CreateSecret: 3,
+    UpdateSecret: 3,
+    DeleteSecret: 3,
+    CreateConfigFile: 3,
+    UpdateConfigFile: 3,
+    DeleteConfigFile: 3,
+    RecordImageScan: 3,
+    PushImage: 3,
+    RemoveImageName: 3,
+    ReportImageHolders: 3,
+    ForgetImages: 3,
+    CreateTenant: 3,
+    UpdateTenant: 3,
+    SuspendTenant: 3,
+    AssignNamespace: 3,
+    SetMember: 3,
+    DeleteTenant: 3,
+    AdvancePipelineRun: 3,
+    AssignPipelineRun: 3,
+    CancelPipelineRun: 3,
+    DeletePipeline: 3,
+    DeployPipelineRun: 3,
+    EndPipelineRun: 3,
+    EndPipelineNotice: 3,
+    PushToPipeline: 3,
+    RerunPipeline: 3,
+    SchedulePipeline: 3,
+    SetPipelineHook: 3,
+    UpdatePipeline: 3,
+    TriggerPipeline: 3,
+    ChangeSettings: 3,
+    RecordSentAlerts: 3,
+    CreateCertificate: 3,
+    ReplaceCertificate: 3,
+    RenewCertificate: 3,
+    RequestCertificate: 3,
+    ReportOrder: 3,
+    IssueCertificate: 3,
+    RecordAcmeAccount: 3,
+    DeleteCertificate: 3,
+    CreateCloudMachine: 3,
+    ReportCloudMachine: 3,
+    DeleteCloudMachine: 3,
+    ForgetCloudMachine: 3,
+    ReportNodePool: 3,
+    ClaimAnonymousVolumes: 4,
+    AdoptAnonymousVolumes: 4,
+    EndVolumeAdoption: 4,
+    ResetVolume: 4,
+    RestoreKeptCopy: 4,
+    DeleteKeptCopy: 4,
+    ClaimCopy: 4,
+    RenewCopy: 4,
+    ReportCopies: 4,
+    SealMountOptions: 4,
+}
+"""Commands that were added after level 1. Those that only write a row have the level of its table instead."""
+ROWS_SINCE: Mapping[type[Struct], int] = {table.row: table.level for table in TABLES.values() if table.level > 1}
+"""The rows of tables that were added after level 1."""
+_REPLICA = (
+    "hostname",
+    "extra_hosts",
+    "dns",
+    "dns_search",
+    "dns_opt",
+    "sysctls",
+    "networks",
+    "internal",
+    "network_mode",
+    "pid",
+    "ipc",
+    "fs_group",
+    "init_containers",
+    "sidecars",
+)
+FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
+    (AppSpec, "autoscale"): 2,
+    (AppSpec, "stable_names"): 3,
+    (AppSpec, "aliases"): 3,
+    (AppSpec, "routes"): 3,
+    (AppSpec, "namespace"): 2,
+    (AppSpec, "image_digest"): 2,
+    (AppSpec, "image_architectures"): 2,
+    (AppSpec, "resolve_image"): 2,
+    (JobSpec, "namespace"): 2,
+    (JobSpec, "image_digest"): 2,
+    (JobSpec, "image_architectures"): 2,
+    (JobSpec, "resolve_image"): 2,
+    (Change, "image_digest"): 2,
+    (Change, "image_architectures"): 2,
+    (Hook, "image_digest"): 2,
+    (Hook, "image_architectures"): 2,
+    (Variant, "image_digest"): 2,
+    (Variant, "image_architectures"): 2,
+    (Volume, "namespace"): 2,
+    (CreateService, "namespace"): 2,
+    (Origin, "reach"): 2,
+    (Origin, "trace"): 3,
+    (ExtendOverlay, "ipv6"): 2,
+    (RemoveTasks, "preempted_by"): 2,
+    (ScaleApp, "previous"): 2,
+    (ScaleApp, "reason"): 2,
+    **{(kind, name): 3 for kind in (AppSpec, JobSpec) for name in (*ContainerSettings.__struct_fields__, *_REPLICA)},
+    (VolumeMount, "shared"): 3,
+    (VolumeMount, "sub_path"): 3,
+    (VolumeMount, "per_replica"): 3,
+    (Port, "name"): 3,
+    (Port, "service"): 3,
+    (Port, "service_port"): 3,
+    (Port, "host_address"): 3,
+    (Network, "service_range"): 3,
+    (HealthCheck, "disable"): 3,
+    (HealthCheck, "grpc"): 3,
+    (AdvanceDeployment, "failed_replicas"): 3,
+    (CreateDeployment, "reason"): 3,
+    (Placement, "waits_for"): 3,
+    (TaskReport, "waits_for"): 3,
+    (TaskReport, "containers"): 3,
+    (Dependency, "restart"): 3,
+    (Alert, "kind"): 3,
+    (User, "tenant"): 3,
+    (Alert, "subject"): 3,
+    (NetworkPolicy, "namespace"): 3,
+    (NetworkPolicy, "labels"): 3,
+    (Selector, "namespace"): 3,
+    (Selector, "expressions"): 3,
+    **{(kind, "anonymous_volumes"): 4 for kind in (AppSpec, JobSpec, SideContainer)},
+    (AppSpec, "image_volumes"): 4,
+    (CreateVolume, "engine_name"): 4,
+    (BindVolume, "engine_name"): 4,
+    (BindVolume, "moved"): 4,
+    (Cluster, "earlier_ids"): 4,
+    (Cluster, "unguarded"): 4,
+    (Pipeline, "author_rights"): 4,
+    (UpdatePipeline, "author_rights"): 4,
+    (ApiKey, "parent_id"): 4,
+    (ApiKey, "tenants"): 4,
+    (AuditNote, "key_id"): 4,
+    (AuditNote, "key_name"): 4,
+    (JoinToken, "key_id"): 4,
+    (Origin, "key_id"): 4,
+    (Origin, "credentials_version"): 4,
+    (UpdateUser, "revoke_keys"): 4,
+    (Volume, "access"): 4,
+    (S3Target, "guarded"): 4,
+}
+"""Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
+TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {
+    (HealthCheck, "command"): (list, 3),
+    (HttpProbe, "port"): (str, 3),
+    (TcpProbe, "port"): (str, 3),
+    (ServiceCheck, "port"): (str, 3),
+    (ServicePort, "target_port"): (str, 3),
+}
+"""Fields, by struct and name, that may have values of another type since a later level than that of the field."""
+ALERT_KINDS_SINCE: Mapping[str, int] = {
+    AlertKind.DATA_LEFT_BEHIND: 4,
+    AlertKind.PART_FAILED: 4,
+    AlertKind.VOLUME_MISSING: 4,
+    AlertKind.COPY_KEPT: 4,
+    AlertKind.NO_ISOLATION: 4,
+}
+"""Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
+VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
+    (Dependency, "condition"): {"completed": 3},
+    (Alert, "kind"): ALERT_KINDS_SINCE,
+    (Silence, "kind"): ALERT_KINDS_SINCE,
+    (NodeCondition, "kind"): {"domains_closed": 3, "no_isolation": 4},
+}
+"""Values of fields that older versions do not know."""
+_Newer = frozenset[type[Struct] | tuple[type[Struct], str]]
+
+
+def compute_level(command: Struct, origin: Origin | None = None) -> int:
+    """The level that a cluster needs to apply `command`. Founding a cluster needs none, because it sets the level."""
+    if isinstance(command, FoundCluster):
+        return 1
+    newer = _intern(frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE)))
+    return max(level for value in (command, origin) for level in _list_levels(value, newer))
+
+
+@cache
+def _intern(newer: _Newer) -> _Newer:
+    """The same object for equal sets. Otherwise the cache below would compare their items for each struct."""
+    return newer
+
+
+def get_first_level(kind: type[Struct]) -> int:
+    """The level in which a command, or a struct inside a command, was added."""
+    if issubclass(kind, CreateRow | UpdateRow | DeleteRow):
+        return find_command_table(kind).level
+    return COMMANDS_SINCE.get(kind) or ROWS_SINCE.get(kind, 1)
+
+
+def _list_levels(value: Any, newer: _Newer) -> Iterator[int]:
+    match value:
+        case Struct():
+            yield get_first_level(type(value))
+            for name, default, is_reference in _list_relevant_fields(type(value), newer):
+                inner = getattr(value, name)
+                if inner != default:
+                    yield FIELDS_SINCE.get((type(value), name), 1)
+                    newer_type, level = TYPES_SINCE.get((type(value), name), (type(None), 1))
+                    if isinstance(inner, newer_type):
+                        yield level
+                    if (type(value), name) in VALUES_SINCE:
+                        yield VALUES_SINCE[type(value), name].get(inner, 1)
+                    if is_reference and "/" in inner:
+                        yield NAMES_PER_NAMESPACE
+                    yield from _list_levels(inner, newer)
+        case list() | tuple():
+            for item in value:
+                yield from _list_levels(item, newer)
+        case dict():
+            for item in value.values():
+                yield from _list_levels(item, newer)
+
+
+@cache
+def _list_relevant_fields(kind: type[Struct], newer: _Newer) -> list[tuple[str, Any, bool]]:
+    """The fields of `kind`, with their defaults, that are new, are references to rows, or whose values can contain new
+    structs, fields or references. The last item says whether the field is a reference.
+
+    Other fields are skipped, because batches have hundreds of reports or placements.
+    """
+    kinds = frozenset(item if isinstance(item, type) else item[0] for item in newer)
+    return [
+        (field.name, field.default, field.is_reference)
+        for field in _list_fields(kind)
+        if (kind, field.name) in newer or field.is_reference or _may_contain(field.structs, kinds)
+    ]
+
+
+def _may_contain(structs: Iterable[type[Struct]], kinds: frozenset[type[Struct]]) -> bool:
+    """Whether a value with these structs may contain one of `kinds`, or a reference.
+
+    It stops at the first one: a batch may contain the structs of all commands, which take long to examine.
+    """
+    known, waiting = set(structs), list(structs)
+    while waiting:
+        kind = waiting.pop()
+        if kind in kinds:
+            return True
+        for field in _list_fields(kind):
+            if field.is_reference:
+                return True
+            waiting += field.structs - known
+            known |= field.structs
+    return False
+
+
+class _Field(Struct, frozen=True):
+    """A field of a struct.
+
+    Attributes:
+        default: for a field without one, a marker that equals no value.
+        is_reference: whether it is a name that may have a namespace: ``shop/web``.
+        structs: those that its type names.
+    """
+
+    name: str
+    default: Any
+    is_reference: bool
+    structs: frozenset[type[Struct]]
+
+
+@cache
+def _list_fields(kind: type[Struct]) -> list[_Field]:
+    """msgspec.inspect would examine the fields of inner structs, too, which takes 14 ms for the spec of an app."""
+    return [
+        _Field(
+            name=field.name,
+            default=field.default if field.default_factory is NODEFAULT else field.default_factory(),
+            is_reference=_is_reference(field.type),
+            structs=frozenset(_find_structs(field.type)),
+        )
+        for field in fields(kind)
+    ]
+
+
+def _is_reference(annotation: Any) -> bool:
+    return annotation == Reference or (
+        get_origin(annotation) in (Union, UnionType) and any(map(_is_reference, get_args(annotation)))
+    )
+
+
+def _find_structs(annotation: Any) -> Iterator[type[Struct]]:
+    if isinstance(annotation, type) and issubclass(annotation, Struct):
+        yield annotation
+    for part in get_args(annotation):
+        yield from _find_structs(part)
+
+
+def describe_unknown_level(level: int, what: str) -> str:
+    """The message for `what`, if it needs a higher level than this version supports."""
+    return f"{what} needs feature level {level}, and this version knows {LEVEL}: upgrade this node"

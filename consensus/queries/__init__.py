@@ -1,0 +1,21 @@
+"""Questions about a State that the API, the leader and the nodes must answer alike. All are pure.
+
+certificates.py     which certificate serves a domain
+confinement.py      keeps what users of single namespaces write off the process engine, where it would run as the
+                    daemon's user
+data_uses.py        what uses a secret or a config file, and which versions of it
+domains.py          which apps have a domain, and which nodes answer it
+drain.py            the progress of a node's drain, and the reasons why tasks are still on the node
+followed_apps.py    apps that restart after an app that they depend on was updated or restarted
+image_policy.py     what the security policies say of images
+isolation_needs.py  which workloads depend on the packet rules of their node
+machine_order.py    makes the command that creates a cloud machine
+namespaces.py       the namespaces of rows
+node_addresses.py   which addresses lead to a node of the cluster or to its link
+pipeline_turns.py   which runs of pipelines have to wait for others of their tenant
+progress.py         the progress of a deployment
+replica_volumes.py  the volumes that belong to one replica of an app each: `data-2` to the second one
+sealed.py           where the replicated state has values that the member key seals
+volume_copies.py    questions about the copies of volumes' data, and the words for users about them
+writers.py          which tasks may write to a volume at the same time
+"""

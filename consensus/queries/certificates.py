@@ -1,0 +1,136 @@
+"""Which certificate serves a domain. Pure.
+
+`tls: auto` means, in this order:
+
+1. the uploaded certificate that has the domain as its name, in the namespace of the app;
+2. another uploaded certificate of that namespace that is valid for the domain, the one that expires last;
+3. the certificate that the leader obtains for the domain.
+
+The domain of the dashboard and the API skips step 2, and its namespace is the default one. So only a certificate with
+the domain as its name can serve it, and only admins may upload that name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from immutables import Map
+
+from consensus.model.certificate import Certificate
+from consensus.model.http_route import AUTO, OFF, HttpRoute, wildcard_of
+from consensus.model.namespace import DEFAULT, short, split
+from consensus.queries.domains import get_api_domain
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_key
+from consensus.store.state import State
+
+
+class CertificateChoice:
+    """Finds certificates by domain. Make one for each new version of the table."""
+
+    def __init__(self, certificates: Map[str, Certificate]) -> None:
+        self._named: dict[tuple[str, str], str] = {}
+        self._obtained: dict[str, str] = {}
+        self._covering: dict[tuple[str, str], str] = {}
+        uploaded = []
+        for key, row in certificates.items():
+            if row.source == "uploaded":
+                uploaded.append((_get_expiry_s(row), key, row))
+            else:
+                self._obtained[short(key)] = key
+        for _, key, row in sorted(uploaded, key=lambda one: one[:2]):
+            self._named[row.namespace, short(key)] = key
+            for domain in row.issued.domains if row.issued else ():
+                self._covering[row.namespace, domain] = key
+
+    def find_uploaded(self, namespace: str, domain: str, tls: str) -> str | None:
+        """The key of the uploaded certificate that a route of an app in `namespace` uses.
+
+        None if there is none, or if `tls` is `off`.
+
+        Args:
+            tls: of the route: `auto`, `off` or the name of a certificate.
+        """
+        if tls == OFF:
+            return None
+        if tls != AUTO:
+            given, name = split(tls)
+            return self._named.get((namespace, name)) if given in (None, namespace) else None
+        return (
+            self._named.get((namespace, domain))
+            or self._covering.get((namespace, domain))
+            or self._covering.get((namespace, wildcard_of(domain)))
+        )
+
+    def find_key(self, namespace: str, domain: str, tls: str) -> str | None:
+        """The key of the certificate that a route uses. It may not be issued yet. The arguments are as above."""
+        return self.find_uploaded(namespace, domain, tls) or (self.find_obtained(domain) if tls == AUTO else None)
+
+    def find_api_key(self, domain: str) -> str | None:
+        """Return the key of the certificate for the dashboard and the API at `domain`. It may not be issued yet."""
+        return self._named.get((DEFAULT, domain)) or self.find_obtained(domain)
+
+    def find_obtained(self, domain: str) -> str | None:
+        """The key of the certificate that the leader obtains for `domain`."""
+        return self._obtained.get(domain)
+
+
+def _get_expiry_s(row: Certificate) -> float:
+    return 0.0 if row.issued is None else row.issued.not_after_s
+
+
+def exists(state: State, namespace: str, tls: str) -> bool:
+    """Whether `tls`, which is neither `auto` nor `off`, names an uploaded certificate of `namespace`."""
+    given, name = split(tls)
+    key = find_key(map_homes(state, "certificates"), namespace, name) if given in (None, namespace) else None
+    return key is not None and state.certificates[key].source == "uploaded"
+
+
+def map_wanted_domains(state: State, choice: CertificateChoice) -> Mapping[str, str]:
+    """The domains for which the leader obtains certificates, with the namespace of the first app that has them."""
+    domains: dict[str, str] = {}
+    for domain, apps in state.apps_by_domain.items():
+        for app in sorted(apps):
+            namespace = state.apps[app].spec.namespace
+            is_auto = any(route.tls == AUTO for route in _find_routes(state, app, domain))
+            if is_auto and choice.find_uploaded(namespace, domain, AUTO) is None:
+                domains.setdefault(domain, namespace)
+    if (own := get_api_domain(state)) is not None and choice.find_api_key(own) == choice.find_obtained(own):
+        domains[own] = DEFAULT
+    return domains
+
+
+def list_used_keys(state: State, choice: CertificateChoice) -> frozenset[str]:
+    """The keys of the certificates that routes and the API's domain use."""
+    keys = [
+        choice.find_key(state.apps[app].spec.namespace, domain, route.tls)
+        for domain, apps in state.apps_by_domain.items()
+        for app in apps
+        for route in _find_routes(state, app, domain)
+    ]
+    if (own := get_api_domain(state)) is not None:
+        keys.append(choice.find_api_key(own))
+    return frozenset(key for key in keys if key is not None)
+
+
+def list_dependents(state: State, row: Certificate) -> list[str]:
+    """The apps whose routes need the certificate, and would have none without it; also the API, if it does.
+
+    Routes with `tls: auto` do not need an uploaded one, because the leader obtains another.
+    """
+    choice = CertificateChoice(state.certificates)
+    found = {
+        app
+        for domain, apps in state.apps_by_domain.items()
+        for app in apps
+        for route in _find_routes(state, app, domain)
+        if (route.tls != AUTO or row.source != "uploaded")
+        and choice.find_key(state.apps[app].spec.namespace, domain, route.tls) == row.name
+    }
+    if (own := get_api_domain(state)) is not None and row.name == choice.find_api_key(own) == choice.find_obtained(own):
+        found.add("the dashboard and the API")
+    return sorted(found)
+
+
+def _find_routes(state: State, app: str, domain: str) -> Iterator[HttpRoute]:
+    return (route for route in state.apps[app].spec.routes if route.domain == domain)

@@ -1,0 +1,141 @@
+"""What uses a secret or a config file, and which versions of it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.container_settings import ContainerSettings
+from consensus.model.mounts import DataMount
+from consensus.model.namespace import DEFAULT, short, split
+from consensus.model.observability_settings import LoggingSettings, TracingSettings
+from consensus.model.setting import section_of
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_key
+from consensus.store.state import State
+
+C = TypeVar("C", bound=ContainerSettings)
+W = TypeVar("W", bound=WorkloadSpec)
+FIELDS: Mapping[str, str] = {"secrets": "secrets", "config_files": "configs"}
+"""Table → the field of a spec that refers to its rows."""
+
+
+def list_data_mounts(spec: WorkloadSpec, table: str) -> Iterator[DataMount]:
+    """What all containers of a replica use of `table`: ``secrets`` or ``config_files``."""
+    for container in (spec, *spec.side_containers):
+        yield from getattr(container, FIELDS[table])
+
+
+def list_route_logins(spec: WorkloadSpec) -> Iterator[str]:
+    """The secrets with the users and passwords of its routes. No container has them, and the newest version counts."""
+    for route in spec.routes if isinstance(spec, AppSpec) else ():
+        if route.basic_auth is not None:
+            yield route.basic_auth
+
+
+def is_used_by(spec: WorkloadSpec) -> bool:
+    """Whether the spec uses any secret or config file."""
+    if spec.secrets or spec.configs:
+        return True
+    return any(container.secrets or container.configs for container in spec.side_containers)
+
+
+def map_data_mounts(spec: W, change: Callable[[str, DataMount], DataMount]) -> W:
+    """`spec` with the result of `change(table, mount)` for each secret and config file that its containers use."""
+    return _map_containers(spec, lambda table, mount, _: change(table, mount))
+
+
+Renamed = Callable[[str, str, str], str]
+"""`(table, name, path of the field)` → the name to put in its place."""
+
+
+def rename_data(spec: W, change: Renamed) -> W:
+    """`spec` with other names for the secrets and config files that its containers use."""
+    return _map_containers(
+        spec, lambda table, mount, path: replace(mount, name=change(table, mount.name, f"{path}.name"))
+    )
+
+
+def _map_containers(spec: W, change: Callable[[str, DataMount, str], DataMount]) -> W:
+    def container(of: C, path: str) -> C:
+        changes = {
+            field: [change(table, mount, f"{path}{field}[{i}]") for i, mount in enumerate(getattr(of, field))]
+            for table, field in FIELDS.items()
+            if getattr(of, field)
+        }
+        return replace(of, **changes) if changes else of
+
+    if not is_used_by(spec):
+        return spec
+    spec = container(spec, "")
+    sides = {
+        field: [container(one, f"{field}[{i}].") for i, one in enumerate(getattr(spec, field))]
+        for field in ("init_containers", "sidecars")
+        if getattr(spec, field)
+    }
+    return replace(spec, **sides) if sides else spec
+
+
+def _uses(state: State, table: str, key: str) -> Iterator[tuple[str, int, AppSpec, DataMount]]:
+    for (owner, revision), spec in state.specs.items():
+        for mount in list_data_mounts(spec, table):
+            if mount.name == key:
+                yield owner, revision, spec, mount
+
+
+def list_used_versions(state: State, table: str, key: str) -> frozenset[int]:
+    """The versions that stored specs use, including those that an app can be rolled back to."""
+    return frozenset(mount.used_version for *_, mount in _uses(state, table, key) if mount.used_version)
+
+
+def list_users(state: State, table: str, key: str) -> list[str]:
+    """The apps and jobs that need the row now. A revision to which an app could be rolled back does not count."""
+    uses = {(owner, revision) for owner, revision, *_ in _uses(state, table, key)}
+    if table == "secrets":
+        uses |= {row for row, spec in state.specs.items() if spec.routes and key in list_route_logins(spec)}
+    return sorted({owner for owner, revision in uses if _is_live(state, owner, revision)})
+
+
+def list_further_users(state: State, secret: str) -> list[str]:
+    """What else uses the secret with this key, such as ``pipeline web``."""
+    home = map_homes(state, "secrets")
+    pipelines = [
+        f"pipeline {short(name)}"
+        for name, pipeline in sorted(state.pipelines.items())
+        if any(find_key(home, pipeline.namespace, each) == secret for each in pipeline.spec.secrets.values())
+    ]
+    references = {
+        **{f"alert receiver {name}": row.secret for name, row in sorted(state.alert_receivers.items())},
+        **{f"cloud provider {name}": row.secret for name, row in sorted(state.cloud_providers.items())},
+        "the export of traces": section_of(state.settings, TracingSettings).secret,
+        "the export of logs": section_of(state.settings, LoggingSettings).secret,
+    }
+    return pipelines + [
+        user for user, reference in references.items() if reference and resolve_secret(state, reference) == secret
+    ]
+
+
+def resolve_secret(state: State, reference: str) -> str | None:
+    """The key of the secret that `reference` means outside of specs: ``name`` in `default`, or ``namespace/name``.
+
+    None if there is no such secret.
+    """
+    namespace, name = split(reference)
+    return find_key(map_homes(state, "secrets"), namespace or DEFAULT, name)
+
+
+def _is_live(state: State, owner: str, revision: int) -> bool:
+    app, job = state.apps.get(owner), state.jobs.get(owner)
+    if app is not None:
+        deployment = state.find_deployment(app)
+        if state.is_live(app, revision) or (deployment is not None and revision == deployment.old_revision):
+            return True
+    if job is not None and job.revision == revision:
+        return True
+    tasks = (task for task in state.list_app_tasks(owner) if task.revision == revision and not task.ended)
+    # The replicas of a deleted app only end, and have their files already: its secrets may be deleted with it.
+    return any(app is not None or (task.run != "" and task.wanted) for task in tasks)

@@ -1,0 +1,120 @@
+"""Which apps have a domain, and which nodes answer it. Pure.
+
+Several apps may share a domain by paths. It belongs to the tenant whose app has it first; so do names that a tenant's
+wildcard covers. Users of some namespaces cannot take requests from the apps of other namespaces. No app has
+the domain of the dashboard and the API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Set
+
+from immutables import Map
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.domain_settings import API_DOMAIN, DomainSettings
+from consensus.model.http_route import WILDCARD, HttpRoute, wildcard_of
+from consensus.model.node import ConditionKind, Node, NodeStatus
+from consensus.model.setting import section_of
+from consensus.store.state import State
+
+
+def get_api_domain(state: State) -> str | None:
+    """Return the domain of the dashboard and the API, if they have one."""
+    setting = state.settings.get(API_DOMAIN)
+    return None if setting is None else str(setting.value) or None
+
+
+def has_domains(state: State) -> bool:
+    """Return whether the nodes answer any domain, so that they need their `get_domain_ports`."""
+    return bool(state.apps_by_domain) or get_api_domain(state) is not None
+
+
+def get_domain_ports(state: State) -> tuple[int, int]:
+    """The ports of every node at which clients find domains: for HTTP and for HTTPS."""
+    settings = section_of(state.settings, DomainSettings)
+    return settings.http_port, settings.https_port
+
+
+def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[tuple[str, AppSpec]]:
+    """The apps that have `domain`, with their specs. During a deployment, those of its old and new revisions count."""
+    for name in sorted(state.apps_by_domain.get(domain, Map())):
+        if name != but:
+            yield name, state.apps[name].spec
+    for name in sorted(name for name in state.changing_apps if name != but):
+        deployment = state.find_deployment(state.apps[name])
+        revisions = () if deployment is None else (deployment.old_revision, *deployment.new_revisions)
+        if deployment is not None and deployment.in_place and deployment.promoted:
+            # Nothing can fail any more, so the old routes are free.
+            revisions = ()
+        for revision in revisions:
+            spec = state.specs[name, revision]
+            if domain in spec.domains:
+                yield name, spec
+
+
+def find_route_owner(state: State, route: HttpRoute, *, but: str = "") -> str | None:
+    """The app, other than `but`, that has the domain and the path of `route`."""
+    owners = (name for name, spec in list_domain_specs(state, route.domain, but=but) if route.key in spec.route_keys)
+    return next(owners, None)
+
+
+def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
+    """Whether `domain` belongs to another tenant than that of `namespace`."""
+    if not state.tenants:
+        return False
+    own = state.tenant_by_namespace.get(namespace)
+    for name in (domain,) if domain.startswith(WILDCARD) else (domain, wildcard_of(domain)):
+        owners = {state.tenant_by_namespace.get(spec.namespace) for _, spec in list_domain_specs(state, name)}
+        if owners:
+            return own not in owners
+    return False
+
+
+def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
+    """Whether `route` would claim a domain or a path of a namespace that is not among the `own` ones.
+
+    On a domain that namespaces share, each has the paths below its routes.
+    """
+    domain = route.domain
+    held = [
+        (spec.namespace, each)
+        for _, spec in list_domain_specs(state, domain)
+        for each in spec.routes
+        if each.domain == domain
+    ]
+    if held:
+        path = route.decoded_path
+        above = [
+            (each.exact, len(each.decoded_path), namespace not in own)
+            for namespace, each in held
+            if (
+                route.exact and path == each.decoded_path
+                if each.exact
+                else f"{path}/".startswith(f"{each.decoded_path.rstrip('/')}/")
+            )
+        ]
+        return max(above)[2] if above else all(namespace not in own for namespace, _ in held)
+    if domain.startswith(WILDCARD):
+        covered = (name for name in state.apps_by_domain if wildcard_of(name) == domain)
+        return any(spec.namespace not in own for name in covered for _, spec in list_domain_specs(state, name))
+    around = {spec.namespace for _, spec in list_domain_specs(state, wildcard_of(domain))}
+    return bool(around) and around.isdisjoint(own)
+
+
+def find_domain_problem(state: State, node: Node, domain: str) -> str:
+    """Why `node` does not answer `domain`; "" if it does.
+
+    Its daemon reports all problems as one condition. Those of a single domain begin with its name.
+    """
+    if node.status is not NodeStatus.READY:
+        return f"the node is {node.status}"
+    condition = node.condition(ConditionKind.DOMAINS_CLOSED)
+    for problem in () if condition is None else condition.message.split("; "):
+        name, colon, reason = problem.partition(": ")
+        if name == domain:
+            return reason
+        # The node may still report a domain that was deleted.
+        if not colon or " " in name:
+            return problem
+    return ""

@@ -1,0 +1,89 @@
+"""The progress of a node's drain, and the reasons why tasks are still on the node."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.model.app import App
+from consensus.model.node import Node
+from consensus.model.task import Task
+from consensus.queries.writers import list_single_writer_volumes
+from consensus.store.state import State
+
+
+class Remaining(Struct, frozen=True):
+    """A task that is still on the node, and the reason. `blocked` means that it does not leave without a user's
+    action."""
+
+    task_id: str
+    app: str
+    message: str
+    blocked: bool = False
+
+
+class DrainProgress(Struct, frozen=True):
+    """The tasks that remain, of the `total` that the node had when the drain began."""
+
+    total: int
+    remaining: list[Remaining]
+
+
+def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
+    """The progress of the node's drain; None if the node is not being drained."""
+    if not node.draining:
+        return None
+    # Ended attempts are kept for their logs, and do not run.
+    unfinished = (task for task in state.list_node_tasks(node.id) if not task.ended)
+    tasks = sorted(unfinished, key=lambda task: (task.app, task.slot, task.id))
+    remaining = [_explain_remaining(state, task) for task in tasks]
+    return DrainProgress(max(node.drained_tasks, len(remaining)), remaining)
+
+
+def count_available(state: State, app: App) -> int:
+    """How many of the app's wanted replicas serve."""
+    serving = (task for task in state.list_app_tasks(app.name) if task.wanted and state.serves(task))
+    return len({task.slot for task in serving if not state.is_on_standby(task)})
+
+
+def is_held(state: State, app: App, task: Task, available: int) -> bool:
+    """Whether a drain must leave the task on its node, to keep enough replicas of its app available.
+
+    This concerns tasks that must stop before their successor starts: those that must not run twice, or that write to a
+    volume with a single writer. `available` is how many replicas of the app serve now. A restart or a rollout of the
+    app replaces such a task all the same.
+    """
+    node = state.nodes.get(task.node_id or "")
+    if node is None or not node.draining or app.rollout or task.generation < app.generation:
+        return False
+    if app.spec.min_available is None:
+        return False
+    # A task with a volume that is bound to the node has no successor elsewhere, and stays for that reason.
+    once = app.spec.keep_lost or any(
+        not volume.is_bound for volume in list_single_writer_volumes(state, app, state.resolve_spec(task))
+    )
+    return once and state.serves(task) and available <= app.spec.least_available
+
+
+def _explain_remaining(state: State, task: Task) -> Remaining:
+    if not task.wanted:
+        return Remaining(task.id, task.app, "stops")
+    successors = [
+        other
+        for other in state.list_app_tasks(task.app)
+        if other.wanted and other.slot == task.slot and other.id != task.id and not state.is_outdated(other)
+    ]
+    for successor in successors:
+        if successor.node_id is None and successor.placement_message:
+            return Remaining(
+                task.id, task.app, f"its successor finds no place: {successor.placement_message}", blocked=True
+            )
+        return Remaining(task.id, task.app, f"its successor {successor.id} is not healthy yet")
+    app = state.apps.get(task.app)
+    if app is not None and is_held(state, app, task, count_available(state, app)):
+        reason = (
+            "it must not run twice and so would stop first,"
+            f" but min_available ({app.spec.min_available}) lets none be missing;"
+            " more replicas, a lower min_available, or a restart of the app move it"
+        )
+        return Remaining(task.id, task.app, reason, blocked=True)
+    return Remaining(task.id, task.app, "waits for its turn")

@@ -1,0 +1,162 @@
+"""What the security policies say of images. Pure: the cluster and the API ask the same functions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from msgspec import Struct
+
+from consensus.commands import (
+    AnyCommand,
+    Batch,
+    CreateDeployment,
+    CreateJob,
+    DeployApp,
+    ExecuteDeployment,
+    UpdateJob,
+)
+from consensus.model.app_spec import AppSpec
+from consensus.model.deployment import Change
+from consensus.model.image import pinned
+from consensus.model.image_pin import named_images
+from consensus.model.image_scan import LOCAL, Finding, ImageScan, registry_of, scan_key
+from consensus.model.security_policy import BUILT_IN, DEFAULT, SecurityPolicy
+from consensus.model.strategy import Strategy
+from consensus.model.workload import WorkloadSpec
+from consensus.store.state import State
+
+_SHOWN = 3
+
+
+class Objection(Struct, frozen=True):
+    """What a policy has against an image. `blocks`: whether the image is refused."""
+
+    policy: str
+    text: str
+    blocks: bool
+
+
+def list_policies(state: State, namespace: str) -> list[SecurityPolicy]:
+    """The policies that hold in `namespace`, by id. `default` holds only where no other one does."""
+    own = [
+        policy
+        for _, policy in sorted(state.image_policies.items())
+        if policy.id != DEFAULT and (not policy.namespaces or namespace in policy.namespaces)
+    ]
+    if own:
+        return own
+    default = state.image_policies.get(DEFAULT, BUILT_IN)
+    return [default] if not default.namespaces or namespace in default.namespaces else []
+
+
+def list_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
+    """The images of all containers of `spec`, its hooks and variants, with their digests where these are known."""
+    images = [spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers)]
+    own = spec.update_strategy if isinstance(spec, AppSpec) else None
+    return list(dict.fromkeys([*images, *named_images(strategy or own)]))
+
+
+def filter_findings(policy: SecurityPolicy, findings: Iterable[Finding], now_s: float) -> list[Finding]:
+    """The findings that the policy does not ignore."""
+    accepted = {exception.id.upper() for exception in policy.exceptions if exception.holds(now_s)}
+    return [
+        finding
+        for finding in findings
+        if finding.id.upper() not in accepted and (finding.fixable or not policy.ignore_unfixed)
+    ]
+
+
+def find_objections(policy: SecurityPolicy, registry: str, scan: ImageScan | None, now_s: float) -> Iterator[Objection]:
+    """What the policy has against an image of `registry`. `scan`: its latest result."""
+    allowed = [host.lower() for host in policy.allowed_registries]
+    if allowed and registry not in allowed:
+        text = f"its registry, {registry}, is not one of {', '.join(policy.allowed_registries)}"
+        yield Objection(policy.id, text, policy.enforce)
+    if scan is None:
+        if policy.unscanned == "block":
+            yield Objection(policy.id, "it was not scanned", policy.enforce)
+        return
+    found = filter_findings(policy, scan.findings, now_s)
+    blocked_from = policy.blocked_from
+    blocking = [] if blocked_from is None else [one for one in found if one.severity >= blocked_from]
+    excess = blocking or [one for one in found if one.severity > policy.worst_allowed]
+    if excess:
+        yield Objection(policy.id, describe_findings(excess), policy.enforce and bool(blocking))
+
+
+def describe_findings(findings: Sequence[Finding]) -> str:
+    """As in "it has 12 vulnerabilities, such as CVE-2023-4911 (High)"."""
+    worst = sorted(findings, key=lambda one: (-one.severity, not one.fixable, one.id))[:_SHOWN]
+    names = ", ".join(f"{one.id} ({one.severity.word})" for one in worst)
+    if len(findings) == 1:
+        return f"it has the vulnerability {names}"
+    return f"it has {len(findings)} vulnerabilities{', such as' if len(findings) > _SHOWN else ':'} {names}"
+
+
+def judge_images(
+    state: State, images: Iterable[str], namespace: str, now_s: float, *, scans: Mapping[str, ImageScan] = {}
+) -> Iterator[tuple[str, Objection]]:
+    """The images to which the policies of `namespace` object, with the objections.
+
+    `scans`: results that `state` may not have yet, by `scan_key`.
+    """
+    policies = list_policies(state, namespace)
+    for image in images:
+        scan = scans.get(scan_key(image)) or state.image_scans.get(scan_key(image))
+        # What was pushed to the cluster has a digest, too, but comes from no registry outside.
+        registry = LOCAL if state.find_held_image(image, namespace) is not None else registry_of(image)
+        for policy in policies:
+            for objection in find_objections(policy, registry, scan, now_s):
+                yield image, objection
+
+
+def describe_objection(image: str, objection: Objection) -> str:
+    """The objection as a message."""
+    name, at, _ = image.partition("@")
+    verb = "refuses" if objection.blocks else "warns of"
+    return f"security policy {objection.policy!r} {verb} image {name if at else image}: {objection.text}"
+
+
+class Brought(Struct, frozen=True):
+    """The images that a command brings to an app or job of `namespace`."""
+
+    namespace: str
+    images: list[str]
+
+
+def list_brought_images(state: State, command: AnyCommand) -> Iterator[Brought]:
+    """The images on which the policies decide when `command` is applied."""
+    match command:
+        case Batch():
+            for part in command.commands:
+                yield from list_brought_images(state, part)
+        case DeployApp(spec=spec) | CreateJob(spec=spec):
+            yield Brought(spec.namespace, list_images(spec))
+        case UpdateJob(spec=spec):
+            yield Brought(spec.namespace, find_new_images(state, spec.name, list_images(spec)))
+        case CreateDeployment(app=name, change=change, strategy=strategy):
+            yield from _list_changed_images(state, name, change, strategy)
+        case ExecuteDeployment(deployment_id=deployment_id) if deployment_id in state.deployments:
+            deployment = state.deployments[deployment_id]
+            yield from _list_changed_images(state, deployment.app, deployment.change, deployment.strategy)
+
+
+def _list_changed_images(state: State, name: str, change: Change, strategy: Strategy | None) -> Iterator[Brought]:
+    app = state.apps.get(name)
+    if app is None:
+        return
+    if change.spec is not None:
+        images = list_images(change.spec, strategy)
+    else:
+        own = [] if change.image is None else [pinned(change.image, change.image_digest)]
+        images = [*own, *named_images(strategy)]
+    yield Brought(app.spec.namespace, find_new_images(state, name, images))
+
+
+def find_new_images(state: State, name: str, images: Iterable[str]) -> list[str]:
+    """Those of `images` that neither the job `name` nor a kept revision of the app `name` has."""
+    app, job = state.apps.get(name), state.jobs.get(name)
+    specs: list[WorkloadSpec | None] = [] if job is None else [job.spec]
+    specs += [] if app is None else [state.specs.get((app.name, entry.revision)) for entry in app.history]
+    known = {scan_key(image) for spec in specs if spec is not None for image in list_images(spec)}
+    return [image for image in images if scan_key(image) not in known]

@@ -1,0 +1,87 @@
+"""Which workloads depend on the packet rules of their node, and which may run on nodes that have none. Pure.
+
+Every compose stack has networks, so these alone keep no workload off a node without the overlay. A *guard* does: an
+isolated tenant, a network policy or `internal`, each of which someone has asked for.
+"""
+
+from __future__ import annotations
+
+from consensus.log.features import GUARDED_PLACEMENT
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.job import Job
+from consensus.model.namespace import short
+from consensus.model.node import Node, NodeStatus
+from consensus.store.state import State
+
+UNGUARDED_LABEL = "hivemind.unguarded"
+"""The label of a node without the overlay that names the namespaces whose workloads may run on it without their
+guards: ``shop+blog``, or ``*`` for all."""
+_TENANT = "its tenant's isolation"
+
+
+def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
+    """Whether networks, the tenant or a network policy restrict the replicas of `app` that have `spec`."""
+    isolation = state.find_isolation(spec)
+    return isolation is not None and (isolation.restricts or _is_selected(state, app, spec))
+
+
+def name_guard(state: State, owner: str, spec: AppSpec) -> str:
+    """One guard of the tasks of `owner` that have `spec`, in words for messages; "" if they have none."""
+    if state.is_isolated(spec.namespace):
+        return _TENANT
+    if spec.isolation is None:
+        return ""
+    if spec.internal:
+        return "`internal`"
+    return "its network policy" if _is_selected(state, owner, spec) else ""
+
+
+def name_required_guard(state: State, owner: str, spec: AppSpec) -> str:
+    """The same, but "" also if the tasks may run without the guard because an older version ran them so."""
+    guard = name_guard(state, owner, spec)
+    return "" if guard not in ("", _TENANT) and _is_exempt(state, owner) else guard
+
+
+def accepts_unguarded(node: Node, namespace: str) -> bool:
+    """Whether an admin lets the workloads of `namespace` run on the node even if it cannot guard them."""
+    namespaces = node.all_labels.get(UNGUARDED_LABEL, "").replace(",", "+").split("+")
+    return namespace in namespaces or "*" in namespaces
+
+
+def may_run_on(state: State, owner: str, spec: AppSpec, node: Node) -> bool:
+    """Whether their guards let the tasks of `owner` that have `spec` be placed on the node."""
+    if node.filters_packets or not name_required_guard(state, owner, spec):
+        return True
+    return state.feature_level >= GUARDED_PLACEMENT and accepts_unguarded(node, spec.namespace)
+
+
+def find_unguarded(state: State) -> dict[str, float]:
+    """`Cluster.unguarded` for a state of an older version: the apps and jobs with guards that may depend on a node
+    without the overlay, because they have a task on one, or have no task on any node."""
+    bare = {node.id for node in state.nodes.values() if not node.filters_packets and node.status is not NodeStatus.LEFT}
+    found = {}
+    for (owner, _), spec in state.specs.items() if bare else ():
+        row = state.apps.get(owner) or state.jobs.get(owner)
+        if row is not None and name_guard(state, owner, spec) not in ("", _TENANT):
+            nodes = {task.node_id for task in state.list_app_tasks(owner) if task.node_id is not None}
+            if not nodes or nodes & bare:
+                found[owner] = row.created_at_s
+    return dict(sorted(found.items()))
+
+
+def _is_selected(state: State, app: str, spec: AppSpec) -> bool:
+    labels = {"app": short(app), **spec.labels}
+    return any(
+        policy.selector.within(policy.namespace).selects(labels, spec.namespace)
+        for policy in state.network_policies.values()
+    )
+
+
+def _is_exempt(state: State, owner: str) -> bool:
+    if state.cluster is None or state.feature_level < GUARDED_PLACEMENT:
+        return True
+    deployment = state.deployments.get(owner)
+    name = owner if deployment is None else deployment.app
+    row: App | Job | None = state.apps.get(name) or state.jobs.get(name)
+    return row is not None and state.cluster.unguarded.get(name) == row.created_at_s

@@ -1,0 +1,152 @@
+"""The namespaces of rows, which namespaces a permission covers, and which ones a command touches.
+
+Nodes, users and settings are in no namespace. A permission for some namespaces does not cover them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from consensus import commands
+from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
+from consensus.model.access import ANY
+from consensus.model.namespace import Reach
+from consensus.outcomes import Refusal, RefusalCode
+from consensus.store.names import Home
+from consensus.store.state import State
+from consensus.store.tables import TABLES, find_command_table, find_namespace, find_row_namespace
+
+NAMED_TABLES = frozenset(table.name for table in TABLES.values() if table.key == "name" and table.namespaced)
+"""Tables whose rows have names that are unique in their namespace. Rows of other tables have ids."""
+WORKLOADS = ("apps", "jobs")
+"""Their names are unique together, because a task says only the name of the app or job that it belongs to."""
+
+
+def map_homes(state: State, *tables: str) -> Home:
+    """The namespaces of the rows of `tables`, for `consensus.store.names`."""
+
+    def home(key: str) -> str | None:
+        return next((found for table in tables if (found := find_namespace(state, table, key)) is not None), None)
+
+    return home
+
+
+def resolve_scope(state: State, scope: str) -> frozenset[str] | None:
+    """The namespaces that a permission's scope covers; None for the whole cluster. Unknown scopes match no
+    namespace."""
+    kind, _, name = scope.partition("/")
+    if scope == ANY:
+        return None
+    if kind == "tenant" and name in state.tenants:
+        return frozenset(state.tenants[name].namespaces)
+    return frozenset({name}) if kind == "namespace" else frozenset()
+
+
+def check_reach(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
+    """The refusal of a command that touches anything outside the user's `reach`, or None if it is allowed."""
+    if reach is None:
+        return None
+    for namespace in list_touched(state, command):
+        if namespace is None or namespace not in reach.namespaces:
+            where = "everywhere" if namespace is None else f"in namespace/{namespace}"
+            return Refusal(code=RefusalCode.DENIED, message=f"this needs permission {reach.permission} {where}")
+    return None
+
+
+def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | None]:
+    """The namespaces in which `command` creates, changes or ends something; None for the whole cluster.
+
+    Missing rows are in no namespace. Applying the command reports them.
+    """
+    match command:
+        case commands.DeployApp() | commands.CreateJob():
+            yield command.spec.namespace
+        case commands.UpdateJob():
+            yield command.spec.namespace
+            yield from _list_key_namespaces(state, "jobs", command.spec.name)
+        case commands.CreateDeployment():
+            yield from _list_key_namespaces(state, "apps", command.app)
+            if command.change.spec is not None:
+                yield command.change.spec.namespace
+        case commands.CreateVolume():
+            yield command.volume.namespace
+            yield from _list_key_namespaces(state, "volumes", command.volume.cloned_from or "")
+        case commands.CreateBackupSchedule():
+            yield from _list_key_namespaces(state, "volumes", command.spec.volume)
+        case commands.UpdateBackupSchedule():
+            yield from _list_key_namespaces(state, "volumes", command.spec.volume)
+            yield from _list_key_namespaces(state, "backup_schedules", command.spec.name)
+        case commands.CreateSecret() | commands.CreateConfigFile() | commands.CreateCertificate():
+            yield command.row.namespace
+        case commands.CreateService() | commands.PushImage() | commands.RemoveImageName():
+            yield command.namespace
+        case commands.ForgetRuns():
+            for run_id in command.run_ids:
+                yield from _list_key_namespaces(state, "runs", run_id)
+        case CreateRow() | UpdateRow() | DeleteRow():
+            yield from _list_row_namespaces(state, command)
+        case _:
+            table, field = _ROWS.get(type(command), ("", ""))
+            if not table:
+                yield None
+            else:
+                yield from _list_key_namespaces(state, table, getattr(command, field))
+
+
+_ROWS: dict[type[commands.Command], tuple[str, str]] = {
+    commands.ScaleApp: ("apps", "name"),
+    commands.RestartApp: ("apps", "name"),
+    commands.DeleteApp: ("apps", "name"),
+    commands.ExecuteDeployment: ("deployments", "deployment_id"),
+    commands.PromoteDeployment: ("deployments", "deployment_id"),
+    commands.RollbackDeployment: ("deployments", "deployment_id"),
+    commands.SuspendJob: ("jobs", "name"),
+    commands.TriggerJob: ("jobs", "name"),
+    commands.DeleteJob: ("jobs", "name"),
+    commands.EndRun: ("runs", "run_id"),
+    commands.BindVolume: ("volumes", "name"),
+    commands.DeleteVolume: ("volumes", "name"),
+    commands.ResetVolume: ("volumes", "name"),
+    commands.RestoreKeptCopy: ("kept_copies", "copy_id"),
+    commands.DeleteKeptCopy: ("kept_copies", "copy_id"),
+    commands.DeleteBackupSchedule: ("backup_schedules", "name"),
+    commands.TriggerBackup: ("backup_schedules", "name"),
+    commands.UpdateService: ("services", "name"),
+    commands.DeleteService: ("services", "name"),
+    commands.AcknowledgeAlert: ("alerts", "alert_id"),
+    commands.UpdateSecret: ("secrets", "name"),
+    commands.DeleteSecret: ("secrets", "name"),
+    commands.UpdateConfigFile: ("config_files", "name"),
+    commands.DeleteConfigFile: ("config_files", "name"),
+    commands.ReplaceCertificate: ("certificates", "name"),
+    commands.RenewCertificate: ("certificates", "name"),
+    commands.DeleteCertificate: ("certificates", "name"),
+    commands.UpdatePipeline: ("pipelines", "name"),
+    commands.DeletePipeline: ("pipelines", "name"),
+    commands.TriggerPipeline: ("pipelines", "name"),
+    commands.SetPipelineHook: ("pipelines", "name"),
+    commands.PushToPipeline: ("pipelines", "name"),
+    commands.RerunPipeline: ("pipeline_runs", "run_id"),
+    commands.CancelPipelineRun: ("pipeline_runs", "run_id"),
+}
+"""For each command about one row: the row's table, and the command's field with the row's key."""
+
+
+def _list_row_namespaces(
+    state: State, command: CreateRow[Any] | UpdateRow[Any] | DeleteRow[Any]
+) -> Iterator[str | None]:
+    """The namespaces of the written row, and of the row that is replaced or deleted."""
+    table = find_command_table(type(command))
+    if not table.namespaced:
+        yield None
+    elif isinstance(command, DeleteRow):
+        yield from _list_key_namespaces(state, table.name, command.name)
+    else:
+        yield find_row_namespace(state, table, command.row)
+        yield from _list_key_namespaces(state, table.name, getattr(command.row, table.key))
+
+
+def _list_key_namespaces(state: State, table: str, key: str) -> Iterator[str | None]:
+    if key in getattr(state, table):
+        yield find_namespace(state, table, key)

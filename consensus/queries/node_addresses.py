@@ -1,0 +1,36 @@
+"""Which addresses lead to a node of the cluster or to its link. Pure."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from itertools import chain
+
+from consensus.model.network import Network, in_ranges
+from consensus.store.state import State
+
+_NODE_RANGES = (
+    "0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "::/127", "fe80::/10",
+    # Docker's default bridge, and the metadata servers of Alibaba, Azure and AWS that are not link-local.
+    "172.17.0.0/16", "100.100.100.200/32", "168.63.129.16/32", "fd00:ec2::/32",
+)  # fmt: skip
+_ODD_ADDRESS = re.compile(r"(.*\.)?([0-9]+|0x[0-9a-f]*)")
+"""Resolvers read names such as ``127.1`` and ``0x7f000001`` as addresses."""
+
+
+def is_of_node(state: State, host: str, *, at_port_of_apps: bool = False) -> bool:
+    """Whether `host`, an address or a name, is known to mean a node or its link. Names are not resolved.
+
+    `at_port_of_apps`: the port is one that nodes have opened for apps, so their public addresses do not count.
+    """
+    host = host.strip("[]").partition("%")[0].rstrip(".").lower()
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host.rpartition(".")[2] == "localhost" or _ODD_ADDRESS.fullmatch(host) is not None
+    text = str(getattr(address, "ipv4_mapped", None) or address)
+    network = Network() if state.cluster is None else state.cluster.network
+    # The first address of each subnet of the overlay is its node's.
+    if in_ranges(chain(_NODE_RANGES, network.ranges, network.ranges6), text):
+        return True
+    return not at_port_of_apps and any(node.facts.address == text for node in state.nodes.values())

@@ -1,0 +1,150 @@
+"""The progress of a deployment. The leader bases its decisions on it, and users can see it."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.encoding.timestamp import format_utc
+from consensus.model.app import App
+from consensus.model.deployment import Deployment, Share, shares
+from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
+from consensus.model.task import Task, TaskState
+from consensus.store.state import State
+
+_ROUNDING = 1e-6
+CLOCK_SKEW_S = 5.0
+"""The clocks of nodes with NTP differ by less. A node whose clock differs by more must not delay rollouts."""
+
+
+class Progress(Struct, frozen=True, kw_only=True):
+    """The progress of a deployment's current step. Times are in Unix seconds.
+
+    Attributes:
+        wanted: how many new replicas the step has.
+        counted: how many of them have served for `min_healthy`, or are allowed to fail.
+        failing: how many of them fail, without those that a manual promotion accepted.
+        unplaced: the first new replica that has no node but a reason for that, or None.
+        counts_next_at_s: when the next serving replica will have served for `min_healthy`; infinite if there is none.
+        moved_at_s: when the step last made progress.
+        steady_at_s: since when all counted replicas have served.
+    """
+
+    wanted: int
+    counted: int
+    failing: int
+    unplaced: Task | None
+    counts_next_at_s: float
+    moved_at_s: float
+    steady_at_s: float
+
+
+def list_new_tasks(state: State, app: App, deployment: Deployment) -> list[Task]:
+    """The wanted replicas of the new revisions. If the deployment changes an app in place, only those that it added."""
+    return [task for task in _list_wanted(state, app, deployment) if not _was_before(task, deployment)]
+
+
+def _list_wanted(state: State, app: App, deployment: Deployment) -> list[Task]:
+    revisions = deployment.new_revisions
+    return [task for task in state.list_app_tasks(app.name) if task.wanted and task.revision in revisions]
+
+
+def _was_before(task: Task, deployment: Deployment) -> bool:
+    return deployment.in_place and task.created_at_s < (deployment.started_at_s or 0.0)
+
+
+def _find_serving_since_s(task: Task, wall_s: float) -> float:
+    """Since when the task has served, by its node's clock. If that clock is wrong, since the task was created."""
+    since_s = task.serving_since_s
+    if since_s is None or not task.created_at_s - CLOCK_SKEW_S <= since_s <= wall_s + CLOCK_SKEW_S:
+        return task.created_at_s
+    return since_s
+
+
+def tolerates(deployment: Deployment) -> bool:
+    """Whether the deployment continues although replicas fail. An A/B test only loses the failing variant."""
+    return deployment.strategy.failure_action == "continue" or is_still_testing(deployment)
+
+
+def is_still_testing(deployment: Deployment) -> bool:
+    """Whether the deployment is an A/B test with several variants left."""
+    return isinstance(deployment.strategy, ABTesting) and len(deployment.new_revisions) > 1
+
+
+def measure_progress(state: State, app: App, deployment: Deployment, wall_s: float) -> Progress:
+    """The progress of a deployment that has begun. `wall_s` is the current Unix time."""
+    strategy = deployment.strategy
+    current = [task for task in _list_wanted(state, app, deployment) if not state.is_outdated(task)]
+    # A deployment that changes an app in place is judged by the replicas that it adds, not by the older ones.
+    tasks = [task for task in current if not _was_before(task, deployment)]
+    checked = app.spec.is_checked
+    if deployment.new_revisions:
+        checked = state.specs[app.name, deployment.new_revision].is_checked
+    least_s = strategy.min_healthy_s(checked=checked)
+    since = [_find_serving_since_s(task, wall_s) for task in tasks if state.serves(task)]
+    # If the clock of the node that began the deployment is ahead, the first step does not wait until that time.
+    step_is_ahead = deployment.step_at_s > wall_s + CLOCK_SKEW_S
+    failing = [task for task in tasks if task.failing]
+    count_at_s = [at_s + least_s for at_s in since]
+    counted = len(current) - len(tasks) + sum(at_s <= wall_s for at_s in count_at_s)
+    wanted = _count_new_wanted(app, deployment)
+    down = sum(not task.serving for task in failing)
+    counted += down if tolerates(deployment) else min(down, _may_fail(deployment, wanted))
+    return Progress(
+        wanted=wanted,
+        counted=counted,
+        failing=max(0, len(failing) - deployment.forgiven),
+        unplaced=next((task for task in tasks if task.node_id is None and task.placement_message), None),
+        counts_next_at_s=min((at_s for at_s in count_at_s if at_s > wall_s), default=float("inf")),
+        moved_at_s=max([deployment.step_at_s, *since, *(task.created_at_s for task in tasks)]),
+        steady_at_s=max(
+            [*([] if deployment.promoted or step_is_ahead else [deployment.step_at_s]), *since], default=0.0
+        ),
+    )
+
+
+def is_within_ratio(state: State, app: App, deployment: Deployment) -> bool:
+    """Whether `max_failure_ratio` allows as many failing new replicas as there are."""
+    if not deployment.strategy.max_failure_ratio or is_still_testing(deployment):
+        return False
+    failing = sum(task.failing for task in list_new_tasks(state, app, deployment) if not state.is_outdated(task))
+    return failing <= _may_fail(deployment, _count_new_wanted(app, deployment))
+
+
+def _may_fail(deployment: Deployment, wanted: int) -> int:
+    """How many of the `wanted` replicas `max_failure_ratio` allows to fail."""
+    return int((deployment.strategy.max_failure_ratio or 0.0) * wanted + _ROUNDING)
+
+
+def _count_new_wanted(app: App, deployment: Deployment) -> int:
+    if isinstance(deployment.strategy, BlueGreen) and not deployment.promoted:
+        return 0 if app.standby is None else app.standby.replicas
+    shared: list[Share] = shares(app, deployment)
+    return sum(share.replicas for share in shared if share.revision in deployment.new_revisions)
+
+
+def describe_failures(state: State, app: App, deployment: Deployment) -> str:
+    """The messages of the failing new replicas, at most three. If none fails, those of replicas that are not ready."""
+    tasks = list_new_tasks(state, app, deployment)
+    messages = {task.message or task.health.value for task in tasks if task.failing}
+    if not messages:
+        running = [task for task in tasks if task.status.state is TaskState.RUNNING and not task.serving]
+        messages = {task.message for task in running if task.message}
+    return "; ".join(sorted(messages)[:3])
+
+
+def describe_hindrance(app: App, deployment: Deployment, seen: Progress) -> str:
+    """Why a new replica of the current step has no node, and what follows from that; "" if all have one."""
+    unplaced = seen.unplaced
+    if unplaced is None:
+        return ""
+    strategy, replicas = deployment.strategy, max(1, app.spec.replicas)
+    keeper = ""
+    if isinstance(strategy, RollingUpdate) and not strategy.stop_first and unplaced.lacks_place:
+        if not strategy.at_once(replicas)[1]:
+            keeper = "max_unavailable"
+        elif app.spec.min_available is not None and app.spec.least_available >= app.spec.replicas:
+            keeper = "min_available"
+    held = f", and no old replica stops first, since {keeper} lets none be missing" if keeper else ""
+    until = format_utc(seen.moved_at_s + strategy.progress_deadline_s)
+    then = {"rollback": "is rolled back", "pause": "is paused", "continue": "goes on without it"}
+    return f"{unplaced.placement_message}{held}; awaited until {until}, then it {then[strategy.failure_action]}"

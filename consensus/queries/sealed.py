@@ -1,0 +1,49 @@
+"""Where the replicated state has values that the member key seals: all fields whose names end with `_sealed`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.store.state import State
+
+S = TypeVar("S", bound=Struct)
+TABLES = ("backup_schedules", "data_keys", "volumes")
+"""The tables with such fields, besides the cluster's own row."""
+
+
+def list_rows(state: State) -> Iterator[Struct]:
+    """The rows that have such fields."""
+    if state.cluster is not None:
+        yield state.cluster
+    for table in TABLES:
+        yield from getattr(state, table).values()
+
+
+def list_values(row: Struct) -> Iterator[bytes]:
+    """The sealed values in `row`, at any depth."""
+    for name in row.__struct_fields__:
+        value = getattr(row, name)
+        if isinstance(value, Struct):
+            yield from list_values(value)
+        elif name.endswith("_sealed") and value is not None:
+            yield value
+
+
+def reseal(row: S, successors: Mapping[bytes, bytes]) -> S:
+    """`row` with the successors of its sealed values. Values without one stay."""
+    changes: dict[str, object] = {}
+    for name in row.__struct_fields__:
+        value = getattr(row, name)
+        if isinstance(value, Struct):
+            new: object = reseal(value, successors)
+        elif name.endswith("_sealed"):
+            new = successors.get(value, value)
+        else:
+            continue
+        if new is not value:
+            changes[name] = new
+    return replace(row, **changes) if changes else row

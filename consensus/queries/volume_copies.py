@@ -1,0 +1,105 @@
+"""Questions about the copies of volumes' data, and the words for users about them. Pure."""
+
+from __future__ import annotations
+
+from consensus.log.features import VOLUME_COPIES
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.model.volume_copy import REASONS, KeptCopy, LiveCopy, live_id
+from consensus.store.state import State
+
+_MOST_HINTS = 3
+
+
+def records_copies(state: State) -> bool:
+    """Whether the cluster has records of copies, which it has once all nodes are upgraded."""
+    return state.feature_level >= VOLUME_COPIES
+
+
+def find_live_copy(state: State, volume: str, node_id: str | None) -> LiveCopy | None:
+    return None if node_id is None else state.live_copies.get(live_id(volume, node_id))
+
+
+def list_live_copies(state: State, volume: str) -> list[LiveCopy]:
+    """The live copies of a volume on all nodes, by node."""
+    return sorted((copy for copy in state.live_copies.values() if copy.volume == volume), key=lambda copy: copy.id)
+
+
+def list_kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
+    """The kept copies of a volume, and of earlier volumes with its name, the most recently kept first."""
+    name = volume.namespace, short(volume.name)
+    copies = (copy for copy in state.kept_copies.values() if (copy.namespace, short(copy.volume)) == name)
+    return sorted(copies, key=lambda copy: (-copy.kept_at_s, copy.id))
+
+
+def is_member(state: State, node_id: str) -> bool:
+    node = state.nodes.get(node_id)
+    return node is not None and node.status is not NodeStatus.LEFT
+
+
+def is_away(state: State, node_id: str) -> bool:
+    """Whether the node is lost, or no longer a member."""
+    return not is_member(state, node_id) or state.nodes[node_id].status is NodeStatus.LOST
+
+
+def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> list[Task]:
+    """The tasks that must be stopped before the volume gets other data on `node_id`.
+
+    Tasks that only wait for data which is missing, or whose node was removed, need not be stopped.
+    """
+    users, home = state.list_volume_users(volume.name), volume.node_id
+    if home is None or not records_copies(state):
+        return users
+    copy = find_live_copy(state, volume.name, home)
+    if is_member(state, home) and (copy is None or copy.status != "missing"):
+        return users
+    if node_id == home:
+        return []
+    return [task for task in users if task.bound_to or task.node_id not in (None, home)]
+
+
+def describe_missing(state: State, volume: Volume, node_id: str) -> str:
+    """Says that a volume's data is missing on a node, and gives the commands to go on."""
+    name, where = short(volume.name), f"-n {volume.namespace}"
+    ways = [
+        f"use the copy on node {copy.node_id} with `hivemind volume kept restore {copy.id} {where}`"
+        for copy in list_kept_copies(state, volume)
+        if copy.found
+    ][:_MOST_HINTS]
+    schedules = sorted(key for key, each in state.backup_schedules.items() if each.spec.volume == volume.name)
+    restore = f"backup-schedule restore {short(schedules[0])}" if schedules else f"restore {name} FILE"
+    if node_id == volume.node_id:
+        ways.append(f"restore a backup with `hivemind volume {restore} {where}`")
+    ways.append(f"start empty with `hivemind volume reset {name} {where}`")
+    return (
+        f"the data of volume {name} is missing on node {node_id}, so no container starts with it: {', or '.join(ways)}"
+    )
+
+
+def describe_kept(copy: KeptCopy) -> str:
+    """Announces a kept copy, and gives the commands that deal with it."""
+    name, rest = short(copy.volume), f"-n {copy.namespace}"
+    return (
+        f"node {copy.node_id} has a copy of volume {name} that is not in use ({REASONS[copy.reason]}):"
+        f" read it with `hivemind volume kept backup {copy.id} {name}.backup {rest}`,"
+        f" use it with `hivemind volume kept restore {copy.id} {rest}`,"
+        f" or delete it with `hivemind volume kept rm {copy.id} {rest}`"
+    )
+
+
+def describe_absent(state: State, volume: Volume) -> str:
+    """What a restore, a reset or a deletion does to the volume's data on a node that is away; "" if it is not."""
+    home, copy = volume.node_id, find_live_copy(state, volume.name, volume.node_id)
+    if volume.type != "local" or home is None or not is_away(state, home):
+        return ""
+    if copy is not None and copy.status == "new":
+        return ""
+    data = f"Node {home} is away, and may have newer data of volume {short(volume.name)}."
+    if not records_copies(state):
+        return f"{data} Upgrade that machine before it returns: an older version deletes the data."
+    return (
+        f"{data} That data is not deleted: when the machine returns, it is a kept copy, which you can read, restore or"
+        f" delete (`hivemind volume kept ls -n {volume.namespace}`)."
+    )

@@ -1,0 +1,192 @@
+"""Which tasks may write to a volume at the same time.
+
+Two programs that write to the same files without knowing of each other destroy them: for example PostgreSQL's, after an
+update in which the old and the new replica ran together for a while. Therefore the old replica of an app with one
+replica must end before its successor starts. Tasks may write together if their app has several replicas, if they belong
+to different apps that are wanted at the same time, or if their mounts say `shared`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from consensus.log.features import FIELDS_SINCE
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.mounts import VolumeMount
+from consensus.model.node import NodeStatus
+from consensus.model.strategy import RollingUpdate, Strategy, amount
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.model.wait import AwaitsPort, AwaitsWriter
+from consensus.store.state import State
+
+
+def find_contested_volume(state: State, task: Task, other: Task) -> str:
+    """The volume that keeps `task` from starting, because `other` may still write to it; "" if there is none.
+
+    Wanted tasks of different apps, jobs or runs may write together, because users have configured them so.
+    """
+    one, two = state.resolve_spec(task).written_volumes, state.resolve_spec(other).written_volumes
+    if not one or not two or other.ended:
+        return ""
+    app = state.apps.get(task.app)
+    of_one_app = app is not None and other.app == task.app and (other.wanted or is_of_app(app, other))
+    if other.wanted and not of_one_app:
+        return ""
+    for name in sorted(one.keys() & two.keys()):
+        volume = _find_volume(state, name)
+        if (volume is not None and not volume.is_writable_by_several) or _are_apart(volume, task, other):
+            continue
+        settings = one[name], two[name]
+        shared = settings == (True, True) or (
+            of_one_app and False not in settings and _has_several_writers(app, volume)
+        )
+        if not shared:
+            return name
+    return ""
+
+
+def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
+    """Those of `tasks` that must not start yet, by id, each with a task whose end it waits for.
+
+    If there are several such tasks, one that is about to end is chosen.
+    """
+    writing = [(task, written) for task in tasks if (written := state.resolve_spec(task).written_volumes)]
+    if not writing:
+        return {}
+    names = {name for _, written in writing for name in written}
+    keys = {key for key, spec in state.specs.items() if _mounts_any(spec, names)}
+    placed = [
+        task
+        for app in sorted({app for app, _ in keys})
+        for task in state.list_app_tasks(app)
+        if task.node_id is not None and (task.app, task.revision) in keys
+    ]
+    placed += state.list_anonymous_users(names)
+    writers: dict[str, list[Task]] = {}
+    for task in placed:
+        for name in state.resolve_spec(task).written_volumes:
+            writers.setdefault(name, []).append(task)
+    blocking = {}
+    for task, written in writing:
+        others = sorted((other for name in written for other in writers.get(name, ())), key=lambda other: other.wanted)
+        other = next(
+            (other for other in others if other.id != task.id and find_contested_volume(state, task, other)), None
+        )
+        if other is not None:
+            blocking[task.id] = other
+    return blocking
+
+
+def _mounts_any(spec: AppSpec, names: set[str]) -> bool:
+    """Whether a replica may mount one of these volumes or paths."""
+    return not names.isdisjoint(spec.host_paths) or any(
+        mount.name in names or (mount.per_replica and any(map(mount.may_mean, names))) for mount in spec.all_volumes
+    )
+
+
+def _find_volume(state: State, name: str) -> Volume | None:
+    """The volume. A path of the node counts as one of type hostpath."""
+    if name.startswith("/"):
+        return Volume(name=name, type="hostpath", path=name, created_at_s=0.0)
+    return state.volumes.get(name)
+
+
+def awaits_end_of(task: Task, other: Task) -> bool:
+    """Whether `task` only waits for the end of `other` before it starts or gets a node."""
+    wait = task.wait
+    return isinstance(wait, AwaitsWriter | AwaitsPort) and wait.task_id == other.id
+
+
+def follows_when_ready(state: State) -> bool:
+    """Whether a successor is placed on the node of its predecessor before that has ended.
+
+    Its image is then pulled in time, and if that fails, the predecessor keeps running. Older agents would start the
+    successor at once, so the cluster's feature level decides.
+    """
+    return state.feature_level >= FIELDS_SINCE[VolumeMount, "shared"]
+
+
+def list_single_writer_volumes(state: State, app: App | None, spec: AppSpec) -> list[Volume]:
+    """The volumes in `spec` to which only one replica may write at a time. `app` is None for a job.
+
+    If each replica has a volume of its own, that of the first stands for all of them.
+    """
+    spec = spec.of_slot(1)
+    return [
+        volume
+        for name, setting in sorted(spec.written_volumes.items())
+        if (volume := _find_volume(state, name)) is not None
+        and volume.is_writable_by_several
+        and not (setting or (setting is None and _has_several_writers(app, volume)))
+    ]
+
+
+def describe_broken_limit(state: State, app: App, strategy: Strategy) -> str:
+    """A warning if a rolling update must exceed one of its limits, because only one replica may write to a volume; ""
+    if not."""
+    alone = list_single_writer_volumes(state, app, app.spec)
+    if not alone or not app.spec.replicas or not isinstance(strategy, RollingUpdate):
+        return ""
+    if strategy.max_unavailable is not None and amount(strategy.max_unavailable, 100, up=True) == 0:
+        field = "max_unavailable"
+    elif strategy.max_surge is not None and amount(strategy.max_surge, 100, up=True) > 0:
+        field = "max_surge"
+    elif app.spec.min_available is not None and app.spec.least_available >= app.spec.replicas:
+        field = "min_available"
+    else:
+        return ""
+    return (
+        f"{field} does not hold for a moment: only one replica of app {app.name!r} may write to volume"
+        f" {alone[0].name!r}, so the old one ends before the new one starts; shared: true at the mount lets both run"
+    )
+
+
+def waits_for_node(state: State, task: Task) -> bool:
+    """Whether this task must wait for its lost node, because a second copy must not start.
+
+    The task may still run there. This holds while its app or its run exists. For a job whose runs must not overlap, it
+    holds until the task has ended.
+    """
+    node = None if task.node_id is None else state.nodes.get(task.node_id)
+    if node is None or node.status is not NodeStatus.LOST:
+        return False
+    app, job = state.apps.get(task.app), state.jobs.get(task.app)
+    alone = job is not None and job.spec.concurrency_policy != "allow" and not task.ended
+    if app is None and not (task.run and (task.wanted or alone)):
+        return False
+    return state.resolve_spec(task).keep_lost or _writes_from_afar(state, app, task)
+
+
+def _writes_from_afar(state: State, app: App | None, task: Task) -> bool:
+    """Whether the task and its successor on another node could both write to a remote volume with a single writer.
+
+    False if the app sets `reschedule_after`: its user has decided how long to wait for a lost node.
+    """
+    if state.feature_level < FIELDS_SINCE[VolumeMount, "shared"]:
+        return False
+    if app is not None and app.spec.reschedule_after is not None:
+        return False
+    return any(volume.is_remote for volume in list_single_writer_volumes(state, app, state.resolve_spec(task)))
+
+
+def is_of_app(app: App, task: Task) -> bool:
+    """Whether `task` belongs to `app`, and not to an earlier app of the same name."""
+    return task.revision >= min((entry.revision for entry in app.history), default=0)
+
+
+def _are_apart(volume: Volume | None, task: Task, other: Task) -> bool:
+    """Whether the tasks are on different nodes, each of which has its own data for the volume."""
+    node_id, other_id = task.node_id or task.bound_to, other.node_id or other.bound_to
+    return bool(node_id) and bool(other_id) and node_id != other_id and (volume is None or not volume.is_remote)
+
+
+def _has_several_writers(app: App | None, volume: Volume | None) -> bool:
+    """Whether several replicas of `app` write to the volume. In a global app, each replica has its node's own volume,
+    unless that is remote."""
+    if app is None:
+        return False
+    if app.spec.is_global:
+        return volume is not None and volume.is_remote
+    return app.spec.most_replicas > 1

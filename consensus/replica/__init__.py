@@ -1,0 +1,14 @@
+"""One node's replica: applies entries, takes snapshots, and proposes commands.
+
+challenges.py     what the cluster answers to ACME servers before they issue a certificate
+dropping.py       removes one row from a state outside the log, for a row that ends every daemon
+events.py         the last 10,000 events
+failed_entry.py   describes a log entry that the state machine cannot apply
+fingerprint.py    a replica's fingerprint
+follow.py         streams of events
+proposer.py       proposes commands at any node
+restoring.py      turns the state of a backup into the first state of a new cluster
+snapshot.py       the encoding of the whole state machine
+state_machine.py  the state machine, which applies the log's entries
+watch.py          waits for changes of the replica, without polling
+"""

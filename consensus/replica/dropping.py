@@ -1,0 +1,65 @@
+"""Removes one row from a state outside the log, for a row that ends every daemon.
+
+The result depends only on the state, so all nodes that drop the row at the same index have equal replicas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from msgspec.structs import replace
+
+from consensus.apply import app, job, task
+from consensus.apply.draft import Draft
+from consensus.commands import DeleteApp, DeleteJob
+from consensus.log.entry import CommandId
+from consensus.model.namespace import DEFAULT, qualified
+from consensus.replica.fingerprint import sum_rows
+from consensus.replica.snapshot import KEYED_TABLES, Image
+from consensus.store.indexes import rebuild_indexes
+from consensus.store.tables import TABLES
+
+_KEYS_SHOWN = 20
+_WITH_DEPENDENTS: Mapping[str, Callable[[Draft, str], object]] = {
+    "apps": lambda draft, key: app.delete(draft, DeleteApp(key)),
+    "jobs": lambda draft, key: job.delete(draft, DeleteJob(key)),
+    "tasks": lambda draft, key: task.forget(draft, draft.state.tasks[key], recreate=False),
+    "services": lambda draft, key: draft.delete_service(draft.state.services[key]),
+}
+_PLAIN = (
+    *("settings", "network_policies", "priority_classes", "backup_schedules", "certificates", "acme_accounts"),
+    *("alerts", "alert_receivers", "silences", "sent_alerts", "image_policies", "image_scans", "pipeline_notices"),
+    *("api_keys", "groups", "join_tokens"),
+)
+DROPPABLE = tuple(sorted((*_WITH_DEPENDENTS, *_PLAIN)))
+"""The tables whose rows can be dropped. Rows of the others stand for data or machines, or other rows need them."""
+
+
+def find_key(image: Image, table: str, name: str) -> str | None:
+    """Return the key of the row `name` in one of DROPPABLE, or None. A bare name may be of the default namespace."""
+    rows = getattr(image.state, table)
+    return next((key for key in (name, qualified(DEFAULT, name)) if key in rows), None)
+
+
+def remove_row(image: Image, table: str, key: str) -> Image:
+    """Return `image` without the row. An app or a job is deleted as by its command, with its containers.
+
+    Raises:
+        ValueError: rows of `table` cannot be dropped, or it has no row `key`.
+    """
+    if table not in DROPPABLE:
+        raise ValueError(f"expected one of the tables {', '.join(DROPPABLE)}, got {table!r}")
+    rows = getattr(image.state, table)
+    key = find_key(image, table, key) or key
+    if key not in rows:
+        known = ", ".join(sorted(rows)[:_KEYS_SHOWN]) + (", …" if len(rows) > _KEYS_SHOWN else "")
+        raise ValueError(f"the table {table} has no row {key!r}; it has {known or 'no rows'}")
+    # The time of a recent entry, because the nodes' clocks differ.
+    time_s = max((session.last_used_s for session in image.sessions), default=0.0)
+    draft = Draft(image.state, index=image.index, time_s=time_s, command_id=CommandId(f"dropped-{table}-{key}", 1))
+    if table in _WITH_DEPENDENTS:
+        _WITH_DEPENDENTS[table](draft, key)
+    else:
+        draft.delete(TABLES[table].row, key)
+    state = rebuild_indexes(draft.state)
+    return replace(image, state=state, fingerprint=replace(image.fingerprint, rows=sum_rows(state, KEYED_TABLES)))

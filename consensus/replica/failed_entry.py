@@ -1,0 +1,82 @@
+"""Describes a log entry that the state machine cannot apply, without the values in it, which may be secrets."""
+
+from __future__ import annotations
+
+import traceback
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from consensus.log.entry import CommandId, Entry, NewerEntry
+
+_NAMING_FIELDS = ("name", "app", "node_id", "key")
+_NAMED_PARTS = ("spec", "row")
+_NAME_LENGTH = 100
+
+
+class FailedEntry(Struct, frozen=True, kw_only=True):
+    """An entry whose application raised an error.
+
+    Attributes:
+        command_id: None if not even that can be decoded.
+        command: the command's type, with the name of its object and the user who gave it, as far as it has them.
+        error: the error's type and the place in the program that raised it.
+        is_newer: whether a newer version wrote the entry. Then the node needs an upgrade, and the entry is sound.
+    """
+
+    index: int
+    command_id: CommandId | None
+    command: str
+    error: str
+    is_newer: bool
+
+    def __str__(self) -> str:
+        return f"cannot apply entry {self.index} ({self.command}): {self.error}"
+
+
+class _Tag(Struct, frozen=True):
+    type: str
+
+
+class _Head(Struct, frozen=True):
+    """What can be read of an entry whose command has a value that its type does not allow."""
+
+    id: CommandId
+    command: _Tag
+
+
+def describe_failure(index: int, entry: Entry | bytes, error: Exception) -> FailedEntry:
+    """Describe the failure of the entry at `index`. `entry` is its encoding if it could not be decoded."""
+    if isinstance(entry, bytes) and isinstance(error, msgspec.DecodeError):
+        # These messages name types and fields, and of values only tags and those of enums.
+        reason = str(error)
+    else:
+        place = traceback.extract_tb(error.__traceback__)[-1]
+        file = "/".join(Path(place.filename).parts[-2:])
+        reason = f"{type(error).__name__} in {place.name} at {file}:{place.lineno}"
+    command_id, command = _read_head(entry) if isinstance(entry, bytes) else (entry.id, _describe_command(entry))
+    return FailedEntry(
+        index=index,
+        command_id=command_id,
+        command=command,
+        error=reason,
+        is_newer=isinstance(error, NewerEntry),
+    )
+
+
+def _read_head(data: bytes) -> tuple[CommandId | None, str]:
+    try:
+        head = msgspec.msgpack.decode(data, type=_Head)
+    except msgspec.DecodeError:
+        return None, "unknown command"
+    return head.id, head.command.type[:_NAME_LENGTH]
+
+
+def _describe_command(entry: Entry) -> str:
+    command = entry.command
+    holders = (command, *(getattr(command, part, None) for part in _NAMED_PARTS))
+    names = (getattr(holder, field, None) for holder in holders for field in _NAMING_FIELDS)
+    name = next((each for each in names if isinstance(each, str) and each), None)
+    text = type(command).__name__ if name is None else f"{type(command).__name__} {name[:_NAME_LENGTH]!r}"
+    return text if entry.origin is None else f"{text} by {entry.origin.user_id}"

@@ -1,0 +1,79 @@
+"""A replica's fingerprint. It is equal on two nodes if both applied the same entries with the same effect.
+
+The cost depends on how many rows an entry wrote, not on the size of the state. The first part is a sum of the hashes of
+all rows, in which a written row's new hash replaces the old one (MSet-Add-Hash: Clarke et al., "Incremental Multiset
+Hash Functions", 2003). The second part is a hash chain over each entry's bytes, its answer and the sum after it, so a
+single difference is visible for ever. The sum is checked against the rows whenever a snapshot is written or read.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from consensus.outcomes import AnyOutcome
+from consensus.store.state import State
+
+HASH_BYTES = 16
+_MODULUS = 1 << (8 * HASH_BYTES)
+_encoder = msgspec.msgpack.Encoder()
+
+
+class Fingerprint(Struct, frozen=True):
+    """`rows` is the sum of the hashes of all rows, and `chain` the hash chain over all entries."""
+
+    rows: int = 0
+    chain: bytes = b""
+
+    def advance(self, index: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> Fingerprint:
+        """The fingerprint after the entry `data` was applied with `outcome`, which is None for a part but the last."""
+        link = (self.chain, index, outcome, rows.to_bytes(HASH_BYTES, "little"))
+        chain = hashlib.blake2b(_encoder.encode(link), digest_size=HASH_BYTES)
+        chain.update(data)
+        return Fingerprint(rows, chain.digest())
+
+
+def encode_row(table: str, key: Any, row: Struct) -> bytes:
+    """The encoding of a row in snapshots. That of a spec includes its key, because the spec has no app and revision."""
+    return _encoder.encode((*key, row)) if table == "specs" else _encoder.encode(row)
+
+
+def hash_row(table: str, encoded: bytes | memoryview) -> int:
+    return int.from_bytes(hashlib.blake2b(encoded, digest_size=HASH_BYTES, person=table.encode()).digest(), "little")
+
+
+def add(rows: int, row: int) -> int:
+    """The sum with one more row's hash."""
+    return (rows + row) % _MODULUS
+
+
+def update_row_sum(rows: int, before: State, after: State, written: Iterable[tuple[str, Any]]) -> int:
+    """The sum of the state `after`. `rows` is that of `before`, and only the rows `written` can differ."""
+    for table, key in written:
+        old, new = find_row(before, table, key), find_row(after, table, key)
+        if old is new:
+            continue
+        if old is not None:
+            rows -= hash_row(table, encode_row(table, key, old))
+        if new is not None:
+            rows += hash_row(table, encode_row(table, key, new))
+    return rows % _MODULUS
+
+
+def sum_rows(state: State, tables: Iterable[str]) -> int:
+    """The sum over all rows of `tables`. This is slow, and only for a state that was not made by entries."""
+    cluster = [] if state.cluster is None else [encode_row("cluster", "", state.cluster)]
+    total = sum(hash_row("cluster", row) for row in cluster)
+    for table in tables:
+        total += sum(hash_row(table, encode_row(table, key, row)) for key, row in getattr(state, table).items())
+    return total % _MODULUS
+
+
+def find_row(state: State, table: str, key: Any) -> Struct | None:
+    """The row with this key, or None."""
+    row: Struct | None = state.cluster if table == "cluster" else getattr(state, table).get(key)
+    return row

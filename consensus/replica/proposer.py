@@ -1,0 +1,193 @@
+"""Proposes commands at any node.
+
+A proposal returns once this node's own replica has applied the command, so a client reads its own writes at the node
+that it wrote to. All attempts have the same command id, so they can be repeated safely.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, Protocol
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus.commands import AnyCommand
+from consensus.log.entry import CommandId, Entry, encode_checked
+from consensus.log.errors import OutcomeUnknown, StorageFull, Unavailable
+from consensus.log.features import compute_level
+from consensus.model.origin import Origin
+from consensus.outcomes import AnyOutcome, Refusal, invalid, refuse_level
+from consensus.replica.state_machine import Machine
+
+log = structlog.get_logger()
+
+MAX_OUTSTANDING = 1024
+RETRY_PAUSE_S = 0.05
+
+
+class Committed(Struct, frozen=True):
+    """The answer to a command, and the log index at which it was applied.
+
+    A Refusal is in the log too, except for a command that needs a higher feature level or could not be decoded: that
+    is not proposed at all.
+    """
+
+    index: int
+    outcome: AnyOutcome
+
+
+class Proposer(Protocol):
+    """Changes the replicated state. The API, the orchestrator and the agent use it."""
+
+    async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0) -> Committed:
+        """Propose `command`, and return once this node has applied it.
+
+        Raises:
+            Unavailable: there was no leader. The command was not applied.
+            OutcomeUnknown: `timeout_s` passed after the command was sent.
+        """
+        ...
+
+
+class UserProposer(Protocol):
+    """As Proposer, for the commands of users. `origin` names the user and the request."""
+
+    async def propose(
+        self, command: AnyCommand, *, timeout_s: float = 10.0, origin: Origin | None = None
+    ) -> Committed: ...
+
+
+class NotAccepted(Exception):
+    """An attempt failed. If `ambiguous`, the command may still be applied later."""
+
+    def __init__(self, message: str, *, ambiguous: bool, storage_full: bool = False) -> None:
+        super().__init__(message)
+        self.ambiguous = ambiguous
+        self.storage_full = storage_full
+
+
+Submit = Callable[[list[bytes], float], Awaitable[None]]
+"""Sends the encoded log entries to the leader, with a timeout in seconds, and returns once they are committed. Raises
+NotAccepted."""
+
+
+def _encode(entry: Entry) -> list[bytes] | Refusal:
+    """The log entries, or the refusal of a command that no node could decode."""
+    try:
+        return encode_checked(entry)
+    except ValueError as error:
+        if entry.origin is None:
+            log.error("command_not_proposed", command=type(entry.command).__name__, reason=str(error))
+        return invalid(str(error))
+
+
+class _Waiter:
+    def __init__(self) -> None:
+        self.answered = trio.Event()
+        self.answer: Committed | None = None
+
+
+class ClusterProposer:
+    """Repeats `submit` until this node's replica has the answer, or until the timeout.
+
+    Args:
+        machine: this node's replica, from which the answers come.
+        submit: makes one attempt, at the current leader.
+        session: an id that is unique to each run of the daemon.
+        leader_wait_s: how long to wait for a leader before raising Unavailable.
+    """
+
+    def __init__(self, machine: Machine, submit: Submit, *, session: str, leader_wait_s: float = 5.0) -> None:
+        self._machine = machine
+        self._submit = submit
+        self._session = session
+        self._leader_wait_s = leader_wait_s
+        self._last_number = 0
+        self._waiters: dict[int, _Waiter] = {}
+        self._slots = trio.CapacityLimiter(MAX_OUTSTANDING)
+        machine.on_answer(self._on_answer)
+
+    def _on_answer(self, command_id: CommandId, index: int, outcome: AnyOutcome) -> None:
+        if command_id.session != self._session:
+            return
+        waiter = self._waiters.get(command_id.number)
+        if waiter is not None and waiter.answer is None:
+            waiter.answer = Committed(index, outcome)
+            waiter.answered.set()
+
+    async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0, origin: Origin | None = None) -> Committed:
+        level, agreed = compute_level(command, origin), self._machine.state.feature_level
+        if level > agreed:
+            return Committed(self._machine.index, refuse_level(agreed, level))
+        async with self._slots:
+            self._last_number += 1
+            number = self._last_number
+            waiter = self._waiters[number] = _Waiter()
+            entry = Entry(
+                id=CommandId(self._session, number),
+                answered_below=min(self._waiters),
+                time_s=time.time(),
+                command=command,
+                origin=origin,
+                level=level,
+            )
+            try:
+                pieces = _encode(entry)
+                if isinstance(pieces, Refusal):
+                    return Committed(self._machine.index, pieces)
+                return await self._try_until_answered(waiter, pieces, timeout_s)
+            finally:
+                del self._waiters[number]
+
+    async def _try_until_answered(self, waiter: _Waiter, pieces: list[bytes], timeout_s: float) -> Committed:
+        start_s = trio.current_time()
+        deadline_s = start_s + timeout_s
+        ambiguous, problem, storage_full = False, "no answer", False
+        while waiter.answer is None and (now_s := trio.current_time()) < deadline_s:
+            if not ambiguous and now_s - start_s > self._leader_wait_s:
+                break
+            try:
+                await self._submit(pieces, deadline_s - now_s)
+            except NotAccepted as error:
+                ambiguous, problem, storage_full = ambiguous or error.ambiguous, str(error), error.storage_full
+                pause_s = RETRY_PAUSE_S
+            else:
+                # The leader has committed the entry, and this node will apply it soon.
+                ambiguous, pause_s = True, 1.0
+            with trio.move_on_after(min(pause_s, max(0.0, deadline_s - trio.current_time()))):
+                await waiter.answered.wait()
+        if waiter.answer is not None:
+            return waiter.answer
+        if ambiguous:
+            raise OutcomeUnknown(f"the command was sent, but no answer came within {timeout_s:g} s: {problem}")
+        if storage_full:
+            raise StorageFull(f"nothing can be written now: {problem}")
+        raise Unavailable(f"the cluster has no leader now: {problem}")
+
+
+class LocalProposer:
+    """Applies commands directly to one state machine, without a cluster, for tests.
+
+    Ids of tasks are made from `session`: clusters whose containers are on one engine need different ones.
+    """
+
+    def __init__(self, machine: Machine, *, now_s: Callable[[], float], session: str = "local") -> None:
+        self._machine = machine
+        self._now_s = now_s
+        self._session = session
+        self._number = 0
+
+    async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0, origin: Origin | None = None) -> Committed:
+        await trio.lowlevel.checkpoint()
+        self._number += 1
+        entry = Entry(id=CommandId(self._session, self._number), time_s=self._now_s(), command=command, origin=origin)
+        pieces = _encode(entry)
+        if isinstance(pieces, Refusal):
+            return Committed(self._machine.index, pieces)
+        outcome: Any = None
+        for piece in pieces:
+            outcome = self._machine.apply(self._machine.index + 1, piece)
+        return Committed(self._machine.index, outcome)

@@ -1,0 +1,81 @@
+"""Turns the state of a backup into the first state of a new cluster."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import node as nodes
+from consensus.apply import user as users
+from consensus.apply import volume_copy
+from consensus.apply.draft import Draft
+from consensus.commands import RemoveNode
+from consensus.log.entry import CommandId
+from consensus.log.features import GUARDED_PLACEMENT
+from consensus.model.anonymous_volume import VolumeAdoption
+from consensus.model.cluster import Cluster
+from consensus.model.join_token import JoinToken
+from consensus.model.node import RemovedNode
+from consensus.model.user import User
+from consensus.queries.isolation_needs import find_unguarded
+from consensus.replica.events import History
+from consensus.replica.fingerprint import Fingerprint, sum_rows
+from consensus.replica.snapshot import KEYED_TABLES, Image
+
+RENEWED = (
+    *("id", "epoch", "created_at_s", "feature_level", "ca_certificate_pem", "ca_key_sealed"),
+    *("token_key_sealed", "previous_token_key_sealed", "previous_token_key_until_s", "token_key_since_s"),
+    *("join_secret_hash", "join_secret_sealed"),
+)
+"""The fields of the cluster's row that are the new cluster's own. All others are settings, and come from the backup."""
+
+
+def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s: float) -> Image:
+    """The state of `image` as that of the new cluster `cluster`, at the next index.
+
+    The old nodes are removed, and their tasks wait for new nodes under new task ids. The old cluster's sessions and
+    events are dropped: event ids contain the cluster's epoch, which is a new one. So are its join tokens and the
+    certificates that it signed, which belong to the old CA. Images stay listed, without nodes that hold them. `admin`
+    replaces the user of the same id, if it is given, and that user's API keys are revoked.
+
+    Raises:
+        ValueError: the backup's cluster was not founded yet.
+    """
+    before = image.state.cluster
+    if before is None:
+        raise ValueError("its cluster was not founded yet, so there is nothing to restore")
+    if before.feature_level < GUARDED_PLACEMENT <= cluster.feature_level:
+        before = replace(before, unguarded=find_unguarded(image.state))
+    index = image.index + 1
+    draft = Draft(image.state, index=index, time_s=time_s, command_id=CommandId(f"restored-{cluster.epoch}", 1))
+    for node_id in sorted(image.state.nodes):
+        nodes.remove(draft, RemoveNode(node_id, force=True))
+    for node_id in sorted(draft.state.removed_nodes):
+        draft.delete(RemovedNode, node_id)
+    draft.put_cluster(replace(before, **{name: getattr(cluster, name) for name in RENEWED}))
+    for token_id in image.state.join_tokens:
+        draft.delete(JoinToken, token_id)
+    for certificate in image.state.certificates.values():
+        if certificate.source == "cluster":
+            draft.put(replace(certificate, issued=None, failure=None))
+    # A new node may get the name of an old one, and would count as a holder.
+    for held in image.state.cluster_images.values():
+        draft.put(replace(held, versions=[replace(version, holders=[]) for version in held.versions]))
+    # Only the old node could have ended these, and until then no container would mount the volume.
+    for volume in image.state.volume_adoptions:
+        draft.delete(VolumeAdoption, volume)
+    volume_copy.forget_cluster(draft, before.id)
+    if admin is not None:
+        known = draft.state.users.get(admin.id)
+        if known is not None:
+            admin = replace(known, password_hash=admin.password_hash, role=admin.role)
+        draft.put(admin)
+        users.revoke_keys(draft, users.find_keys(draft.state, admin.id))
+    newest = image.history.events[-1].position if image.history.events else image.history.forgotten
+    return Image(
+        index=index,
+        fingerprint=Fingerprint(sum_rows(draft.state, KEYED_TABLES)),
+        state=draft.state,
+        sessions=[],
+        parts=[],
+        history=History((), newest),
+    )

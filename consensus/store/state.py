@@ -1,0 +1,487 @@
+"""The replicated state: immutable tables and their indexes.
+
+A State never changes. Applying an entry makes a new one, which shares nearly all data with the old one (hash array
+mapped tries, `immutables.Map`). So a reader can keep a State for any time, and a worker thread can encode a snapshot
+while further entries are applied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import Annotated
+
+from immutables import Map
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from consensus.model.access import Group, OwnRole
+from consensus.model.alert import Alert
+from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence
+from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, with_mounts
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.audit import AuditRecord
+from consensus.model.backup import BackupSchedule
+from consensus.model.certificate import AcmeAccount, Certificate
+from consensus.model.cloud_machine import CloudMachine
+from consensus.model.cloud_provider import CloudProvider
+from consensus.model.cluster import Cluster
+from consensus.model.cluster_image import ClusterImage, ImageVersion, found_version, image_id
+from consensus.model.config_file import ConfigFile, ConfigVersion
+from consensus.model.deployment import Deployment, shares
+from consensus.model.image import digest_in
+from consensus.model.image_scan import ImageScan
+from consensus.model.isolation import Isolation
+from consensus.model.job import Job
+from consensus.model.join_token import JoinToken
+from consensus.model.move import Move
+from consensus.model.namespace import short
+from consensus.model.network_policy import NetworkPolicy, Selector
+from consensus.model.node import ConditionKind, Node, RemovedNode
+from consensus.model.node_pool import NodePool, NodePoolReport
+from consensus.model.origin import OnceRecord
+from consensus.model.pipeline import Pipeline
+from consensus.model.pipeline_run import PipelineNotice, PipelineRun
+from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
+from consensus.model.published_port import PublishedPort
+from consensus.model.run import Run
+from consensus.model.secret import DataKey, Secret, SecretAccess, SecretVersion
+from consensus.model.security_policy import SecurityPolicy
+from consensus.model.service import Service
+from consensus.model.setting import Setting
+from consensus.model.task import Task
+from consensus.model.tenant import Tenant, Use
+from consensus.model.user import ApiKey, RevokedToken, User
+from consensus.model.volume import Volume
+from consensus.model.volume_copy import DiscardedCopy, KeptCopy, LiveCopy
+from consensus.model.workload import intolerable
+from consensus.store.anonymous_volumes import list_anonymous_mounts
+from consensus.store.declaration import Table
+
+Keys = Map[str, None]
+_WithNamespace = (
+    Deployment | Service | Volume | Secret | ConfigFile | ClusterImage | Pipeline | PipelineRun | Certificate | KeptCopy
+)
+_NONE: Keys = Map()
+_NO_OWNERS: Map[str, str] = Map()
+
+
+def _get_own_namespace(_state: State, row: _WithNamespace) -> str:
+    return row.namespace
+
+
+def _get_spec_namespace(_state: State, row: App | Job) -> str:
+    return row.spec.namespace
+
+
+def _get_task_namespace(state: State, task: Task) -> str:
+    return state.resolve_spec(task).namespace
+
+
+def _get_run_namespace(state: State, run: Run) -> str:
+    return state.specs[run.owner, run.revision].namespace
+
+
+class State(Struct, frozen=True, kw_only=True):
+    """The tables, each declared once, and the indexes, which the Draft updates with them.
+
+    Snapshots, fingerprints, namespaces, and the Draft's `put` and `delete` use the tables' declarations (tables.py).
+    Snapshots contain the tables in the order of these fields.
+
+    Attributes:
+        specs: the spec of each app at each revision (log index) that a task, the app's history or a deployment uses.
+        task_ids_by_node: the tasks that use resources of a node.
+        ended_task_ids_by_node: ended attempts, of which a node only has the logs.
+        changing_apps: the apps with a running deployment or with replicas on standby.
+        app_by_host_port: the apps by the host ports and protocols that they publish at all addresses.
+        apps_by_host_address: the apps that publish a host port at single addresses, by these.
+        use_by_namespace: what quotas count; see tenancy.py.
+    """
+
+    cluster: Cluster | None = None
+    nodes: Annotated[Map[str, Node], Table(key="id", indexed=True)] = Map()
+    removed_nodes: Annotated[Map[str, RemovedNode], Table(key="id")] = Map()
+    apps: Annotated[Map[str, App], Table(key="name", kind="app", namespace=_get_spec_namespace, indexed=True)] = Map()
+    tasks: Annotated[Map[str, Task], Table(key="id", kind="container", namespace=_get_task_namespace, indexed=True)] = (
+        Map()
+    )
+    services: Annotated[
+        Map[str, Service], Table(key="name", kind="service", namespace=_get_own_namespace, indexed=True)
+    ] = Map()
+    volumes: Annotated[Map[str, Volume], Table(key="name", kind="volume", namespace=_get_own_namespace)] = Map()
+    users: Annotated[Map[str, User], Table(key="id")] = Map()
+    api_keys: Annotated[Map[str, ApiKey], Table(key="id")] = Map()
+    revoked_tokens: Annotated[Map[str, RevokedToken], Table(key="id", indexed=True)] = Map()
+    roles: Annotated[Map[str, OwnRole], Table(key="name")] = Map()
+    groups: Annotated[Map[str, Group], Table(key="name")] = Map()
+    alerts: Annotated[Map[str, Alert], Table(key="id", kind="alert", about=lambda alert: alert.resource)] = Map()
+    audit: Annotated[Map[int, AuditRecord], Table(key="number", indexed=True)] = Map()
+    once: Annotated[Map[str, OnceRecord], Table(key="key", indexed=True)] = Map()
+    deployments: Annotated[
+        Map[str, Deployment], Table(key="id", kind="deployment", namespace=_get_own_namespace, indexed=True)
+    ] = Map()
+    priority_classes: Annotated[Map[str, PriorityClass], Table(key="name")] = Map()
+    network_policies: Annotated[Map[str, NetworkPolicy], Table(key="name")] = Map()
+    settings: Annotated[Map[str, Setting], Table(key="key")] = Map()
+    jobs: Annotated[Map[str, Job], Table(key="name", kind="job", namespace=_get_spec_namespace, indexed=True)] = Map()
+    runs: Annotated[Map[str, Run], Table(key="id", kind="run", namespace=_get_run_namespace, indexed=True)] = Map()
+    moves: Annotated[Map[str, Move], Table(key="task_id")] = Map()
+    backup_schedules: Annotated[
+        Map[str, BackupSchedule],
+        Table(key="name", kind="backup-schedule", about=lambda schedule: f"volume/{schedule.spec.volume}", level=2),
+    ] = Map()
+    secrets: Annotated[Map[str, Secret], Table(key="name", kind="secret", namespace=_get_own_namespace, level=3)] = (
+        Map()
+    )
+    secret_versions: Annotated[Map[str, SecretVersion], Table(key="id", level=3)] = Map()
+    secret_accesses: Annotated[Map[str, SecretAccess], Table(key="secret", level=3)] = Map()
+    data_keys: Annotated[Map[str, DataKey], Table(key="id", level=3)] = Map()
+    config_files: Annotated[
+        Map[str, ConfigFile], Table(key="name", kind="config-file", namespace=_get_own_namespace, level=3)
+    ] = Map()
+    config_versions: Annotated[Map[str, ConfigVersion], Table(key="id", level=3)] = Map()
+    image_policies: Annotated[Map[str, SecurityPolicy], Table(key="id", kind="security-policy", level=3)] = Map()
+    image_scans: Annotated[Map[str, ImageScan], Table(key="key", level=3)] = Map()
+    cluster_images: Annotated[Map[str, ClusterImage], Table(key="id", namespace=_get_own_namespace, level=3)] = Map()
+    join_tokens: Annotated[Map[str, JoinToken], Table(key="id", level=3)] = Map()
+    tenants: Annotated[Map[str, Tenant], Table(key="id", indexed=True, level=3)] = Map()
+    pipelines: Annotated[
+        Map[str, Pipeline], Table(key="name", kind="pipeline", namespace=_get_own_namespace, level=3)
+    ] = Map()
+    pipeline_runs: Annotated[Map[str, PipelineRun], Table(key="id", namespace=_get_own_namespace, level=3)] = Map()
+    pipeline_notices: Annotated[Map[str, PipelineNotice], Table(key="id", level=3)] = Map()
+    alert_receivers: Annotated[Map[str, AlertReceiver], Table(key="name", level=3)] = Map()
+    silences: Annotated[Map[str, Silence], Table(key="name", level=3)] = Map()
+    sent_alerts: Annotated[Map[str, SentAlert], Table(key="id", level=3)] = Map()
+    cloud_providers: Annotated[Map[str, CloudProvider], Table(key="name", level=3)] = Map()
+    cloud_machines: Annotated[Map[str, CloudMachine], Table(key="name", kind="cloud-machine", level=3)] = Map()
+    node_pools: Annotated[Map[str, NodePool], Table(key="name", kind="node-pool", level=3)] = Map()
+    pool_reports: Annotated[Map[str, NodePoolReport], Table(key="name", level=3)] = Map()
+    certificates: Annotated[
+        Map[str, Certificate], Table(key="name", kind="certificate", namespace=_get_own_namespace, level=3)
+    ] = Map()
+    acme_accounts: Annotated[Map[str, AcmeAccount], Table(key="directory", level=3)] = Map()
+    app_volumes: Annotated[Map[str, AppVolumes], Table(key="app", level=4)] = Map()
+    task_volumes: Annotated[Map[str, TaskVolumes], Table(key="task_id", level=4)] = Map()
+    volume_adoptions: Annotated[Map[str, VolumeAdoption], Table(key="volume", level=4)] = Map()
+    live_copies: Annotated[Map[str, LiveCopy], Table(key="id", level=4)] = Map()
+    kept_copies: Annotated[
+        Map[str, KeptCopy], Table(key="id", kind="kept-copy", namespace=_get_own_namespace, level=4)
+    ] = Map()
+    discarded_copies: Annotated[Map[str, DiscardedCopy], Table(key="id", level=4)] = Map()
+
+    specs: Map[tuple[str, int], AppSpec] = Map()
+    task_ids_by_app: Map[str, Keys] = Map()
+    task_ids_by_node: Map[str, Keys] = Map()
+    ended_task_ids_by_node: Map[str, Keys] = Map()
+    unplaced_task_ids: Keys = Map()
+    app_by_host_port: Map[tuple[int, str], str] = Map()
+    apps_by_host_address: Map[tuple[int, str], Map[str, str]] = Map()
+    apps_by_service: Map[str, Keys] = Map()
+    apps_by_domain: Map[str, Keys] = Map()
+    service_by_host_port: Map[tuple[int, str], str] = Map()
+    service_by_address: Map[str, str] = Map()
+    next_audit_number: int = 1
+    changing_apps: Keys = Map()
+    run_ids_by_owner: Map[str, Keys] = Map()
+    tenant_by_namespace: Map[str, str] = Map()
+    use_by_namespace: Map[str, Use] = Map()
+
+    @property
+    def feature_level(self) -> int:
+        """The feature level that all nodes support."""
+        return 1 if self.cluster is None else self.cluster.feature_level
+
+    def list_app_tasks(self, app: str) -> list[Task]:
+        """All tasks of `app`, including those that are being removed, by slot and age."""
+        tasks = [self.tasks[task_id] for task_id in self.task_ids_by_app.get(app, _NONE)]
+        return sorted(tasks, key=lambda task: (task.slot, task.created_at_s, task.id))
+
+    def list_node_tasks(self, node_id: str) -> Iterator[Task]:
+        """The tasks placed on `node_id`, including ended attempts, in no particular order."""
+        for index in (self.task_ids_by_node, self.ended_task_ids_by_node):
+            yield from (self.tasks[task_id] for task_id in index.get(node_id, _NONE))
+
+    @property
+    def workloads(self) -> frozenset[str]:
+        """The names of everything that can have tasks: apps, jobs, and other owners of runs."""
+        return frozenset((*self.apps, *self.jobs, *self.run_ids_by_owner))
+
+    @property
+    def task_owners(self) -> frozenset[str]:
+        """`workloads`, and those that are deleted but still have tasks."""
+        return self.workloads.union(self.task_ids_by_app)
+
+    def list_runs(self, owner: str) -> list[Run]:
+        """The runs of a job or another owner, the oldest first."""
+        runs = (self.runs[run_id] for run_id in self.run_ids_by_owner.get(owner, _NONE))
+        return sorted(runs, key=lambda run: (run.number, run.created_at_s, run.id))
+
+    def list_run_tasks(self, run: Run) -> list[Task]:
+        """All remembered attempts of a run, by slot and age."""
+        return [task for task in self.list_app_tasks(run.owner) if task.run == run.id]
+
+    def list_blocking_tasks(self, run: Run) -> list[Task]:
+        """The unfinished tasks of the same owner's earlier runs, including forgotten runs."""
+        earlier = (task for task in self.list_app_tasks(run.owner) if task.run != run.id and not task.ended)
+        return [task for task in earlier if task.run not in self.runs or self.runs[task.run].number < run.number]
+
+    def resolve_spec(self, task: Task) -> AppSpec:
+        """The task's spec, with the volumes that belong to its slot, also anonymous ones, and its tenant's defaults."""
+        spec = self.apply_defaults(self.specs[task.app, task.revision])
+        if (task.app in self.app_volumes or task.id in self.task_volumes) and (
+            mounts := list_anonymous_mounts(self, task)
+        ):
+            spec = with_mounts(spec, mounts)
+        return spec.of_slot(task.slot) if spec.volumes or spec.sidecars or spec.init_containers else spec
+
+    def find_held_image(self, image: str, namespace: str) -> ImageVersion | None:
+        """What containers of `namespace` get as `image` from the cluster itself; None if that does not have it."""
+        if not self.cluster_images:
+            return None
+        row, digest = self.cluster_images.get(image_id(namespace, image)), digest_in(image)
+        if not digest:
+            return None if row is None else row.current
+        if row is not None and (version := row.version(digest)) is not None:
+            return version
+        return found_version((row for row in self.cluster_images.values() if row.namespace == namespace), image)
+
+    def has_revoked(self, user_id: str, *, key_id: str, credentials_version: int) -> bool:
+        """Whether credentials that were valid have ended: the API key if one is given, else that version of the user's
+        password and tokens. False if neither is given."""
+        if key_id:
+            return key_id not in self.api_keys
+        user = self.users.get(user_id)
+        return credentials_version != 0 and (user is None or user.credentials_version != credentials_version)
+
+    def find_user(self, username: str) -> User | None:
+        return next((user for user in self.users.values() if user.username == username), None)
+
+    def apply_defaults(self, spec: AppSpec) -> AppSpec:
+        """`spec` with the resources that its tenant gives to containers that ask for none."""
+        tenant = self.find_tenant(spec.namespace) if self.tenants else None
+        return spec if tenant is None else tenant.defaults.applied(spec)
+
+    def find_tenant(self, namespace: str | None) -> Tenant | None:
+        """The tenant to which `namespace` belongs."""
+        return self.tenants.get(self.tenant_by_namespace.get(namespace or "", ""))
+
+    def find_isolation(self, spec: AppSpec) -> Isolation | None:
+        """Whom the replicas of `spec` reach, and who reaches them; None if they have the network of their node."""
+        tenant = self.find_tenant(spec.namespace) if self.tenants else None
+        own = spec.isolation
+        return own if own is None or tenant is None or not tenant.isolates else own.of_tenant(tenant.id)
+
+    def is_isolated(self, namespace: str) -> bool:
+        """Whether containers of `namespace` must not reach those of others."""
+        tenant = self.find_tenant(namespace) if self.tenants else None
+        return tenant is not None and tenant.isolates
+
+    def is_suspended(self, namespace: str) -> bool:
+        tenant = self.find_tenant(namespace) if self.tenants else None
+        return tenant is not None and tenant.suspended
+
+    def find_node_tenant(self, namespace: str) -> str | None:
+        """The value of TENANT_LABEL that nodes for `namespace` have: "" for nodes that all share.
+
+        None while there are no tenants: then the label means nothing.
+        """
+        if not self.tenants:
+            return None
+        tenant = self.find_tenant(namespace)
+        return tenant.id if tenant is not None and tenant.isolation_level == "hard" else ""
+
+    def list_volume_paths(self, spec: AppSpec) -> frozenset[str]:
+        """The directories of the volumes that a replica finds on any node."""
+        volumes = (self.volumes.get(mount.name) for mount in spec.all_volumes)
+        return frozenset(volume.path for volume in volumes if volume and volume.path and volume.is_anywhere)
+
+    def is_outdated(self, task: Task) -> bool:
+        """Whether a new replica must replace `task`, for one of these reasons:
+
+        - the app was restarted after the task was created, or its revision is no longer wanted;
+        - the task is being moved;
+        - its node is draining or evacuated, or has a NoExecute taint that the task does not tolerate;
+        - its node is for another tenant, or its tenant has nodes of its own;
+        - its node cannot run its image, or another program there uses a port that the task publishes;
+        - it does not serve, and its node lacks a path that it mounts.
+        """
+        app = self.apps.get(task.app)
+        if app is not None and (task.generation < app.generation or not self.is_live(app, task.revision)):
+            return True
+        if self.moves and self.moves_away(task.id):
+            return True
+        node = None if task.node_id is None else self.nodes.get(task.node_id)
+        if node is None:
+            return False
+        if app is not None and app.architectures and not node.facts.runs(app.architectures.get(task.revision, "")):
+            return True
+        if node.taken_ports and not task.bound_to and self.resolve_spec(task).host_ports.intersection(node.taken_ports):
+            return True
+        if node.host_paths and not (task.bound_to or task.serving or self._has_paths(node, task)):
+            return True
+        if node.evacuated and self._leaves(node, task):
+            return True
+        if self.tenants and not node.belongs_to(self.find_node_tenant(self.specs[task.app, task.revision].namespace)):
+            return True
+        if not (node.draining or node.taints):
+            return False
+        return node.draining or intolerable(node.taints, self.resolve_spec(task).tolerations, ("NoExecute",))
+
+    def _has_paths(self, node: Node, task: Task) -> bool:
+        spec = self.resolve_spec(task)
+        return all(node.has_path(path, unless_known=True) for path in spec.host_paths | self.list_volume_paths(spec))
+
+    def _leaves(self, node: Node, task: Task) -> bool:
+        """Whether the task moves to another node when its node is evacuated.
+
+        A task stays if its data is on the node or if it must not run twice. A serving task only moves if the node's
+        engine is unavailable.
+        """
+        spec = self.resolve_spec(task)
+        if task.bound_to or spec.keep_lost:
+            return False
+        if any(mount.name in self.volumes and self.volumes[mount.name].is_bound for mount in spec.all_volumes):
+            return False
+        return not task.serving or node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
+
+    def moves_away(self, task_id: str) -> bool:
+        """Whether the task's replacement is being placed on another node."""
+        move = self.moves.get(task_id)
+        return move is not None and move.under_way
+
+    def is_live(self, app: App, revision: int) -> bool:
+        """Whether replicas of `revision` are wanted now."""
+        if app.name not in self.changing_apps:
+            return revision == app.revision
+        if app.standby is not None and revision == app.standby.revision:
+            return True
+        return any(share.revision == revision for share in shares(app, self.find_deployment(app)))
+
+    def filters_packets(self, node_id: str) -> bool:
+        """Whether network policies apply to all packets of the node, because it is part of the overlay."""
+        node = self.nodes.get(node_id)
+        return node is not None and node.filters_packets
+
+    def selects(self, selector: Selector, task: Task) -> bool:
+        """Whether the selector of a network policy is about the task."""
+        spec = self.specs[task.app, task.revision]
+        return selector.selects({"app": short(task.app), **spec.labels}, spec.namespace)
+
+    def find_deployment(self, app: App) -> Deployment | None:
+        """The app's running deployment, or None."""
+        return self.deployments.get(app.rollout)
+
+    def is_on_standby(self, task: Task) -> bool:
+        """Whether the task is one of the replicas on standby, which get no traffic."""
+        app = self.apps.get(task.app)
+        return app is not None and app.standby is not None and app.standby.revision == task.revision
+
+    def view_as_endpoint(self, task: Task, service: str | None = None) -> Task:
+        """The task with the health that it has as an endpoint of `service`, by default of its app's own."""
+        if task.status.service_health is None:
+            return task
+        app = self.apps.get(task.app)
+        return task.as_endpoint("" if service is None or app is None or service == app.service_name else service)
+
+    def takes_traffic(self, task: Task, service: str | None = None) -> bool:
+        """Whether the task is an endpoint of `service`, by default of its app's own, and so gets requests."""
+        return self.serves(self.view_as_endpoint(task, service)) and not self.is_on_standby(task)
+
+    def serves(self, task: Task) -> bool:
+        """Whether the task can answer requests. A task on a lost node cannot, whatever its last status was."""
+        if not task.serving:
+            return False
+        node = None if task.node_id is None else self.nodes.get(task.node_id)
+        return node is not None and node.holds_tasks
+
+    def find_publisher(self, port: PublishedPort, *, but: str = "") -> str | None:
+        """The app, other than `but`, that publishes `port` or one that overlaps it.
+
+        During a deployment, the ports of the old and the new spec count.
+        """
+        key = port.host_port, port.protocol
+        if key in self.app_by_host_port:
+            owner = self.app_by_host_port[key]
+            return None if owner == but else owner
+        by_address = self.apps_by_host_address.get(key, _NO_OWNERS)
+        for address in (port.address,) if port.address else sorted(by_address):
+            if by_address.get(address, but) != but:
+                return by_address[address]
+        for name, spec in self._list_changing_specs(but):
+            addresses = spec.published_addresses.get(key)
+            if addresses and (not port.address or "" in addresses or port.address in addresses):
+                return name
+        return None
+
+    def find_contested_ports(self, ports: Iterable[tuple[int, str]], *, but: str) -> set[tuple[int, str]]:
+        """The host ports and protocols among `ports` that a service or another app than `but` may publish.
+
+        This is a quick test for thousands of ports, after which `find_publisher` is needed only for its results.
+        """
+        wanted, owners = set(ports), self.app_by_host_port
+        has_others = not set(map(owners.get, wanted)) <= {None, but}
+        contested = {key for key in wanted if owners.get(key, but) != but} if has_others else set()
+        for others in (self.apps_by_host_address, self.service_by_host_port):
+            contested.update(filter(others.__contains__, wanted) if others else ())
+        for _, spec in self._list_changing_specs(but) if wanted else ():
+            contested |= spec.published_addresses.keys() & wanted
+        return contested
+
+    def _list_changing_specs(self, but: str) -> Iterator[tuple[str, AppSpec]]:
+        """The old and new specs of all running deployments, except that of app `but`, with the names of their apps."""
+        for name in sorted(name for name in self.changing_apps if name != but):
+            deployment = self.find_deployment(self.apps[name])
+            for revision in () if deployment is None else (deployment.old_revision, *deployment.new_revisions):
+                yield name, self.specs[name, revision]
+
+    def map_priority_classes(self) -> dict[str, PriorityClass]:
+        """All priority classes, including the built-in ones."""
+        return {**BUILT_IN, **self.priority_classes}
+
+    def priority(self, spec: AppSpec) -> int:
+        """The priority of the spec's replicas. A higher one goes first."""
+        name = spec.priority_class or DEFAULT
+        known = BUILT_IN.get(name) or self.priority_classes.get(name) or BUILT_IN[DEFAULT]
+        return known.value
+
+    def list_service_tasks(self, service: str) -> Iterator[Task]:
+        for app in sorted(self.apps_by_service.get(service, _NONE)):
+            yield from self.list_app_tasks(app)
+
+    def list_volume_users(self, volume: str) -> list[Task]:
+        """The tasks that mount `volume`."""
+        specs = {key: spec for key, spec in self.specs.items() if any(m.may_mean(volume) for m in spec.all_volumes)}
+        return [
+            task
+            for app in sorted({app for app, _ in specs})
+            for task in self.list_app_tasks(app)
+            if (spec := specs.get((task.app, task.revision))) is not None
+            and any(mount.name == volume for mount in spec.of_slot(task.slot).all_volumes)
+        ] + self.list_anonymous_users({volume})
+
+    def list_anonymous_users(self, volumes: Collection[str]) -> list[Task]:
+        """The tasks that have claimed one of `volumes` as an anonymous volume, sorted by id."""
+        rows = (row for row in self.task_volumes.values() if any(mount.volume in volumes for mount in row.mounts))
+        return [self.tasks[task_id] for task_id in sorted(row.task_id for row in rows)]
+
+
+_ROWS_PER_PIECE = 100
+"""About 0.3 ms for large rows."""
+
+
+def free_in_pieces(holder: list[State]) -> Iterator[None]:
+    """Free the state in `holder`, which must have its last reference, some rows at each step.
+
+    Freeing the whole state at once takes 0.1 s for 10,000 apps, during which nothing else can run.
+    """
+    tables = [table for table in astuple(holder.pop()) if isinstance(table, Map)]
+    while tables:
+        table = tables.pop()
+        rows: list[object] = list(table.values())
+        yield
+        del table
+        yield
+        while rows:
+            del rows[-_ROWS_PER_PIECE:]
+            yield

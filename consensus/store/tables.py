@@ -1,0 +1,61 @@
+"""The tables that the fields of `State` declare, and what follows from their declarations."""
+
+from __future__ import annotations
+
+import typing
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from msgspec import Struct
+
+from consensus.store.declaration import Table
+from consensus.store.state import State
+
+
+def _list_declared() -> Iterator[Table]:
+    for name, hint in typing.get_type_hints(State, include_extras=True).items():
+        for table in getattr(hint, "__metadata__", ()):
+            yield replace(table, name=name, row=typing.get_args(hint.__origin__)[1])
+
+
+TABLES: Mapping[str, Table] = {table.name: table for table in _list_declared()}
+"""By name, in the order of snapshots. The specs of revisions (`State.specs`) have keys of two parts, and come last."""
+TABLE_OF: Mapping[type[Struct], Table] = {table.row: table for table in TABLES.values()}
+"""By the type of rows."""
+NAMESPACED_TABLES = frozenset(table.name for table in TABLES.values() if table.namespaced)
+"""Names of the tables whose rows may be in a namespace."""
+_BY_KIND: Mapping[str, Table] = {table.kind: table for table in TABLES.values() if table.kind}
+
+
+def find_command_table(command: type[Struct]) -> Table:
+    """The table of a command that is a CreateRow[R], UpdateRow[R] or DeleteRow[R]. Raises LookupError for others."""
+    bases = getattr(command, "__orig_bases__", ())
+    return get_row_table(next((kind for base in bases for kind in typing.get_args(base)), command))
+
+
+def get_row_table(kind: type[Struct]) -> Table:
+    """Raises LookupError if no table has rows of this type."""
+    if kind not in TABLE_OF:
+        raise LookupError(f"State (consensus/store/state.py) has no table of {kind.__name__}: add a field with a Table")
+    return TABLE_OF[kind]
+
+
+def find_namespace(state: State, table: str, key: str) -> str | None:
+    """The namespace of the row `key` of `table`; None: the row does not exist, or is in no namespace."""
+    declared = TABLES.get(table)
+    row = None if declared is None or not declared.namespaced else getattr(state, table).get(key)
+    return None if declared is None or row is None else find_row_namespace(state, declared, row)
+
+
+def find_row_namespace(state: State, table: Table, row: Struct) -> str | None:
+    """The namespace that `row` is in, or would be in, as a row of `table`."""
+    if table.about is not None:
+        return find_resource_namespace(state, table.about(row))
+    return None if table.namespace is None else table.namespace(state, row)
+
+
+def find_resource_namespace(state: State, resource: str) -> str | None:
+    """`resource` is named as in events: ``app/web``."""
+    kind, _, key = resource.partition("/")
+    table = _BY_KIND.get(kind)
+    return None if table is None else find_namespace(state, table.name, key)

@@ -1,0 +1,146 @@
+"""How much each namespace and tenant uses, by the specs of its rows. Pure.
+
+Quotas are about specs, not about containers, so a rolling update, a rescheduled replica or a lost node changes no use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from immutables import Map
+
+from consensus.model.app import App
+from consensus.model.cluster_image import ClusterImage
+from consensus.model.job import Job
+from consensus.model.strategy import BlueGreen
+from consensus.model.tenant import NOTHING, Tenant, Use, excess, use_of_replica
+from consensus.model.volume import Volume
+from consensus.steps import Steps, run_steps
+from consensus.store.state import State
+
+TABLES = frozenset({"apps", "cluster_images", "jobs", "services", "volumes"})
+"""The tables whose rows count."""
+
+
+def use_of_tenant(state: State, tenant: Tenant) -> Use:
+    """The numbers that its quotas are compared with."""
+    used = sum((state.use_by_namespace.get(name, NOTHING) for name in tenant.namespaces), NOTHING)
+    return used.with_defaults(tenant.defaults)
+
+
+def find_limited_tenant(state: State, namespace: str) -> Tenant | None:
+    """The tenant of `namespace`, if it has a quota of CPU or memory.
+
+    Builds and runs of pipelines count for no quota, because a full one would stop them. Such a tenant has one of each
+    at a time instead.
+    """
+    tenant = state.find_tenant(namespace)
+    if tenant is None or (tenant.resource_quotas.cpu_limit is None and tenant.resource_quotas.memory_limit is None):
+        return None
+    return tenant
+
+
+def describe_overdraft(state: State, namespace: str, more: Use) -> str:
+    """Which quotas of its tenant `namespace` would exceed by using `more`, in words; "" if none."""
+    tenant = state.find_tenant(namespace)
+    if tenant is None:
+        return ""
+    used = use_of_tenant(state, tenant)
+    return excess(used, used + more.with_defaults(tenant.defaults), tenant.resource_quotas)
+
+
+def use_by_namespace(state: State) -> Map[str, Use]:
+    """The index of a state, from its rows alone."""
+    rows = ((table, key) for table in sorted(TABLES) for key in getattr(state, table))
+    uses = run_steps(compute_changed_uses(State(), state, rows))
+    return Map({namespace: use for namespace, use in uses.items() if use != NOTHING})
+
+
+def compute_changed_uses(before: State, after: State, rows: Iterable[tuple[str, str]]) -> Steps[dict[str, Use]]:
+    """The uses in `after` of the namespaces of `rows`, as (table, key), that are all rows that differ from `before`.
+
+    A step for each row, because a batch may write hundreds.
+    """
+    changed: dict[str, Use] = {}
+    for table, key in rows:
+        namespace, old = _use(before, table, key)
+        if old is not NOTHING:
+            changed[namespace] = changed.get(namespace, before.use_by_namespace.get(namespace, NOTHING)) - old
+        namespace, new = _use(after, table, key)
+        if new is not NOTHING:
+            changed[namespace] = changed.get(namespace, before.use_by_namespace.get(namespace, NOTHING)) + new
+        yield
+    return changed
+
+
+def _use(state: State, table: str, key: str) -> tuple[str, Use]:
+    """The namespace of a row, and what it uses; nothing if the row does not exist."""
+    match getattr(state, table).get(key):
+        case App() as app:
+            return app.spec.namespace, _compute_app_use(state, app)
+        case Job() as job:
+            return job.spec.namespace, _compute_job_use(state, job)
+        case Volume(type="local") as volume:
+            return volume.namespace, Use(storage_bytes=volume.size_bytes or 0, without_size=int(volume.size is None))
+        case ClusterImage() as image:
+            return image.namespace, Use(storage_bytes=image.versions[0].size_bytes if image.versions else 0)
+        case None | Volume():
+            return "", NOTHING
+        case service:
+            return service.namespace, Use(services=1)
+
+
+def _compute_app_use(state: State, app: App) -> Use:
+    """The second set of replicas of a blue-green deployment counts, the surge of a rolling update does not.
+
+    A deployment counts as a whole from its begin, so that no step of it can exceed a quota.
+    """
+    own = _compute_revision_use(state, app, app.revision).times(app.spec.replicas)
+    deployment = state.find_deployment(app)
+    if deployment is None:
+        standby = app.standby
+        return (
+            own
+            if standby is None
+            else own + _compute_revision_use(state, app, standby.revision).times(standby.replicas)
+        )
+    replicas = max(app.spec.replicas, deployment.replicas)
+    old = _compute_revision_use(state, app, deployment.old_revision).times(max(replicas, deployment.previous_replicas))
+    new = NOTHING
+    for revision in deployment.new_revisions:
+        new = new.at_least(_compute_revision_use(state, app, revision).times(replicas))
+    if isinstance(deployment.strategy, BlueGreen) and not deployment.in_place:
+        return old + new
+    return old.at_least(new)
+
+
+def _compute_revision_use(state: State, app: App, revision: int) -> Use:
+    spec = state.specs.get((app.name, revision))
+    return NOTHING if spec is None else use_of_replica(spec)
+
+
+def _compute_job_use(state: State, job: Job) -> Use:
+    """A job with a schedule always counts, another one while it runs."""
+    scheduled = job.spec.schedule is not None and not job.spec.suspended
+    return compute_run_use(job).times(max(count_active_runs(state, job), scheduled))
+
+
+def count_active_runs(state: State, job: Job) -> int:
+    return sum(not state.runs[run_id].status.finished for run_id in state.run_ids_by_owner.get(job.name, ()))
+
+
+def compute_run_use(job: Job) -> Use:
+    """The use of one run of the job."""
+    policy = job.spec.policy
+    return use_of_replica(job.spec).times(min(policy.parallelism, policy.completions))
+
+
+def list_counted_rows(before: State, after: State, written: Iterable[tuple[str, object]]) -> Iterator[tuple[str, str]]:
+    """The rows whose use may change when the rows `written` do."""
+    for table, key in written:
+        if table in TABLES:
+            yield table, str(key)
+        elif table == "deployments":
+            yield from (("apps", row.app) for state in (before, after) if (row := state.deployments.get(str(key))))
+        elif table == "runs":
+            yield from (("jobs", run.owner) for state in (before, after) if (run := state.runs.get(str(key))))

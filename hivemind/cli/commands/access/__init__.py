@@ -1,0 +1,11 @@
+"""Commands for logins, users, roles and tenants.
+
+api_key.py    ``hivemind api-key …``
+context.py    ``hivemind context …``: the clusters that `login` has saved
+group.py      ``hivemind group …``
+login.py      ``hivemind login`` and ``logout``
+namespace.py  ``hivemind namespace …``
+role.py       ``hivemind role …``
+tenant.py     ``hivemind tenant …``
+user.py       ``hivemind user …``
+"""

@@ -1,0 +1,52 @@
+"""``hivemind context …``: the clusters that `login` has saved."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from hivemind.cli.connection import saved_contexts as contexts
+from hivemind.cli.connection.session import Session
+from hivemind.cli.templates.rows import Row, list_options
+
+_COLUMNS = {"NAME": "name", "CURRENT": "current", "SERVER": "server", "LOGGED IN": "logged_in", "PINNED": "pinned"}
+
+
+@click.group()
+def context() -> None:
+    """Choose between clusters. `hivemind login` adds them, and HIVEMIND_SERVER takes precedence."""
+
+
+@context.command("ls")
+@list_options(_COLUMNS)
+def ls(session: Session) -> list[Row]:
+    """List the clusters that `login` has saved."""
+    saved = contexts.load()
+    return [
+        {
+            "name": name,
+            "current": name == saved.current,
+            "server": each.server,
+            "logged_in": each.token is not None,
+            "pinned": each.ca is not None,
+        }
+        for name, each in saved.contexts.items()
+    ]
+
+
+@context.command()
+@click.argument("name")
+def use(name: str) -> None:
+    """Use this cluster from now on."""
+    contexts.use(name)
+    click.echo(f"Now using {name}")
+
+
+@context.command()
+@click.argument("name", nargs=-1, required=True)
+def rm(name: Sequence[str]) -> None:
+    """Forget clusters and their pinned CAs. Their tokens stay valid until they expire, unless you log out first."""
+    for each in name:
+        contexts.remove(each)
+        click.echo(f"Removed {each}")

@@ -1,0 +1,45 @@
+"""``hivemind group …``."""
+
+from __future__ import annotations
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.verbs import add_list, add_request
+
+_COLUMNS = {"NAME": "name", "ROLES": "roles", "MEMBERS": "members", "CREATED": "created_at"}
+
+
+@click.group()
+def group() -> None:
+    """Manage groups of users. Members have the roles of the group and their own."""
+
+
+add_list(group, "/groups", "groups", _COLUMNS, "List the groups.")
+add_request(group, "info", "GET", "/groups/{name}", "Show one group.")
+
+
+@group.command()
+@click.argument("name")
+@click.option("--role", "roles", multiple=True, help="Role of the members (repeatable).")
+@click.option("--member", "members", multiple=True, help="User ID of a member (repeatable).")
+@pass_session
+def create(session: Session, name: str, roles: tuple[str, ...], members: tuple[str, ...]) -> None:
+    """Create a group."""
+    body = {"name": name, "roles": list(roles), "members": list(members)}
+    show(session.output, session.ask(lambda client: client.post("/groups", body)))
+
+
+@group.command()
+@click.argument("name")
+@click.option("--role", "roles", multiple=True, help="Role of the members (repeatable).")
+@click.option("--member", "members", multiple=True, help="User ID of a member (repeatable).")
+@pass_session
+def update(session: Session, name: str, roles: tuple[str, ...], members: tuple[str, ...]) -> None:
+    """Replace the roles and members of a group."""
+    body = {"roles": list(roles), "members": list(members)}
+    show(session.output, session.ask(lambda client: client.put(f"/groups/{name}", body)))
+
+
+add_request(group, "delete", "DELETE", "/groups/{name}", "Delete a group. Its members are kept.")

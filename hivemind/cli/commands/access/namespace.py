@@ -1,0 +1,24 @@
+"""``hivemind namespace …``."""
+
+from __future__ import annotations
+
+import click
+
+from hivemind.cli.templates.verbs import add_list
+
+_COLUMNS = {
+    "NAME": "name",
+    "APPS": "apps",
+    "JOBS": "jobs",
+    "SERVICES": "services",
+    "VOLUMES": "volumes",
+    "SECRETS": "secrets",
+}
+
+
+@click.group()
+def namespace() -> None:
+    """Show namespaces, in which the names of apps, jobs, services, volumes and secrets are unique."""
+
+
+add_list(namespace, "/namespaces", "namespaces", _COLUMNS, "List the namespaces that you may see.")

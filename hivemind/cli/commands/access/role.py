@@ -1,0 +1,71 @@
+"""``hivemind role …``."""
+
+from __future__ import annotations
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.verbs import add_list, add_request
+
+_COLUMNS = {"NAME": "name", "PERMISSIONS": "permissions", "DESCRIPTION": "description"}
+_PERMISSION = click.option(
+    "--permission",
+    "-p",
+    "permissions",
+    multiple=True,
+    metavar="RESOURCE:VERB[@SCOPE]",
+    help="Permission, such as apps:read or *:*@namespace/shop (repeatable).",
+)
+
+
+@click.group()
+def role() -> None:
+    """Manage roles: viewer, operator, admin, and custom roles."""
+
+
+def _format_row(role: Row) -> Row:
+    return {**role, "permissions": list(map(_format_permission, role["permissions"]))}
+
+
+add_list(role, "/roles", "roles", _COLUMNS, "List the roles.", row=_format_row)
+add_request(role, "info", "GET", "/roles/{name}", "Show one role.")
+
+
+@role.command()
+@click.argument("name")
+@_PERMISSION
+@click.option("--description", default="")
+@pass_session
+def create(session: Session, name: str, permissions: tuple[str, ...], description: str) -> None:
+    """Create a role. A permission with the scope namespace/NAME is limited to that namespace."""
+    body = {"name": name, "permissions": list(map(_parse_permission, permissions)), "description": description}
+    show(session.output, session.ask(lambda client: client.post("/roles", body)))
+
+
+@role.command()
+@click.argument("name")
+@_PERMISSION
+@click.option("--description", default="")
+@pass_session
+def update(session: Session, name: str, permissions: tuple[str, ...], description: str) -> None:
+    """Replace the permissions and the description of a role."""
+    body = {"permissions": list(map(_parse_permission, permissions)), "description": description}
+    show(session.output, session.ask(lambda client: client.put(f"/roles/{name}", body)))
+
+
+add_request(role, "delete", "DELETE", "/roles/{name}", "Delete a role that no user or group has.")
+
+
+def _parse_permission(text: str) -> dict[str, str]:
+    operation, _, scope = text.partition("@")
+    resource, colon, verb = operation.partition(":")
+    if not (resource and colon and verb):
+        raise click.BadParameter(f"expected RESOURCE:VERB[@SCOPE], got {text!r}", param_hint="--permission")
+    return {"resource": resource, "verb": verb, "scope": scope or "*"}
+
+
+def _format_permission(permission: dict[str, str]) -> str:
+    scope = "" if permission["scope"] == "*" else f"@{permission['scope']}"
+    return f"{permission['resource']}:{permission['verb']}{scope}"

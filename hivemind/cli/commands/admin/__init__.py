@@ -1,0 +1,12 @@
+"""Commands that run, check and repair a node.
+
+admin.py     ``hivemind admin …``: cluster settings, backups and recovery
+config.py    ``hivemind admin config …``: cluster-wide settings
+daemon.py    ``hivemind daemon``, with a flag for each setting in `hivemind.settings`
+doctor.py    ``hivemind doctor``
+files.py     ``hivemind admin backup | restore | recover | inspect | ca``: commands for backup files and data
+             directories
+password.py  ``hivemind admin reset-password``
+repairs.py   ``hivemind admin skip-entry | drop-row``: repairs of a stopped node whose daemon ends at every start
+service.py   ``hivemind admin install-service`` and ``uninstall-service``: the daemon under systemd
+"""

@@ -1,0 +1,59 @@
+"""``hivemind admin config …``: cluster-wide settings."""
+
+from __future__ import annotations
+
+import fnmatch
+import json
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import Exit
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.verbs import add_request
+
+_COLUMNS = {"KEY": "key", "VALUE": "value", "DEFAULT": "default", "EXPECTED": "expected", "WHAT": "description"}
+
+
+@click.group()
+def config() -> None:
+    """Manage cluster-wide settings. Changes apply to all nodes immediately."""
+
+
+@config.command()
+@click.argument("key", default="*")
+@pass_session
+def get(session: Session, key: str) -> None:
+    """Show the settings that match KEY, such as `scheduler.strategy` or `scheduler.*` (default: all)."""
+    rows = fetch_all_rows(session, "/config", "settings")
+    matches = [row for row in rows if fnmatch.fnmatchcase(row["key"], key)]
+    if not matches:
+        click.echo(f"hivemind: setting {key!r} not found; `hivemind admin config get` lists all settings", err=True)
+        raise SystemExit(Exit.NOT_FOUND)
+    if len(matches) == 1 and matches[0]["key"] == key:
+        show(session.output, matches[0])
+    else:
+        show(session.output, matches, _COLUMNS)
+
+
+@config.command("set")
+@click.argument("key")
+@click.argument("value")
+@pass_session
+def set_(session: Session, key: str, value: str) -> None:
+    """Change a setting: `hivemind admin config set scheduler.strategy BestFit`."""
+    show(session.output, session.ask(lambda client: client.put(f"/config/{key}", {"value": _parse_scalar(value)})))
+
+
+add_request(config, "unset", "DELETE", "/config/{key}", "Reset a setting to its default.")
+
+
+def _parse_scalar(text: str) -> Any:
+    """The number or boolean that `text` is in JSON; other texts stay strings."""
+    try:
+        value = json.loads(text)
+    except ValueError:
+        return text
+    return value if isinstance(value, bool | int | float) else text

@@ -1,0 +1,222 @@
+"""``hivemind admin backup | restore | recover | inspect | ca``: commands for backup files and data directories."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import click
+
+from consensus.durable import open_private_file
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import Exit
+from hivemind.cli.output.printing import show
+
+if TYPE_CHECKING:
+    from consensus.replica.failed_entry import FailedEntry
+    from hivemind.recovery.lacks import Lack
+
+_ENTRIES_SHOWN = 10
+_FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+_OUTPUT = click.option(
+    "--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True
+)
+
+
+def make_data_dir_option(*names: str, required: bool, text: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    return click.option(
+        *names, required=required, help=text, type=click.Path(exists=True, file_okay=False, path_type=Path)
+    )
+
+
+@click.command()
+@make_data_dir_option("--from", "data_dir", required=False, text="Read the data directory of a stopped node instead.")
+@click.option("--stale", is_flag=True, help="Accept an older state; works without a leader.")
+@_FILE
+@pass_session
+def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> None:
+    """Back up the cluster's state to FILE.
+
+    The backup is a checksummed copy of the state at one log index. It does not include the contents of volumes. Secrets
+    stay encrypted: keep a copy of the directory `identity` from a node's data directory, whose key decrypts them
+    (`admin restore --key-from`).
+    """
+    from hivemind.recovery import offline, restoring
+
+    with report_problems():
+        if data_dir is not None:
+            failed = offline.back_up(data_dir, file)
+            os.chmod(file, 0o600)
+            about = restoring.describe(file)
+            for entry in failed[:_ENTRIES_SHOWN]:
+                click.echo(f"warning: the backup lacks one command: {entry}", err=True)
+            if len(failed) > _ENTRIES_SHOWN:
+                click.echo(f"warning: it lacks {len(failed) - _ENTRIES_SHOWN} more", err=True)
+        else:
+            with open_private_file(file) as target:
+                session.run(lambda client: client.backup(target.write, consistent=not stale))
+                target.flush()
+                # HTTP does not always tell: a proxy may end a broken answer like a whole one.
+                try:
+                    about = restoring.describe(Path(target.name))
+                except ValueError as error:
+                    raise ValueError(f"{file} was not written: {error}") from error
+    click.echo(f"Wrote the state at index {about['index']} to {file} ({about['apps']} apps, {about['users']} users)")
+
+
+@click.command()
+@_FILE
+@click.option(
+    "--data-dir",
+    required=True,
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Empty directory to create the node in.",
+)
+@click.option("--name", help="ID of the new cluster's first node (default: derived from the hostname).")
+@make_data_dir_option(
+    "--key-from",
+    required=False,
+    text="Data directory of a node of the old cluster, or a copy of its `identity`; the key decrypts the secrets.",
+)
+@click.option("--reset-admin-password", is_flag=True, help="Generate a new admin password, and print it.")
+def restore(file: Path, data_dir: Path, name: str | None, key_from: Path | None, reset_admin_password: bool) -> None:
+    """Create a new cluster from the backup FILE.
+
+    The command creates the data directory of the first node; start its daemon afterwards. Apps, users, services,
+    settings and all other state are restored. The old nodes are not: their containers are scheduled again on the new
+    nodes. The CA and the join token are new, and users must log in again. Stop the old cluster on all machines where
+    the new one publishes ports. The command lists what the new cluster lacks, such as images and the data of volumes.
+    """
+    from hivemind.config import generated_name
+    from hivemind.recovery import offline, restoring
+    from hivemind.settings import NODE_ID
+    from runtime.peers.errors import IdentityBroken, IdentityMissing
+
+    node_id = name or generated_name(socket.gethostname())
+    if not NODE_ID.fullmatch(node_id):
+        raise click.BadParameter(f"expected an id of a-z, 0-9, '.' and '-', got {node_id!r}", param_hint="--name")
+    try:
+        done = restoring.restore(file, data_dir, node_id=node_id, key_from=key_from, reset_admin=reset_admin_password)
+    except (*offline.PROBLEMS, IdentityBroken, IdentityMissing) as error:
+        _fail(error)
+    click.echo(f"Restored {done.apps} apps and {done.users} users from index {done.index} as cluster {done.cluster}.")
+    ranges, encryption = ", ".join((*done.network.ranges, *done.network.ranges6)), done.network.encryption
+    click.echo(f"Its network is as before: {ranges}, services {done.network.service_range}, encryption {encryption}.")
+    if key_from is None:
+        click.echo(f"The secrets of cluster {done.previous_cluster} cannot be decrypted without --key-from.")
+    elif done.unreadable:
+        click.echo(f"Some values were encrypted with a later key than those in {key_from}.")
+    _show_lacks([*done.unreadable, *done.lacks])
+    click.echo(f"Start the node:  hivemind daemon --data-dir {data_dir}")
+    click.echo("Add more nodes:  hivemind cluster token")
+    if done.admin_password is not None:
+        click.echo(f"Admin password (shown only now): {done.admin_password}")
+
+
+@click.command()
+@make_data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node to recover from.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+def recover(data_dir: Path, yes: bool) -> None:
+    """Recover from a lost quorum: make one stopped node the only voter.
+
+    Choose the node with the highest log index (`hivemind admin inspect`). The cluster keeps everything in that node's
+    log, including writes that were never acknowledged, and loses what only other nodes had. Do not start the other
+    nodes with their old files: move their data directories aside, and join them as new nodes. The command lists
+    what only they had, such as images and the data of volumes.
+    """
+    from hivemind.recovery import offline
+
+    if not yes:
+        click.confirm(f"Make the node in {data_dir} the only voter of its cluster? This cannot be undone.", abort=True)
+    with report_problems():
+        recovered = offline.recover(data_dir)
+    show("table", recovered.summary)
+    _show_lacks(recovered.elsewhere)
+    warn_of_entries(recovered.failed, data_dir)
+
+
+@click.command()
+@click.argument("path", metavar="FILE|DATA_DIR", type=click.Path(exists=True, path_type=Path))
+@_OUTPUT
+def inspect(path: Path, output: str) -> None:
+    """Summarize a backup FILE, or the DATA_DIR of a stopped node: log index, voters and contents."""
+    from hivemind.recovery import offline, restoring
+
+    with report_problems():
+        if path.is_dir():
+            node = offline.describe(path)
+            show(output, node.summary)
+            warn_of_entries(node.failed, path)
+        else:
+            show(output, restoring.describe(path))
+
+
+@click.command()
+@make_data_dir_option(
+    "--data-dir", required=False, text="Data directory of a running or stopped node (default: as for `daemon`)."
+)
+@click.option("--fingerprint", is_flag=True, help="Print only its fingerprint, for `hivemind login`.")
+def ca(data_dir: Path | None, fingerprint: bool) -> None:
+    """Print the cluster's CA certificate, by which clients recognise its nodes."""
+    from hivemind.client import pinning
+    from hivemind.config import default_data_dir
+    from hivemind.peer.identity import Identity
+    from runtime.peers.errors import IdentityBroken, IdentityMissing
+
+    try:
+        identity = Identity.load(data_dir or default_data_dir())
+    except IdentityMissing as error:
+        _fail(f"{error}: run this command on a node, or name its data directory by --data-dir")
+    except IdentityBroken as error:
+        _fail(error)
+    else:
+        click.echo(
+            pinning.fingerprint(identity.ca_pems[0]) if fingerprint else "".join(identity.ca_pems), nl=fingerprint
+        )
+
+
+@contextmanager
+def report_problems() -> Iterator[None]:
+    """Exit with one line for a problem with the files. Log events are dropped: the commands say what matters."""
+    import structlog
+
+    from hivemind.recovery import offline
+
+    def drop(*_: object) -> NoReturn:
+        raise structlog.DropEvent
+
+    before = structlog.get_config()["processors"]
+    structlog.configure(processors=[drop])
+    try:
+        yield
+    except offline.PROBLEMS as error:
+        _fail(error)
+    finally:
+        structlog.configure(processors=before)
+
+
+def warn_of_entries(failed: Sequence[FailedEntry], data_dir: Path) -> None:
+    """Name the entries that cannot be applied, and the way out."""
+    from hivemind.recovery.repairs import explain_way_out
+
+    for number, entry in enumerate(failed[:_ENTRIES_SHOWN]):
+        click.echo(f"warning: {entry if number else explain_way_out(entry, data_dir)}", err=True)
+    if len(failed) > _ENTRIES_SHOWN:
+        click.echo(f"warning: {len(failed) - _ENTRIES_SHOWN} more entries cannot be applied", err=True)
+
+
+def _show_lacks(lacks: Sequence[Lack]) -> None:
+    if lacks:
+        click.echo("The cluster lacks the following. Once its nodes run, these commands bring it back:")
+    for lack in lacks:
+        click.echo(f"- {lack.what}\n    {lack.command}")
+
+
+def _fail(error: Exception | str) -> NoReturn:
+    click.echo(f"hivemind: {error}", err=True)
+    sys.exit(Exit.GENERAL)

@@ -1,0 +1,73 @@
+"""``hivemind admin skip-entry | drop-row``: repairs of a stopped node whose daemon ends at every start."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from hivemind.cli.commands.admin.files import make_data_dir_option, report_problems, warn_of_entries
+
+if TYPE_CHECKING:
+    from hivemind.recovery.repairs import Repair
+
+_FROM = make_data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node.")
+
+
+@click.command("skip-entry")
+@click.argument("index", nargs=-1, required=True, type=click.IntRange(min=1))
+@_FROM
+def skip_entry(index: Sequence[int], data_dir: Path) -> None:
+    """Skip the log entry INDEX, which cannot be applied.
+
+    Stop all daemons, and run this on each node. The entry's command is lost; all later entries stay. An entry that can
+    be applied is refused. The files from before are copied to a folder in the data directory.
+    """
+    from hivemind.recovery import repairs
+
+    with report_problems():
+        done = repairs.skip_entries(data_dir, index)
+    _show(done)
+    warn_of_entries(done.failed, data_dir)
+
+
+def _parse_position(context: click.Context, parameter: click.Parameter, value: str | None) -> tuple[int, int] | None:
+    if value is None:
+        return None
+    index, _, term = value.partition(":")
+    if not (index.isdecimal() and term.isdecimal()):
+        raise click.BadParameter(f"expected INDEX:TERM as the first node printed it, such as 57:3, got {value!r}")
+    return int(index), int(term)
+
+
+@click.command("drop-row")
+@click.argument("table")
+@click.argument("key")
+@_FROM
+@click.option(
+    "--at", metavar="INDEX:TERM", callback=_parse_position, help="Place in the log that the first node printed."
+)
+def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -> None:
+    """Remove the row KEY of TABLE, such as `apps web`, from the state of a stopped node.
+
+    This is for a row that ends the daemons even in safe mode. Stop all daemons, and begin on the node with the highest
+    committed_index (`hivemind admin inspect`); it prints the command for the other nodes. Volumes cannot be dropped.
+    The files from before are copied to a folder in the data directory.
+    """
+    from hivemind.recovery import repairs
+
+    with report_problems():
+        done = repairs.drop_row(data_dir, table, key, None if at is None else repairs.Position(*at))
+    _show(done)
+    if at is None:
+        words = shlex.join((table, key, "--at", str(done.position), "--from", str(data_dir)))
+        click.echo(f"Before you start a daemon, run on each other node:  hivemind admin drop-row {words}")
+
+
+def _show(done: Repair) -> None:
+    click.echo(done.message)
+    if done.copy is not None:
+        click.echo(f"The files from before are in {done.copy}.")

@@ -1,0 +1,115 @@
+"""``hivemind app …``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.apps import replicas as app_replicas
+from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.lazy_commands import LazyCommands
+from hivemind.cli.output.printing import show
+from hivemind.cli.output.readable import format_ports
+from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
+from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.cli.waits.diagnosis import explain_containers
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "NAME": "name",
+    "IMAGE": "image",
+    "STATUS": "status",
+    "RUNNING": "running_replicas",
+    "REPLICAS": "replicas",
+    "PORTS": "ports",
+    "CREATED": "created_at",
+    "SERVICE": "service",
+}
+_PORTS = {
+    "CONTAINER PORT": "container_port",
+    "PROTOCOL": "protocol",
+    "HOST PORT": "host_port",
+    "ADDRESS": "host_address",
+    "NAME": "name",
+}
+
+
+_OTHERS = {
+    "deploy": "commands.apps.deploy:deploy",
+    "plan": "commands.apps.deploy:plan",
+    "update": "commands.apps.update:update",
+    "history": "commands.apps.update:history",
+    "diff": "commands.apps.update:diff",
+    "edit": "commands.apps.update:edit",
+    "export": "commands.apps.update:export",
+    "rollback": "commands.apps.update:rollback",
+    "requests": "commands.apps.requests:requests",
+}
+"""Commands whose flags take long to import."""
+
+
+@click.group(commands=LazyCommands(_OTHERS))
+def app() -> None:
+    """Manage apps."""
+
+
+add_list(app, "/apps", "apps", _COLUMNS, "List the apps.", row=format_ports)
+
+
+@app.command()
+@click.argument("name", **SEVERAL)
+@details_options
+def info(session: Session, name: Sequence[str]) -> None:
+    """Show apps and their containers, and why these do not start."""
+
+    async def work(client: AsyncRequests, name: str) -> Any:
+        answer = await client.get(f"/apps/{path_part(name)}")
+        if session.output != "table":
+            return answer
+        # People look for what is set.
+        shown = {key: value for key, value in answer.items() if value not in (None, "", [], {})}
+        problems = await explain_containers(client, name)
+        return shown if not problems else {**shown, "problems": "\n".join(problems).strip()}
+
+    run_for_each(session, name, work)
+
+
+add_request(app, "delete", "DELETE", "/apps/{name}", "Delete an app and its containers.")
+
+
+@app.command()
+@click.argument("name")
+@click.argument("port", required=False)
+@pass_session
+def ports(session: Session, name: str, port: str | None) -> None:
+    """List the ports of an app, or only the container's PORT, such as 80 or 53/udp.
+
+    All nodes accept connections at the host ports.
+    """
+    app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
+    number, _, protocol = (port or "").partition("/")
+    chosen = [
+        each
+        for each in app["ports"]
+        if number in ("", str(each["container_port"])) and protocol in ("", each["protocol"])
+    ]
+    if port and not chosen:
+        raise click.UsageError(f"app {name!r} has no port {port}")
+    show(session.output, chosen, _PORTS)
+
+
+@app.command()
+@click.argument("name", **SEVERAL)
+@log_options
+def logs(session: Session, name: Sequence[str], **options: Any) -> None:
+    """Show the logs of apps. Each line names its container."""
+    print_all_logs(session, [LogSource(("apps", each)) for each in name], **options)
+
+
+for command in (app_replicas.scale, app_replicas.stop, app_replicas.start, app_replicas.restart):
+    app.add_command(command)

@@ -1,0 +1,97 @@
+"""``hivemind app deploy|plan``."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hivemind.cli.commands.apps import update as app_update
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import Exit
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.output.printing import print_warnings, show
+from hivemind.cli.specs.app_spec import deploy_body
+from hivemind.cli.specs.container_args import WithContainerArgs
+from hivemind.cli.specs.spec_options import add_spec_options
+from hivemind.client.address import path_part
+
+_detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas to become healthy.")
+
+
+@click.command(cls=WithContainerArgs)
+@click.option("--name", help="Name of the app.")
+@add_spec_options
+@_detach
+@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for the replicas.")
+@click.argument("args", nargs=-1)
+@pass_session
+def deploy(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
+    """Deploy an app.
+
+    ARGS after -- are the arguments of the container's command. With --file, an app that exists is updated.
+    """
+    deploy_app(session, file, detach, timeout, **options)
+
+
+def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
+    """Deploys the app that `file` and the options of `add_spec_options` describe."""
+    body = deploy_body(file, **options)
+    session = session.narrow_to(body)
+    if file is not None and _exists(session, body["name"]):
+        app_update.roll_out(session, body, detach, timeout)
+        return
+    answer = print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
+    if not detach:
+        from hivemind.cli.waits.app_progress import wait_for_replicas
+
+        wait_for_replicas(session, body["name"], timeout)
+    show(session.output, answer)
+
+
+def _exists(session: Session, name: str) -> bool:
+    from hivemind.client import ApiError
+
+    try:
+        session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return False
+    return True
+
+
+@click.command(cls=WithContainerArgs)
+@click.option("--name", help="Name of the app.")
+@add_spec_options
+@click.argument("args", nargs=-1)
+@pass_session
+def plan(session: Session, file: Path | None, **options: Any) -> None:
+    """Show where a deploy would place the replicas, without deploying. Exits 1 if a replica finds no place.
+
+    For an app that exists, also show how its spec would change.
+    """
+    body = deploy_body(file, **options)
+    session = session.narrow_to(body)
+    query = {"dry_run": True, "update": True}
+    answer = session.ask(lambda client: client.request("POST", "/deploy", body=body, params=query)).data
+    if session.output == "table" and _exists(session, body["name"]):
+        app_update.show_changes(app_update.fetch_present_spec(session, body["name"]), "app", body, "deploy")
+    _show_plan(session, body, answer)
+    if any(placement["node_id"] is None for placement in answer["placements"]):
+        sys.exit(Exit.GENERAL)
+
+
+def _show_plan(session: Session, body: dict[str, Any], answer: dict[str, Any]) -> None:
+    if session.output != "table":
+        show(session.output, answer)
+        return
+    print_warnings(session.output, answer)
+    show(session.output, answer["placements"], {"NODE": "node_id", "SCORE": "score.total", "WHY": "message"})
+    for task_id in answer["preempted"]:
+        click.echo(f"would be preempted and rescheduled: {task_id}")
+    if "image_digest" in answer:
+        click.echo(f"all replicas would run {body['image']} with digest {answer['image_digest']}")
+    click.echo(answer["message"])

@@ -1,0 +1,147 @@
+"""``hivemind deployment …``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
+from hivemind.cli.output.printing import print_warnings, show
+from hivemind.cli.specs.app_spec import apply_options, get_mapping, merge
+from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.specs.strategy_options import add_strategy_options, make_strategy_body
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.verbs import add_request
+
+_COLUMNS = {
+    "ID": "id",
+    "APP": "app_name",
+    "IMAGE": "image",
+    "STRATEGY": "strategy",
+    "STATUS": "status",
+    "CREATED": "created_at",
+    "MESSAGE": "message",
+}
+_detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deployment to finish.")
+_timeout = click.option(
+    "--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait for the deployment."
+)
+
+
+@click.group()
+def deployment() -> None:
+    """Manage deployments."""
+
+
+@deployment.command("ls")
+@click.option("--app", "app_name", help="Only deployments of this app.")
+@click.option("--status", help="Only deployments with this status.")
+@list_options(_COLUMNS)
+def ls(session: Session, app_name: str | None, status: str | None) -> Sequence[Row]:
+    """List deployments, newest first."""
+    answer = session.ask(lambda client: client.get("/deployments", app_name=app_name, status=status))
+    return list(answer["deployments"])
+
+
+@deployment.command()
+@click.argument("app_name", required=False)
+@click.option(
+    "--file",
+    "-f",
+    type=BODY_FILE,
+    help="YAML or JSON file with the body of POST /deployments.",
+)
+@click.option("--image", help="New image.")
+@click.option(
+    "--resolve-image/--no-resolve-image",
+    default=None,
+    help="Pin the tag to the image that the registry has now (default: as for the app).",
+)
+@click.option("--replicas", type=click.IntRange(min=0), help="New number of replicas.")
+@click.option("--env", "-e", multiple=True, metavar="KEY=VALUE", help="Set an environment variable (repeatable).")
+@click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
+@click.option("--execute", is_flag=True, help="Start the deployment, and wait for it to finish.")
+@add_strategy_options
+@_detach
+@_timeout
+@pass_session
+def create(session: Session, file: Path | None, execute: bool, detach: bool, timeout: float, **options: Any) -> None:
+    """Create a deployment from --file and the flags, which take precedence."""
+    body = _make_body(file, **options)
+    answer = print_warnings(session.output, session.ask(lambda client: client.post("/deployments", body)))
+    if execute:
+        session.ask(lambda client: client.post(f"/deployments/{answer['id']}/execute"))
+        if not detach:
+            from hivemind.cli.waits.deployment_progress import wait_for_deployment
+
+            answer = {**answer, "message": wait_for_deployment(session, answer["id"], timeout)}
+    show(session.output, answer)
+
+
+def _make_body(file: Path | None, *, env: Sequence[str], label: Sequence[str], **options: Any) -> dict[str, Any]:
+    body = {} if file is None else read_body(file)
+    strategy = make_strategy_body(options, get_mapping(body, "strategy"))
+    apply_options(
+        body, {**options, "strategy": strategy}, ("app_name", "image", "resolve_image", "replicas", "strategy")
+    )
+    merge(body, "environment", dict(parse_pair("--env", text) for text in env))
+    merge(body, "labels", dict(parse_pair("--label", text) for text in label))
+    if not body.get("app_name"):
+        raise click.UsageError("APP_NAME is required (or `app_name` in the file)")
+    return body
+
+
+add_request(deployment, "info", "GET", "/deployments/{deployment_id}", "Show one deployment.")
+
+
+@deployment.command()
+@click.argument("deployment_id")
+@click.option("--wait", is_flag=True, help="Wait for the deployment to finish.")
+@_timeout
+@pass_session
+def status(session: Session, deployment_id: str, wait: bool, timeout: float) -> None:
+    """Show the progress of a deployment."""
+    if wait:
+        from hivemind.cli.waits.deployment_progress import wait_for_deployment
+
+        wait_for_deployment(session, deployment_id, timeout)
+    show(session.output, session.ask(lambda client: client.get(f"/deployments/{deployment_id}/status")))
+
+
+@deployment.command()
+@click.argument("deployment_id")
+@_detach
+@_timeout
+@pass_session
+def execute(session: Session, deployment_id: str, detach: bool, timeout: float) -> None:
+    """Start a deployment."""
+    answer = session.ask(lambda client: client.post(f"/deployments/{deployment_id}/execute"))
+    if not detach:
+        from hivemind.cli.waits.deployment_progress import wait_for_deployment
+
+        answer = {**answer, "message": wait_for_deployment(session, deployment_id, timeout)}
+    show(session.output, answer)
+
+
+@deployment.command()
+@click.argument("deployment_id")
+@click.option("--variant", help="Winning variant of an A/B test.")
+@pass_session
+def promote(session: Session, deployment_id: str, variant: str | None) -> None:
+    """Continue a deployment with its next step, even if it is paused."""
+    body = {} if variant is None else {"variant": variant}
+    show(session.output, session.ask(lambda client: client.post(f"/deployments/{deployment_id}/promote", body)))
+
+
+add_request(
+    deployment,
+    "rollback",
+    "POST",
+    "/deployments/{deployment_id}/rollback",
+    "Restore the app's state from before the deployment.",
+)

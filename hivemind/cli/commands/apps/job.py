@@ -1,0 +1,275 @@
+"""``hivemind job …``."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
+from hivemind.cli.output.printing import print_warnings, show
+from hivemind.cli.specs.app_spec import add_settings, apply_options, get_mapping, merge
+from hivemind.cli.specs.container_args import WithContainerArgs
+from hivemind.cli.specs.container_options import CONTAINER_OPTIONS, CORES
+from hivemind.cli.specs.env_options import ENV_OPTIONS, apply_env_flags
+from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS, add_mounts
+from hivemind.cli.specs.short_forms import expand_short_forms, parse_pair
+from hivemind.cli.specs.unset import clear, unset_option
+from hivemind.cli.templates.logs import log_options, print_logs
+from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_COLUMNS = {
+    "NAME": "name",
+    "SCHEDULE": "schedule",
+    "SUSPENDED": "suspended",
+    "ACTIVE": "active_runs",
+    "LAST RUN": "last_run_at",
+    "STATUS": "last_run_status",
+    "NEXT RUN": "next_run_at",
+}
+_RUN_COLUMNS = {
+    "RUN": "id",
+    "NO": "number",
+    "REASON": "reason",
+    "STATUS": "status",
+    "DONE": "succeeded",
+    "OF": "completions",
+    "FAILURES": "failures",
+    "STARTED": "started_at",
+    "FINISHED": "finished_at",
+    "MESSAGE": "message",
+}
+_PLAIN = (
+    "name", "image", "resolve_image", "schedule", "time_zone", "concurrency_policy", "completions",
+    "parallelism", "backoff_limit", "retry_delay", "timeout", "node_affinity", "priority_class",
+)  # fmt: skip
+
+
+@click.group()
+def job() -> None:
+    """Manage jobs, which run to completion, once or on a schedule."""
+
+
+def _make_body(
+    base: Mapping[str, Any],
+    *,
+    env: Sequence[str],
+    env_files: Sequence[Path],
+    env_rm: Sequence[str],
+    label: Sequence[str],
+    volumes: Sequence[str],
+    tmpfs: Sequence[str],
+    secrets: Sequence[str],
+    configs: Sequence[str],
+    args: Sequence[str],
+    suspended: bool,
+    cpu: float | None,
+    memory: str | None,
+    **options: Any,
+) -> dict[str, Any]:
+    """`base`, overlaid by the flags.
+
+    Raises click.UsageError for malformed flags, and if the name or the image is missing.
+    """
+    body = dict(base)
+    apply_options(body, options, _PLAIN)
+    merge(body, "resources", {k: v for k, v in (("cpu", cpu), ("memory", memory)) if v is not None})
+    if env or env_files or env_rm:
+        body["env"] = apply_env_flags(get_mapping(body, "env"), env, env_files, env_rm)
+    merge(body, "labels", dict(parse_pair("--label", text) for text in label))
+    add_mounts(body, volumes=volumes, tmpfs=tmpfs, secrets=secrets, configs=configs)
+    add_settings(body, options)
+    if args:
+        body["args"] = list(args)
+    if suspended:
+        body["suspended"] = True
+    for required in ("name", "image"):
+        if not body.get(required):
+            raise click.UsageError(f"--{required} is required (or `{required}` in the file)")
+    return body
+
+
+_SPEC_OPTIONS = (
+    click.option(
+        "--file",
+        "-f",
+        type=BODY_FILE,
+        help="YAML or JSON file with the body of POST /jobs.",
+    ),
+    click.option("--name", help="Name of the job."),
+    click.option("--image", help="Image to run."),
+    click.option(
+        "--resolve-image/--no-resolve-image",
+        default=None,
+        help="Pin the tag to the image that the registry has now (default: yes).",
+    ),
+    click.option("--schedule", help='Cron expression, such as "*/5 * * * *" or @daily (default: run once, now).'),
+    click.option("--time-zone", help="Time zone of the schedule, such as Europe/Berlin (default: UTC)."),
+    click.option(
+        "--concurrency-policy",
+        type=click.Choice(["allow", "forbid", "replace"]),
+        help="Overlapping runs: allow both, forbid the new one, or replace the old one.",
+    ),
+    click.option("--completions", type=int, help="Number of containers that must succeed (default: 1)."),
+    click.option("--parallelism", type=int, help="Maximum number of containers at a time (default: 1)."),
+    click.option("--backoff-limit", type=int, help="Number of failed attempts to tolerate (default: 6)."),
+    click.option("--retry-delay", help="Delay before the first retry; doubles with each retry (default: 10s)."),
+    click.option("--timeout", help="Time limit for a run, including retries, such as 30m."),
+    click.option("--suspended", is_flag=True, help="Start no runs until the job is resumed."),
+    *ENV_OPTIONS,
+    click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable)."),
+    *MOUNT_OPTIONS,
+    *CONTAINER_OPTIONS,
+    click.option("--cpu", type=CORES, help="CPU cores to reserve for each container, such as 0.5 or 500m."),
+    click.option("--memory", help="Memory to reserve for each container, such as 256M."),
+    click.option("--node-affinity", metavar="KEY=VALUE", help="Run only on nodes with this label."),
+    click.option("--priority-class", help="Priority class, which decides scheduling order and preemption."),
+    click.argument("args", nargs=-1),
+)
+
+
+def _add_spec_options(command: Any) -> Any:
+    for option in reversed(_SPEC_OPTIONS):
+        command = option(command)
+    return command
+
+
+@job.command(cls=WithContainerArgs)
+@_add_spec_options
+@click.option(
+    "--wait/--detach", " /-d", help="Wait for the run that starts now, and fail if it fails (default: do not wait)."
+)
+@pass_session
+def create(session: Session, file: Path | None, wait: bool, **options: Any) -> None:
+    """Create a job. ARGS after -- are the arguments of the container's command."""
+    body = _make_body({} if file is None else expand_short_forms(read_body(file)), **options)
+    session = session.narrow_to(body)
+    answer = print_warnings(session.output, session.ask(lambda client: client.post("/jobs", body)))
+    show(session.output, answer)
+    if wait and answer["run_id"]:
+        _wait(session, body["name"], answer["run_id"])
+
+
+@job.command(cls=WithContainerArgs)
+@_add_spec_options
+@unset_option
+@pass_session
+def update(session: Session, file: Path | None, unset: Sequence[str], **options: Any) -> None:
+    """Update a job. Only new runs are affected.
+
+    The flags overlay the job's current spec, or --file. ARGS after -- replace the arguments of the container's command.
+    With --image or --file, the image's tag is looked up in the registry again; otherwise the job keeps its image.
+    """
+    from consensus.model.job import JobSpec
+
+    base = _fetch_spec(session, options["name"]) if file is None else expand_short_forms(read_body(file))
+    clear(base, unset, JobSpec, file=file)
+    body = _make_body(base, **options)
+    session = session.narrow_to(body)
+    answer = session.ask(lambda client: client.put(f"/jobs/{path_part(body['name'])}", body))
+    show(session.output, print_warnings(session.output, answer))
+
+
+def _fetch_spec(session: Session, name: str | None) -> dict[str, Any]:
+    if not name:
+        raise click.UsageError("--name is required (or `name` in the file)")
+    spec: dict[str, Any] = session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))["spec"]
+    return spec
+
+
+add_list(job, "/jobs", "jobs", _COLUMNS, "List the jobs.")
+add_request(job, "info", "GET", "/jobs/{name}", "Show one job.")
+
+
+@job.command()
+@click.argument("name")
+@click.argument("run_id", required=False)
+@pass_session
+def runs(session: Session, name: str, run_id: str | None) -> None:
+    """List the runs of a job, newest first, or show one run with its containers."""
+    if run_id is None:
+        show(session.output, fetch_all_rows(session, f"/jobs/{path_part(name)}/runs", "runs"), _RUN_COLUMNS)
+    else:
+        show(session.output, session.ask(lambda client: client.get(f"/jobs/{path_part(name)}/runs/{run_id}")))
+
+
+@job.command("run")
+@click.argument("name")
+@click.option("--wait/--detach", " /-d", help="Wait for the run, and fail if it fails (default: do not wait).")
+@pass_session
+def trigger(session: Session, name: str, wait: bool) -> None:
+    """Run a job now."""
+    answer = session.ask(lambda client: client.post(f"/jobs/{path_part(name)}/trigger"))
+    show(session.output, answer)
+    if wait:
+        _wait(session, name, answer["run_id"])
+
+
+add_request(job, "suspend", "POST", "/jobs/{name}/suspend", "Suspend the schedule of a job.")
+add_request(job, "resume", "POST", "/jobs/{name}/resume", "Resume the schedule of a job. Missed runs are skipped.")
+add_request(job, "stop", "POST", "/jobs/{name}/runs/{run_id}/stop", "Stop a run. Its logs are kept.")
+
+
+@job.command()
+@click.argument("name")
+@click.argument("run_id", required=False)
+@pass_session
+def delete(session: Session, name: str, run_id: str | None) -> None:
+    """Delete a job and all its runs, or one finished run."""
+    job = f"/jobs/{path_part(name)}"
+    path = job if run_id is None else f"{job}/runs/{path_part(run_id)}"
+    show(session.output, session.ask(lambda client: change_own(client, job, lambda: client.delete(path))))
+
+
+@job.command()
+@click.argument("name")
+@click.argument("run_id", required=False)
+@log_options
+def logs(session: Session, name: str, run_id: str | None, **options: Any) -> None:
+    """Show the logs of a run (default: the newest)."""
+    chosen = run_id or get_newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}")))
+    print_logs(session, "jobs", name, "runs", chosen, **options)
+
+
+def get_newest_run(job: Mapping[str, Any]) -> str:
+    """The id of a job's newest run. Raises click.ClickException if there is none."""
+    if job["last_run_id"] is None:
+        raise click.ClickException(f"job {job['name']!r} has no runs yet")
+    return str(job["last_run_id"])
+
+
+def wait_for_newest(session: Session, name: str, timeout_s: float) -> None:
+    """Waits for the newest run of a job, and raises click.ClickException if it fails or takes longer."""
+    _wait(session, name, get_newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))), timeout_s)
+
+
+def _wait(session: Session, name: str, run_id: str, timeout_s: float = math.inf) -> None:
+    from hivemind.cli.waits.polling import look_until
+
+    async def work(client: Client) -> dict[str, Any]:
+        run: dict[str, Any] = {}
+
+        async def look() -> bool:
+            nonlocal run
+            run = await client.get(f"/jobs/{path_part(name)}/runs/{run_id}")
+            return run["finished_at"] is not None
+
+        await look_until(look, timeout_s)
+        return run
+
+    run = session.run(work)
+    if run["finished_at"] is None:
+        raise click.ClickException(f"run {run_id} has not finished after {timeout_s:g} s")
+    if run["status"] != "succeeded":
+        raise click.ClickException(f"run {run_id} {run['status']}: {run['message']}")
+    click.echo(f"run {run_id} succeeded")

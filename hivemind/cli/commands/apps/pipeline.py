@@ -1,0 +1,326 @@
+"""``hivemind pipeline …``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
+from hivemind.cli.output.printing import print_warnings, show
+from hivemind.cli.specs.app_spec import get_mapping, merge, pick_given
+from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.specs.strategy_options import TYPES
+from hivemind.cli.templates.rows import list_options
+from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_COLUMNS = {
+    "NAME": "name",
+    "REPOSITORY": "repository_url",
+    "BRANCH": "branch",
+    "LAST RUN": "last_run_at",
+    "STATUS": "last_run_status",
+}
+_RUN_COLUMNS = {
+    "RUN": "id",
+    "NO": "number",
+    "REASON": "reason",
+    "STATUS": "status",
+    "STEP": "step",
+    "COMMIT": "commit_hash",
+    "TAG": "tag",
+    "TEXT": "commit_message",
+    "STARTED": "start_time",
+    "SECONDS": "duration_seconds",
+    "MESSAGE": "message",
+}
+_SHORT_HASH = 10
+
+
+@click.group()
+def pipeline() -> None:
+    """Manage pipelines, which build, test and deploy apps from git repositories."""
+
+
+_SPEC_OPTIONS = (
+    click.argument("pipeline_name", metavar="[NAME]", required=False),
+    click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with the body of POST /cicd/pipelines."),
+    click.option("--name", help="Name of the pipeline, and of the app that it deploys."),
+    click.option("--repository", "repository_url", metavar="URL", help="URL of the git repository: https://…"),
+    click.option("--repository-secret", metavar="NAME", help="Secret with an access token for the repository."),
+    click.option("--branch", help="Branch to build (default: main)."),
+    click.option("--poll-interval", metavar="TIME", help="How often to look for a new commit or tag, such as 5m."),
+    click.option(
+        "--path",
+        "paths",
+        multiple=True,
+        metavar="PATTERN",
+        help="Build only if such a file changes (repeatable).",
+    ),
+    click.option("--tag", "tags", multiple=True, metavar="PATTERN", help="Build new tags, such as v* (repeatable)."),
+    click.option("--docker-image", metavar="IMAGE", help="Image in which the commands run."),
+    click.option("--build-command", metavar="COMMAND", help="Command that builds the repository."),
+    click.option("--test-command", metavar="COMMAND", help="Command that tests it."),
+    click.option(
+        "--reports-path", metavar="PATH", help="JUnit report, or directory with reports, that the tests write."
+    ),
+    click.option("--schedule", metavar="CRON", help="Build at these times, too, such as '0 3 * * *' or @daily."),
+    click.option("--time-zone", metavar="NAME", help="Time zone of the schedule (default: UTC)."),
+    click.option("--timeout", metavar="TIME", help="The longest time for a run (default: 6h)."),
+    click.option("--webhook-url", metavar="URL", help="URL that gets a request when a run begins and when it ends."),
+    click.option("--webhook-secret", metavar="NAME", help="Secret that signs these requests."),
+    click.option(
+        "--commit-status",
+        type=click.Choice(("github", "gitea", "forgejo", "gitlab", "none")),
+        help="Show the results beside the commits of this git server.",
+    ),
+    click.option(
+        "--status-secret", metavar="NAME", help="Secret with an access token for that (default: the repository's)."
+    ),
+    click.option("--cache", multiple=True, metavar="PATH", help="Keep this directory between runs (repeatable)."),
+    click.option("--build-arg", multiple=True, metavar="KEY=VALUE", help="Set a variable of the build (repeatable)."),
+    click.option("--replicas", type=int, help="Number of replicas of the app."),
+    click.option("--strategy", type=click.Choice(TYPES), help="Update strategy of the app (default: the app's)."),
+    click.option("--no-deploy", is_flag=True, help="Only build and test."),
+)
+
+
+_PLAIN = (
+    "name",
+    "repository_url",
+    "repository_secret",
+    "branch",
+    "poll_interval",
+    "webhook_url",
+    "webhook_secret",
+)
+"""Options that are fields of the body."""
+
+
+def _add_spec_options(command: Any) -> Any:
+    for option in reversed(_SPEC_OPTIONS):
+        command = option(command)
+    return command
+
+
+@pipeline.command()
+@_add_spec_options
+@pass_session
+def create(session: Session, file: Path | None, **options: Any) -> None:
+    """Create a pipeline."""
+    _take_name(options)
+    body = _make_body({} if file is None else read_body(file), options)
+    answer = session.narrow_to(body).run(lambda client: client.post("/cicd/pipelines", body))
+    show(session.output, print_warnings(session.output, answer))
+
+
+@pipeline.command()
+@_add_spec_options
+@pass_session
+def update(session: Session, file: Path | None, **options: Any) -> None:
+    """Change a pipeline. The flags overlay its current settings, or --file; --schedule '' ends the schedule."""
+    _take_name(options)
+    if file is not None:
+        base = read_body(file)
+    elif options["name"]:
+        base = session.ask(lambda client: client.get(f"/cicd/pipelines/{path_part(options['name'])}"))
+    else:
+        raise click.UsageError("NAME is required (or `name` in the file)")
+    body = _make_body(base, options)
+    path = f"/cicd/pipelines/{path_part(body['name'])}"
+    show(session.output, session.narrow_to(body).run(lambda client: client.put(path, body)))
+
+
+def _take_name(options: dict[str, Any]) -> None:
+    """The name may stand alone, too: `hivemind pipeline update web`. Raises click.UsageError."""
+    name = options.pop("pipeline_name")
+    if name is not None and options["name"] not in (None, name):
+        raise click.UsageError(f"expected one name, got {name!r} and {options['name']!r}")
+    options["name"] = name or options["name"]
+
+
+def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
+    """`base`, overlaid by the flags. Raises click.UsageError."""
+    body = dict(base)
+    body |= pick_given(options, _PLAIN)
+    for part, names in (
+        ("build_config", ("docker_image", "build_command")),
+        ("test_config", ("test_command", "reports_path")),
+    ):
+        merge(body, part, pick_given(options, names))
+    merge(body, "trigger_config", {name: list(options[name]) for name in ("paths", "tags") if options[name]})
+    merge(body, "trigger_config", pick_given(options, ("schedule", "time_zone")))
+    if options["schedule"] == "":
+        body["trigger_config"].pop("time_zone", None)
+    merge(body, "run_config", pick_given(options, ("timeout",)))
+    status = {"type": options["commit_status"], "secret": options["status_secret"]}
+    merge(body, "status_config", {name: value for name, value in status.items() if value is not None})
+    if options["cache"]:
+        merge(body, "cache_config", {"paths": list(options["cache"])})
+    if options["build_arg"]:
+        before = get_mapping(get_mapping(body, "build_config"), "build_args")
+        added = dict(parse_pair("--build-arg", text) for text in options["build_arg"])
+        merge(body, "build_config", {"build_args": {**before, **added}})
+    if options["no_deploy"]:
+        body.pop("deployment_config", None)
+    else:
+        body.setdefault("deployment_config", {})
+        merge(body, "deployment_config", pick_given(options, ("replicas",)))
+        if options["strategy"] is not None:
+            body["deployment_config"] = _set_strategy(get_mapping(body, "deployment_config"), options["strategy"])
+    if options["commit_status"] == "none":
+        body.pop("status_config")
+    for field, flag in (("name", "NAME"), ("repository_url", "--repository")):
+        if not body.get(field):
+            raise click.UsageError(f"{flag} is required (or `{field}` in the file)")
+    return {
+        name: _drop_empty(value) if name.endswith("_config") and value else value
+        for name, value in _drop_empty(body).items()
+    }
+
+
+def _set_strategy(deployment: dict[str, Any], kind: str) -> dict[str, Any]:
+    """Settings of the same strategy stay."""
+    is_same = get_mapping(deployment, "strategy").get("type") == kind
+    return deployment if is_same else {**deployment, "strategy": {"type": kind}}
+
+
+def _drop_empty(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Flags with an empty text remove a setting."""
+    return {name: value for name, value in settings.items() if value not in ("", [""])}
+
+
+add_list(pipeline, "/cicd/pipelines", "pipelines", _COLUMNS, "List the pipelines.")
+add_request(pipeline, "info", "GET", "/cicd/pipelines/{name}", "Show one pipeline.")
+add_request(pipeline, "delete", "DELETE", "/cicd/pipelines/{name}", "Delete a pipeline, not its app.")
+
+
+@pipeline.command()
+@click.argument("name")
+@pass_session
+def webhook(session: Session, name: str) -> None:
+    """Create a webhook, which starts a run after each push. An earlier one of the pipeline ends."""
+    answer = session.ask(lambda client: client.post(f"/cicd/pipelines/{path_part(name)}/webhook"))
+    answer["url"] = session.servers[0].rstrip("/") + answer["path"]
+    show(session.output, answer)
+
+
+def _make_path(name: str, run_id: str = "") -> str:
+    return f"/cicd/pipelines/{path_part(name)}/runs{run_id and '/'}{path_part(run_id)}"
+
+
+@pipeline.command()
+@click.argument("name")
+@list_options(_RUN_COLUMNS, readable=lambda row: {**row, "commit_hash": (row["commit_hash"] or "")[:_SHORT_HASH]})
+def runs(session: Session, name: str) -> Any:
+    """List the runs of a pipeline, newest first."""
+    return fetch_all_rows(session, _make_path(name), "runs")
+
+
+_FOLLOW = click.option("--follow", "-f", is_flag=True, help="Show the log until the run ends, and fail if it fails.")
+
+
+@pipeline.command()
+@click.argument("name")
+@click.option("--tag", help="Build this tag.")
+@_FOLLOW
+@pass_session
+def trigger(session: Session, name: str, tag: str | None, follow: bool) -> None:
+    """Start a run with the newest commit, or with the highest tag if the pipeline builds tags."""
+    path = f"/cicd/pipelines/{path_part(name)}/trigger"
+    _report_run(session, name, session.ask(lambda client: client.post(path, {"tag": tag} if tag else None)), follow)
+
+
+@pipeline.command()
+@click.argument("name")
+@click.argument("run_id", required=False)
+@_FOLLOW
+@pass_session
+def rerun(session: Session, name: str, run_id: str | None, follow: bool) -> None:
+    """Start a run with the same commit as an earlier one (default: the newest)."""
+    path = f"{_make_path(name, run_id or _fetch_newest_run(session, name))}/rerun"
+    _report_run(session, name, session.ask(lambda client: client.post(path)), follow)
+
+
+@pipeline.command()
+@click.argument("name")
+@click.argument("run_id", required=False)
+@pass_session
+def cancel(session: Session, name: str, run_id: str | None) -> None:
+    """Cancel a run (default: the newest)."""
+    path = f"{_make_path(name, run_id or _fetch_newest_run(session, name))}/cancel"
+    show(session.output, session.ask(lambda client: client.post(path)))
+
+
+def _report_run(session: Session, name: str, answer: dict[str, Any], follow: bool) -> None:
+    if not follow:
+        show(session.output, answer)
+        return
+    _print_log(session, name, answer["run_id"], follow=True)
+    run = session.ask(lambda client: client.get(_make_path(name, answer["run_id"])))
+    if run["status"] != "success":
+        raise click.ClickException(f"run {run['id']}: {run['status']}: {run['message']}")
+    steps = ", ".join(f"{step['name']} {step['duration_seconds']:g} s" for step in run["steps"])
+    click.echo(f"run {run['id']}: success after {run['duration_seconds']} s ({steps})")
+
+
+@pipeline.command()
+@click.argument("name")
+@click.argument("run_id", required=False)
+@click.option("--follow", "-f", is_flag=True, help="Show new lines until the run ends.")
+@pass_session
+def logs(session: Session, name: str, run_id: str | None, follow: bool) -> None:
+    """Show the log of a run (default: the newest)."""
+    chosen = run_id or _fetch_newest_run(session, name)
+    reason = _print_log(session, name, chosen, follow=follow)
+    if reason:
+        click.echo(f"run {chosen}: {reason}", err=True)
+
+
+def _fetch_newest_run(session: Session, name: str) -> str:
+    """The id of the newest run."""
+    newest = session.ask(lambda client: client.get(_make_path(name), limit=1))["runs"]
+    if not newest:
+        raise click.ClickException(f"pipeline {name!r} has no runs yet")
+    return str(newest[0]["id"])
+
+
+def _print_log(session: Session, name: str, run_id: str, *, follow: bool) -> str:
+    """Returns why the run has failed; "" if it has not."""
+    from hivemind.cli.waits.polling import look_until
+
+    async def work(client: Client) -> str:
+        offset, attempt, waits_for, reason = 0, 0, "", ""
+
+        async def is_complete() -> bool:
+            nonlocal offset, attempt, waits_for, reason
+            while True:
+                part = await client.get(f"{_make_path(name, run_id)}/log", offset=offset)
+                if part["attempt"] != attempt:
+                    attempt = part["attempt"]
+                    if offset:
+                        # Another node has begun the run again.
+                        offset = 0
+                        continue
+                offset = part["next_offset"]
+                for line in part["lines"]:
+                    click.echo(line)
+                if not part["lines"]:
+                    if not part["ended"] and part["message"] not in ("", waits_for):
+                        waits_for = part["message"]
+                        click.echo(f"waiting: {waits_for}", err=True)
+                    reason = part["message"] if part["ended"] else ""
+                    return bool(part["ended"]) or not follow
+
+        await look_until(is_complete)
+        return reason
+
+    return session.run(work)

@@ -1,0 +1,38 @@
+"""``hivemind priority-class …``."""
+
+from __future__ import annotations
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.verbs import add_request
+
+_COLUMNS = {"NAME": "name", "VALUE": "value", "BUILT IN": "built_in", "DESCRIPTION": "description"}
+
+
+@click.group("priority-class")
+def priority_class() -> None:
+    """Manage priority classes, which decide which apps are scheduled first."""
+
+
+@priority_class.command("ls")
+@list_options(_COLUMNS)
+def ls(session: Session) -> list[Row]:
+    """List priority classes, highest first."""
+    return list(session.ask(lambda client: client.get("/priority-classes"))["priority_classes"])
+
+
+@priority_class.command()
+@click.argument("name")
+@click.argument("value", type=int)
+@click.option("--description", default="")
+@pass_session
+def create(session: Session, name: str, value: int, description: str) -> None:
+    """Create a priority class. Apps with a higher VALUE are scheduled first."""
+    body = {"name": name, "value": value, "description": description}
+    show(session.output, session.ask(lambda client: client.post("/priority-classes", body)))
+
+
+add_request(priority_class, "delete", "DELETE", "/priority-classes/{name}", "Delete a priority class that no app uses.")

@@ -1,0 +1,85 @@
+"""``hivemind app requests``."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output.printing import show
+from hivemind.cli.output.table import escape_controls
+from hivemind.cli.templates.logs import parse_moment
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_MOST = 10_000
+_PAUSE_S = 1.0
+_OVERLAP_S = 5.0
+"""Requests may be written in another order than that of their ends, and clocks differ."""
+
+
+@click.command()
+@click.argument("name")
+@click.option("--follow", "-f", is_flag=True, help="Show new requests until Ctrl-C.")
+@click.option("--tail", "limit", type=click.IntRange(1, _MOST), default=100, show_default=True, metavar="N")
+@click.option(
+    "--since", callback=parse_moment, help="Only after this time: RFC 3339, Unix seconds, or a time ago such as 5m."
+)
+@click.option("--status", help="Only this status, such as 404, or class, such as 5xx.")
+@click.option("--node", help="Only those that this node answered.")
+@pass_session
+def requests(
+    session: Session, name: str, follow: bool, limit: int, since: str | None, status: str | None, node: str | None
+) -> None:
+    """Show the HTTP requests to the domains of an app.
+
+    Each line has the time, the client, the request, the status, the size and the duration of the answer, and the
+    container that answered.
+    """
+    path = f"/apps/{path_part(name)}/requests"
+
+    query = {"status": status, "node": node}
+
+    async def print_all(client: Client) -> None:
+        import trio
+
+        began_s = time.time()
+        answer = await client.get(path, limit=limit, since=since, **query)
+        for problem in answer["problems"]:
+            print_remark(f"The requests at {problem['node_id']} are missing: {problem['message']}")
+        if not follow and session.output != "table":
+            show(session.output, answer["requests"], {})
+            return
+        shown = _print(session, answer["requests"], set())
+        while follow:
+            await trio.sleep(_PAUSE_S)
+            since_s, began_s = began_s - _OVERLAP_S, time.time()
+            answer = await client.get(path, limit=_MOST, since=f"{since_s:.3f}", **query)
+            shown = _print(session, answer["requests"], shown)
+
+    try:
+        session.run(print_all)
+    except KeyboardInterrupt:
+        click.echo()
+
+
+def _print(session: Session, requests: list[dict[str, Any]], shown: set[str]) -> set[str]:
+    """Prints those that are not in `shown`, and returns all of them."""
+    lines = [json.dumps(request) for request in requests]
+    for line, request in zip(lines, requests, strict=True):
+        if line not in shown:
+            click.echo(escape_controls(_format_request(request)) if session.output == "table" else line)
+    return set(lines)
+
+
+def _format_request(request: dict[str, Any]) -> str:
+    answered = f"{request['status']} {request['size']}B {request['duration'] * 1000:.0f}ms"
+    end = request["container_id"] or "no container"
+    asked = f"{request['method']} {request['domain']}{request['path']}"
+    return f"{request['time']} {request['client']} {asked} {answered} {end}"

@@ -1,0 +1,108 @@
+"""``hivemind run``."""
+
+from __future__ import annotations
+
+import re
+import sys
+from typing import Any
+
+import click
+
+from hivemind.cli.commands.apps.deploy import deploy, deploy_app
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.specs.app_spec import deploy_body
+
+_ANSWERS = {
+    "--annotation": "--label KEY=VALUE sets a label",
+    "--cpuset-cpus": "--cpu-limit limits the cores that a container may use, and not which",
+    "--gpus": "containers get devices by --device",
+    "--ip": "containers find each other by name; their addresses change",
+    "--link": "containers find each other by name, without it",
+    "--mac-address": "containers have addresses of their engine",
+    "--memory-swap": "--memory-limit limits the memory; nodes set what may be swapped",
+    "--network-alias": "`aliases` in the app's file has more names: `hivemind help apps`",
+    "--platform": "--node-affinity node.arch=amd64 chooses the nodes",
+    "--publish-all": "-p HOST:CONTAINER publishes a port",
+    "-P": "-p HOST:CONTAINER publishes a port",
+    "--volumes-from": "name the same volumes with -v",
+}
+"""Flags of ``docker run`` → what serves instead."""
+
+
+class _Run(click.Command):
+    """As with docker, ``-h NAME`` is the host name. Without a name, ``-h`` prints the help, as with other commands."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if (answer := _ANSWERS.get(error.option_name)) is None:
+                raise
+            raise click.UsageError(f"{error.option_name}: {answer}", ctx) from None
+        except click.BadOptionUsage as error:
+            if error.option_name != "-h":
+                raise
+            return super().parse_args(ctx, ["--help"])
+
+
+@click.command(cls=_Run, context_settings={"allow_interspersed_args": False, "help_option_names": ["--help"]})
+@click.option("--hostname", "-h", help="Host name in the container.")
+@click.option("--pull", type=click.Choice(["always", "missing"]), hidden=True, expose_value=False)
+@click.option("--expose", multiple=True, hidden=True, expose_value=False)
+@click.option("--log-driver", type=click.Choice(["json-file", "local"]), hidden=True, expose_value=False)
+@click.argument("image")
+@click.argument("args", nargs=-1, type=click.UNPROCESSED)
+@click.option("--interactive", "-i", is_flag=True, help="Run until the command ends, with this standard input.")
+@click.option("--tty", "-t", "terminal", is_flag=True, help="Run until the command ends, with this terminal.")
+@click.option("--rm", "remove", is_flag=True, help="Run until the command ends, print its output, and delete the app.")
+@pass_session
+def run(
+    session: Session,
+    image: str,
+    args: tuple[str, ...],
+    name: str | None,
+    interactive: bool,
+    terminal: bool,
+    remove: bool,
+    **options: Any,
+) -> None:
+    """Run IMAGE as an app. ARGS are the arguments of the container's command.
+
+    The app is by default called like its image. It keeps running until you stop or delete it, unless you give --rm or
+    -it: these exit with the exit code of the command. Options come before IMAGE.
+
+    \b
+    hivemind run --name shop -p 8080:80 nginx
+    hivemind run --rm alpine df -h
+    hivemind run -it alpine                           a shell in a new container
+
+    Short for `hivemind app deploy --name NAME --image IMAGE -- ARGS`.
+    """
+    flags = {flag for each in run.params for flag in each.opts if isinstance(each, click.Option)}
+    if args and args[0].partition("=")[0] in flags:
+        print_remark(f"note: {args[0]} is an argument of the container's command, because it comes after the image")
+    # kubectl has "--" between the image and the arguments.
+    args = args[1:] if args[:1] == ("--",) else args
+    if not (interactive or terminal or remove) or options["detach"]:
+        if remove:
+            print_remark(
+                f"note: with --detach, the app runs until `hivemind rm {name or _derive_name(image)}`, in spite of --rm"
+            )
+        deploy_app(session, file=None, image=image, args=args, name=name or _derive_name(image), **options)
+        return
+    from hivemind.cli.commands.apps.run_once import make_name, run_once
+
+    del options["detach"], options["timeout"]
+    body = deploy_body(None, image=image, args=args, name=name or make_name(_derive_name(image)), **options)
+    sys.exit(run_once(session.narrow_to(body), body, interactive=interactive or terminal, terminal=terminal))
+
+
+_own = {"file", *(each.name for each in run.params)}
+run.params += [each for each in deploy.params if each.name not in _own]
+
+
+def _derive_name(image: str) -> str:
+    """ghcr.io/team/My_app:1.2 → my-app"""
+    last = image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+    return re.sub(r"[^a-z0-9-]+", "-", last.lower()).strip("-")

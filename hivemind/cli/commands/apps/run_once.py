@@ -1,0 +1,129 @@
+"""``hivemind run --rm`` and ``run -it``: a container until its command ends, as with `docker run`."""
+
+from __future__ import annotations
+
+import secrets
+import signal
+import sys
+import threading
+from typing import TYPE_CHECKING, Any
+
+import click
+from msgspec.structs import replace
+
+from hivemind.cli.connection.session import Session
+from hivemind.cli.exits import Exit
+from hivemind.client import ApiError
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_WAITING = ("pending", "assigned", "preparing", "starting")
+_FOREVER = ["sleep", "2147483647"]
+"""The command of a container that only waits for the user's own. Each image with a shell has it."""
+_SHELL = ("sh",)
+
+
+def make_name(name: str) -> str:
+    """A name that no app has yet, such as ``busybox-3f9a1c``."""
+    return f"{name[:40]}-{secrets.token_hex(3)}"
+
+
+def run_once(session: Session, body: dict[str, Any], *, interactive: bool, terminal: bool) -> int:
+    """Runs the app that `body` describes until its command ends, deletes it, and returns the command's exit code.
+
+    With `interactive`, the command has this program's standard input, and with `terminal` its terminal. It then runs
+    beside the container's own command, which only waits. Raises ClientError.
+    """
+    if terminal and not (sys.stdin.isatty() and sys.stdout.isatty()):
+        raise click.UsageError("--tty needs a terminal as standard input and output")
+    command: tuple[str, ...] = ()
+    body = {**body, "restart": {"policy": "no"}}
+    if interactive:
+        command = (*body.get("entrypoint", ()), *body.pop("args", ())) or _SHELL
+        body["entrypoint"] = _FOREVER
+    session.ask(lambda client: client.post("/deploy", body))
+    name = body["name"]
+    _heed_signals()
+    try:
+        if session.namespace is None:
+            # Once the app is gone, its bare name would mean an app of another namespace.
+            app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
+            session = replace(session, namespace=app.get("namespace"))
+        container = session.run(lambda client: _wait_for_start(client, name))
+        if interactive:
+            from hivemind.cli.commands.containers.exec_terminal import run
+
+            return run(session, container, command, interactive=True, terminal=terminal)
+        return _follow(session, container)
+    finally:
+        _delete(session, name)
+
+
+def _delete(session: Session, name: str) -> None:
+    """Delete the app, unless the user has done that already."""
+    try:
+        session.ask(lambda client: client.delete(f"/apps/{path_part(name)}"))
+    except ApiError as error:
+        if error.status != 404:
+            raise
+
+
+def _heed_signals() -> None:
+    """Makes SIGTERM and SIGHUP end the command as Ctrl-C does, so that the app is deleted."""
+    if threading.current_thread() is not threading.main_thread():
+        return
+    for each in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(each) is signal.SIG_DFL:
+            signal.signal(each, lambda *_: signal.raise_signal(signal.SIGINT))
+
+
+async def _wait_for_start(client: Client, name: str) -> str:
+    """The id of the app's container, once it runs or has ended. Prints what it waits for."""
+    from hivemind.cli.waits.polling import look_on_events
+
+    container: dict[str, Any] = {}
+    said = ""
+
+    async def look() -> bool:
+        nonlocal container, said
+        found = (await client.get(f"/apps/{path_part(name)}"))["containers"]
+        container = found[0] if found else {}
+        if not found or container["status"] in _WAITING:
+            if (message := container.get("message") or "") not in ("", said):
+                click.echo(f"{name}: {message}", err=True)
+                said = message
+            return False
+        return True
+
+    await look_on_events(client, f"app/{name}", look, float("inf"))
+    if (await client.get(f"/containers/{path_part(container['id'])}"))["started_at"] is None:
+        raise click.ClickException(f"the container cannot start: {container['message']}")
+    return str(container["id"])
+
+
+def _follow(session: Session, container: str) -> int:
+    """Prints the output until the container ends, and returns its exit code."""
+    from hivemind.cli.templates.logs import print_logs
+
+    if not print_logs(session, "containers", container, follow=True):
+        return Exit.INTERRUPTED
+
+    async def ended(client: Client) -> dict[str, Any]:
+        from hivemind.cli.waits.polling import look_until
+
+        state: dict[str, Any] = {}
+
+        async def look() -> bool:
+            nonlocal state
+            state = await client.get(f"/containers/{path_part(container)}")
+            return state["status"] in ("completed", "failed", "stopped", "lost")
+
+        await look_until(look)
+        return state
+
+    state = session.run(ended)
+    if state["exit_code"] is None:
+        raise click.ClickException(f"{container} {state['status']}: {state['message']}")
+    return int(state["exit_code"])

@@ -1,0 +1,243 @@
+"""``hivemind app update|history|diff|rollback``: updates of an app, and its revisions."""
+
+from __future__ import annotations
+
+import difflib
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.output.printing import format_yaml, print_warnings, show
+from hivemind.cli.specs.app_spec import deploy_body, drop_defaults, read_file_spec
+from hivemind.cli.specs.container_args import WithContainerArgs
+from hivemind.cli.specs.spec_options import add_spec_options
+from hivemind.cli.specs.strategy_options import add_strategy_options, make_strategy_body
+from hivemind.cli.specs.unset import clear, unset_option
+from hivemind.client import ClientError
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_WORDS = ("args", "command", "entrypoint")
+"""Lists of a spec that are one value."""
+_COLUMNS = {
+    "REVISION": "number",
+    "IMAGE": "image",
+    "DIGEST": "digest",
+    "CREATED": "created_at",
+    "CURRENT": "current",
+    "REASON": "reason",
+}
+_SHOWN_DIGITS = 12
+_detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deployment to finish.")
+_timeout = click.option(
+    "--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait for the deployment."
+)
+
+
+def _fetch_revisions(session: Session, name: str) -> list[dict[str, Any]]:
+    """The revisions of an app, newest first."""
+    path = f"/apps/{path_part(name)}/history"
+    revisions: list[dict[str, Any]] = session.ask(lambda client: client.get(path))["revisions"]
+    return revisions
+
+
+def _fetch_present(session: Session, name: str) -> tuple[dict[str, Any], int]:
+    """The newest revision of an app, and its number of replicas, which no revision has."""
+    app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
+    return _fetch_revisions(session, name)[0], app["replicas"]
+
+
+def _fetch_revision(session: Session, name: str, number: int) -> dict[str, Any]:
+    for revision in _fetch_revisions(session, name):
+        if revision["number"] == number:
+            return revision
+    raise click.UsageError(f"app {name!r} has no revision {number}; see `hivemind app history {name}`")
+
+
+@click.command(cls=WithContainerArgs)
+@click.argument("name")
+@add_spec_options
+@add_strategy_options
+@unset_option
+@click.option(
+    "--add", is_flag=True, help="Add the ports, mounts and other lists of the flags to those that the app has."
+)
+@_detach
+@_timeout
+@click.argument("args", nargs=-1)
+@pass_session
+def update(
+    session: Session,
+    name: str,
+    file: Path | None,
+    unset: Sequence[str],
+    add: bool,
+    detach: bool,
+    timeout: float,
+    **options: Any,
+) -> None:
+    """Update an app.
+
+    The flags overlay the app's current spec, or --file. ARGS after -- replace the arguments of the container's command.
+    With --image or --file, the image's tag is looked up in the registry again; otherwise the app keeps its image.
+    """
+    from consensus.model.app_spec import AppSpec
+
+    strategy = make_strategy_body(options)
+    base = session.run(lambda client: client.app_spec(name)) if file is None else {}
+    clear(base, unset, AppSpec, file=file)
+    body = deploy_body(file, base=base, name=name, **options)
+    if add:
+        body |= _merge_lists(base, body)
+    if strategy is not None:
+        body["update_strategy"] = strategy
+    roll_out(session.narrow_to(body), body, detach, timeout)
+
+
+def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
+    """The lists of `body` that differ from those of the spec `before`, with the items of both."""
+    return {
+        name: [*before[name], *(item for item in items if item not in before[name])]
+        for name, items in body.items()
+        if isinstance(items, list) and name not in _WORDS and before.get(name) and items != before[name]
+    }
+
+
+def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: float) -> None:
+    """Updates the app to the spec `body`. Prints "unchanged" if the app already had this spec."""
+    path = f"/apps/{path_part(body['name'])}"
+    before = _fetch_present(session, body["name"])
+    answer = print_warnings(session.output, session.ask(lambda client: client.put(path, body)))
+    if not detach:
+        from hivemind.cli.waits.deployment_progress import wait_for_deployment
+
+        message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
+        is_unchanged = _fetch_present(session, body["name"]) == before
+        answer = {**answer, "message": "unchanged" if is_unchanged else message}
+    show(session.output, answer)
+
+
+@click.command()
+@click.argument("name")
+@pass_session
+def history(session: Session, name: str) -> None:
+    """List the revisions of an app, newest first."""
+    rows = _fetch_revisions(session, name)
+    show(session.output, [_add_digest(row) for row in rows] if session.output == "table" else rows, _COLUMNS)
+
+
+def _add_digest(revision: dict[str, Any]) -> dict[str, Any]:
+    """Adds the image digest in the short form that container engines print."""
+    _, _, digits = (revision.get("image_digest") or "").partition(":")
+    return {**revision, "digest": digits[:_SHOWN_DIGITS]}
+
+
+@click.command()
+@click.argument("name")
+@click.argument("old", type=int, required=False)
+@click.argument("new", type=int, required=False)
+@click.option("--file", "-f", type=click.Path(path_type=Path), help="Compare the app with this file, or - for stdin.")
+@pass_session
+def diff(session: Session, name: str, old: int | None, new: int | None, file: Path | None) -> None:
+    """Show the changes between two revisions (default: the last two), or between an app and a file."""
+    if file is not None:
+        if old is not None:
+            raise click.UsageError("--file is compared with the present revision: expected no numbers")
+        show_changes(fetch_present_spec(session, name), "app", read_file_spec(file, name), str(file))
+        return
+    revisions = _fetch_revisions(session, name)
+    if old is None and len(revisions) == 1:
+        raise click.UsageError(f"app {name!r} has only one revision; --file compares it with a file")
+    newest = revisions[0]["number"] if new is None else new
+    before = newest - 1 if old is None else old
+    specs = [_fetch_revision(session, name, number)["spec"] for number in (before, newest)]
+    show_changes(specs[0], f"revision {before}", specs[1], f"revision {newest}")
+
+
+def show_changes(old: Mapping[str, Any], old_name: str, new: Mapping[str, Any], new_name: str) -> None:
+    """Prints the changes between two specs, as `diff -u` does."""
+    before, after = (format_yaml(drop_defaults(spec)).splitlines() for spec in (old, new))
+    for line in difflib.unified_diff(before, after, old_name, new_name, lineterm=""):
+        click.echo(line)
+
+
+def fetch_present_spec(session: Session, name: str) -> dict[str, Any]:
+    """The app's spec as a user would write it: without the digests that were found for its images."""
+    spec: dict[str, Any] = session.run(lambda client: client.app_spec(name))
+    for container in (spec, *spec.get("init_containers", ()), *spec.get("sidecars", ())):
+        for found in ("image_digest", "image_architectures"):
+            container.pop(found, None)
+    return spec
+
+
+@click.command()
+@click.argument("name")
+@pass_session
+def export(session: Session, name: str) -> None:
+    """Print the spec of an app, for `app deploy --file`."""
+    click.echo(format_yaml(drop_defaults(fetch_present_spec(session, name))), nl=False)
+
+
+@click.command()
+@click.argument("name")
+@_detach
+@_timeout
+@pass_session
+def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
+    """Change the spec of an app in an editor: $VISUAL, $EDITOR or vi."""
+    before = format_yaml(drop_defaults(fetch_present_spec(session, name)))
+    with tempfile.NamedTemporaryFile("w", prefix="hivemind-", suffix=".yaml", encoding="utf-8", delete=False) as copy:
+        copy.write(before)
+    file = Path(copy.name)
+    try:
+        click.edit(filename=str(file))
+        if file.read_text(encoding="utf-8") == before:
+            click.echo("unchanged")
+        else:
+            body = read_file_spec(file, name)
+            roll_out(session.narrow_to(body), body, detach, timeout)
+    except (click.ClickException, ClientError):
+        if file.read_text(encoding="utf-8") != before:
+            print_remark(f"The changes are kept: `hivemind app update {name} --file {file}` tries them again")
+            raise
+        file.unlink()
+        raise
+    file.unlink()
+
+
+@click.command()
+@click.argument("name")
+@click.option("--to", type=click.IntRange(min=1), help="Revision to restore (default: the previous one).")
+@_detach
+@_timeout
+@pass_session
+def rollback(session: Session, name: str, to: int | None, detach: bool, timeout: float) -> None:
+    """Roll an app back to an earlier revision. A deployment that goes on ends so, too."""
+    path = f"/apps/{path_part(name)}"
+
+    async def work(client: AsyncRequests) -> Any:
+        current = (await client.get(path))["deployment_id"] if to is None else None
+        if current is None:
+            return await client.post(f"{path}/rollback", {"to": to})
+        return await client.post(f"/deployments/{current}/rollback")
+
+    answer = print_warnings(session.output, session.ask(work))
+    if not detach and (started := answer.get("deployment_id")):
+        from hivemind.cli.waits.deployment_progress import wait_for_deployment
+
+        answer = {**answer, "message": wait_for_deployment(session, started, timeout)}
+    elif not detach:
+        from hivemind.cli.waits.app_progress import wait_for_replicas
+        from hivemind.cli.waits.deployment_progress import wait_for_undo
+
+        wait_for_undo(session, answer["id"], timeout)
+        wait_for_replicas(session, name, timeout)
+    show(session.output, answer)

@@ -1,0 +1,11 @@
+"""Commands for the cluster, its nodes and cloud machines.
+
+cloud.py           ``hivemind cloud …``: machines at cloud providers
+cluster.py         ``hivemind cluster …`` and ``hivemind leave``
+install_source.py  where a new machine gets the program: at the node that answers the command line
+join_token.py      ``hivemind cluster token``: the tokens with which new nodes join
+keys.py            ``hivemind cluster keys …``: the keys that encrypt gossip
+node.py            ``hivemind node …``
+node_add.py        ``hivemind node add``: installs Hivemind on another machine over SSH
+pool.py            ``hivemind pool …``: node pools
+"""

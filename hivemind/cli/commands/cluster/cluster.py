@@ -1,0 +1,96 @@
+"""``hivemind cluster …`` and ``hivemind leave``."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import click
+
+from hivemind.cli.commands.cluster.join_token import token
+from hivemind.cli.commands.cluster.keys import keys
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.verbs import add_request
+from hivemind.client.address import path_part
+
+
+@click.group()
+def cluster() -> None:
+    """Manage the cluster."""
+
+
+add_request(cluster, "status", "GET", "/cluster", "Show the leader, voters, log index and nodes.")
+
+
+@cluster.command("transfer-leader")
+@click.argument("node", required=False)
+@pass_session
+def transfer_leader(session: Session, node: str | None) -> None:
+    """Transfer leadership to NODE (default: the most up-to-date other voter).
+
+    Do this before maintenance work on the leader's machine.
+    """
+    click.echo(session.run(lambda client: client.transfer_leader(node)).message)
+
+
+cluster.add_command(keys)
+cluster.add_command(token)
+add_request(
+    cluster,
+    "rotate-secrets-key",
+    "POST",
+    "/cluster/rotate-secrets-key",
+    "Replace the key that encrypts secrets in the cluster's state and in its backups.",
+)
+
+
+@click.command()
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@pass_session
+def leave(session: Session, yes: bool) -> None:
+    """Drain this machine's node, remove it from the cluster, and stop its daemon.
+
+    With --server or HIVEMIND_SERVER, or on a machine that never had a node, the node at the server leaves. The data of
+    named volumes stays on the machine: move it first with `hivemind volume move`.
+    """
+    info = session.ask(lambda client: client.get("/cluster"))
+    node_id, address = _find_leaving_node(session, info["node_id"])
+    if not yes:
+        question = f"Drain node {node_id} at {address}, remove it from cluster {info['id']} and delete its state?"
+        click.confirm(question, abort=True)
+    session.ask(lambda client: client.post(f"/nodes/{path_part(node_id)}/leave"))
+    click.echo(f"Node {node_id} at {address} is draining and will leave the cluster")
+
+
+def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
+    """The id and the address of the node that leaves. `asked`: the node at the server.
+
+    Raises click.UsageError if the user may mean a node of this machine, and it is not known which member that is.
+    """
+    addresses = {node["id"]: node["address"] for node in fetch_all_rows(session, "/nodes", "nodes")}
+    if session.server_is_given:
+        return asked, addresses[asked]
+    # Imported here, as no other command of this module needs it.
+    import psutil
+
+    own = {each.address for found in psutil.net_if_addrs().values() for each in found}
+    here = [node_id for node_id, address in addresses.items() if address in own]
+    if len(here) == 1:
+        return here[0], addresses[here[0]]
+    hosts = {urlsplit(server if "://" in server else f"//{server}").hostname for server in session.servers}
+    is_local = asked in here or hosts <= {"localhost", *own}
+    if not is_local and (here or any(map(os.path.exists, _list_data_dirs()))):
+        raise click.UsageError(
+            "this machine has or had a node, and no single member of the cluster has its address. Name the node that"
+            f" leaves: `--server {session.servers[0]}` is node {asked}"
+        )
+    return asked, addresses[asked]
+
+
+def _list_data_dirs() -> list[Path]:
+    """The default data-dirs of the service and of this user's daemon. They stay when their node leaves."""
+    from hivemind.config import default_data_dir
+
+    return [Path("/var/lib/hivemind"), default_data_dir()]

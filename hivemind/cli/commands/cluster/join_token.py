@@ -1,0 +1,99 @@
+"""``hivemind cluster token``: the tokens with which new nodes join."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from hivemind.cli.commands.cluster.install_source import find_source
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.verbs import add_list, add_request
+
+_COLUMNS = {
+    "ID": "id",
+    "DESCRIPTION": "description",
+    "EXPIRES": "expires_at",
+    "USES": "uses",
+    "USED BY": "used_by",
+    "BY": "created_by",
+}
+
+
+@click.group(invoke_without_command=True)
+@click.option("--once", is_flag=True, help="Create a token for one node, instead of printing the cluster's own.")
+@click.option("--ttl", help="The same for a token that expires after this time, such as 1h.")
+@click.option("--command", is_flag=True, help="Print the whole command that installs and joins another machine.")
+@pass_session
+def token(session: Session, once: bool, ttl: str | None, command: bool) -> None:
+    """Print the token that new nodes need to join, or manage join tokens.
+
+    \b
+    hivemind cluster token                            the cluster's own token, which has no end
+    hivemind cluster token rotate                     replace it: nobody joins with the old one
+    hivemind cluster token --once --ttl 1h            one for a single node, which expires
+    """
+    subcommand = click.get_current_context().invoked_subcommand
+    if subcommand is not None and (once or command or ttl is not None):
+        raise click.UsageError(f"--once, --ttl and --command do not go with {subcommand!r}")
+    if subcommand is None:
+        if once or ttl is not None:
+            body = {"expires_in": ttl, "uses": 1 if once else None}
+            text = session.ask(lambda client: client.post("/cluster/join-tokens", body))["token"]
+        else:
+            text = session.ask(lambda client: client.get("/cluster/token"))["token"]
+        click.echo(_install_command(session, text) if command else text)
+        if not command:
+            _explain(session, text)
+
+
+def _explain(session: Session, text: str) -> None:
+    """Tells a person, but no script, how to use the token."""
+    if sys.stdout.isatty():
+        command = _install_command(session, text)
+        click.echo(f"\nTo install Hivemind on another machine and join it:\n\n    {command}", err=True)
+
+
+def _install_command(session: Session, text: str) -> str:
+    """The command that installs Hivemind on another machine and joins it with the token `text`."""
+    source = session.ask(find_source)
+    if source.public_key_pin is not None:
+        # -k skips only the check of the CA, which the new machine does not know. curl always checks the pin.
+        options = f"-fsSk --pinnedpubkey {source.public_key_pin}"
+    else:
+        options = "-fsS"
+        if source.url.startswith("http:"):
+            print_remark("warning: this node speaks no TLS, so others on the network can change the install script")
+    return f"curl {options} {source.url}/install | sh -s -- --token {text}"
+
+
+@token.command()
+@pass_session
+def rotate(session: Session) -> None:
+    """Replace the cluster's own token, and print the new one.
+
+    New nodes can no longer join with the old token, or with the setting `cluster_secret`. Nodes that have joined stay.
+    """
+    click.echo(session.ask(lambda client: client.post("/cluster/token/rotate"))["token"])
+
+
+@token.command()
+@click.option("--ttl", "--expires-in", help="Lifetime, such as 24h or 30m (default: no end).")
+@click.option("--uses", type=click.IntRange(min=1), help="How many nodes may join with it (default: any number).")
+@click.option("--description", default="", help="What the token is for.")
+@pass_session
+def create(session: Session, ttl: str | None, uses: int | None, description: str) -> None:
+    """Create a join token. It is shown only once."""
+    body = {"expires_in": ttl, "uses": uses, "description": description}
+    answer = session.ask(lambda client: client.post("/cluster/join-tokens", body))
+    if session.output == "table":
+        click.echo(answer["token"])
+        _explain(session, answer["token"])
+    else:
+        show(session.output, answer)
+
+
+add_list(token, "/cluster/join-tokens", "join_tokens", _COLUMNS, "List the join tokens that `create` has made.")
+add_request(token, "delete", "DELETE", "/cluster/join-tokens/{token_id}", "Revoke a join token.")

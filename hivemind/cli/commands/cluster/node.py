@@ -1,0 +1,190 @@
+"""``hivemind node …``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.cluster.node_add import add
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "ID": "id",
+    "STATUS": "status",
+    "ROLE": "role",
+    "ADDRESS": "address",
+    "CPU FREE": "free_cpu",
+    "MEMORY FREE": "free_memory",
+    "CONTAINERS": "containers",
+    "JOINED": "joined_at",
+    "ENGINE": "engine",
+    "VERSION": "version",
+    "LABELS": "labels",
+}
+_GIBIBYTE = 1 << 30
+EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
+
+
+def _add_room(row: Row) -> Row:
+    """The node with its free CPU and memory, and how much it has."""
+    has = row["resources"]
+    free, total = (has[name] / _GIBIBYTE for name in ("memory_available", "memory_total"))
+    return {
+        **row,
+        "free_cpu": f"{has['cpu_available']:.1f}/{has['cpu_total']:g}",
+        "free_memory": f"{free:.1f}/{total:.1f}GiB",
+    }
+
+
+@click.group()
+def node() -> None:
+    """Manage nodes."""
+
+
+node.add_command(add)
+add_list(node, "/nodes", "nodes", _COLUMNS, "List the nodes.", row=lambda row: _add_room(row))
+add_request(
+    node,
+    "info",
+    "GET",
+    "/nodes/{node_id}",
+    "Show one node. While it drains, this includes the progress and what blocks it.",
+)
+add_request(node, "health", "GET", "/health/node/{node_id}", "Show the current and past load of a node.")
+
+
+@node.command()
+@click.argument("node_id", **SEVERAL)
+@click.option("--drain/--no-drain", default=False, help="Also move its containers to other nodes.")
+@click.option("--wait", is_flag=True, help="With --drain: wait until no container is left, and report what blocks it.")
+@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait.")
+@pass_session
+def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: bool, timeout: float) -> None:
+    """Stop scheduling new containers on nodes, until `node activate`."""
+    _put_into_maintenance(session, node_id, drain=drain, wait=wait, timeout=timeout)
+
+
+@node.command()
+@click.argument("node_id", **SEVERAL)
+@click.option("--wait", is_flag=True, help="Wait until no container is left, and report what blocks it.")
+@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait.")
+@pass_session
+def drain(session: Session, node_id: Sequence[str], wait: bool, timeout: float) -> None:
+    """Move all containers to other nodes, and stop scheduling new ones on these nodes.
+
+    If possible, replacements start before the old containers stop.
+    """
+    _put_into_maintenance(session, node_id, drain=True, wait=wait, timeout=timeout)
+
+
+def _put_into_maintenance(
+    session: Session, node_ids: Sequence[str], *, drain: bool, wait: bool, timeout: float
+) -> None:
+    if wait and not drain:
+        raise click.UsageError("--wait requires --drain")
+    changed: list[str] = []
+
+    async def work(client: AsyncRequests, node_id: str) -> Any:
+        answer = await client.post(f"/nodes/{path_part(node_id)}/maintenance", {"enable": True, "drain": drain})
+        changed.append(node_id)
+        return answer
+
+    def wait_for_all() -> None:
+        from hivemind.cli.waits.drain_progress import wait_until_drained
+
+        for node_id in changed if wait else ():
+            wait_until_drained(session, node_id, timeout)
+
+    run_for_each(session, node_ids, work, before_output=wait_for_all)
+
+
+@node.command()
+@click.argument("node_id", **SEVERAL)
+@pass_session
+def activate(session: Session, node_id: Sequence[str]) -> None:
+    """Take nodes out of maintenance."""
+    run_for_each(
+        session, node_id, lambda client, each: client.post(f"/nodes/{path_part(each)}/maintenance", {"enable": False})
+    )
+
+
+@node.command()
+@click.argument("node_id")
+@click.argument("changes", nargs=-1, required=True, metavar="KEY=VALUE|KEY-…")
+@pass_session
+def label(session: Session, node_id: str, changes: tuple[str, ...]) -> None:
+    """Set labels on a node. KEY- removes a label."""
+    labels: dict[str, str | None] = {}
+    for text in changes:
+        key, equals, value = text.partition("=")
+        if equals and key:
+            labels[key] = value
+        elif len(text) > 1 and text.endswith("-"):
+            labels[text[:-1]] = None
+        else:
+            raise click.UsageError(f"expected KEY=VALUE or KEY-, got {text!r}")
+    _change_labels(session, node_id, {"labels": labels})
+
+
+@node.command()
+@click.argument("node_id")
+@click.argument("changes", nargs=-1, required=True, metavar="KEY[=VALUE]:EFFECT|KEY[:EFFECT]-…")
+@pass_session
+def taint(session: Session, node_id: str, changes: tuple[str, ...]) -> None:
+    """Set taints on a node. A trailing - removes a taint.
+
+    The effects are NoSchedule, PreferNoSchedule and NoExecute.
+    """
+    added: list[dict[str, str]] = []
+    removed: list[dict[str, str]] = []
+    for text in changes:
+        name, _, effect = text.removesuffix("-").partition(":")
+        key, _, value = name.partition("=")
+        if not key or (effect and effect not in EFFECTS) or not (effect or text.endswith("-")):
+            raise click.UsageError(f"expected KEY[=VALUE]:EFFECT or KEY[:EFFECT]-, got {text!r}")
+        if text.endswith("-"):
+            removed.append({"key": key, "effect": effect})
+        else:
+            added.append({"key": key, "value": value, "effect": effect})
+    _change_labels(session, node_id, {"add_taints": added, "remove_taints": removed})
+
+
+def _change_labels(session: Session, node_id: str, body: dict[str, Any]) -> None:
+    show(session.output, session.ask(lambda client: client.patch(f"/nodes/{node_id}/labels", body)))
+
+
+@node.command("rm")
+@click.argument("node_id", **SEVERAL)
+@click.option(
+    "--force", "-f", is_flag=True, help="Remove nodes even if they have containers, which are replaced on others."
+)
+@click.option(
+    "--rotate-keys",
+    is_flag=True,
+    help="Lock the machines out: replace the join token and the keys of gossip, secrets and logins. All logins end.",
+)
+@pass_session
+def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool) -> None:
+    """Remove nodes from the cluster. Without --force, they must have no containers.
+
+    A removed machine still knows the join token and the cluster's keys. If it was stolen or broken into, add
+    --rotate-keys, which also works for a node that is removed already.
+    """
+    if not rotate_keys:
+        run_for_each(session, node_id, lambda client, each: client.delete(f"/nodes/{path_part(each)}", force=force))
+        return
+    if len(node_id) > 1:
+        # The second machine would be a member when the keys change, and the login would end before its removal.
+        raise click.UsageError("--rotate-keys takes one node: remove the others first, without it")
+    path = f"/nodes/{path_part(node_id[0])}/lock-out"
+    show(session.output, session.ask(lambda client: client.post(path, {"force": force})))

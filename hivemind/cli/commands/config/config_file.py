@@ -1,0 +1,112 @@
+"""``hivemind config-file …``."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hivemind.cli.commands.config.keyed_data import add_keyed_options, create_all, read_keyed_values
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.data_source import DATA_FILE, encode_field, read_file
+from hivemind.cli.output.printing import show
+from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.templates.verbs import add_list, add_request, add_versions
+from hivemind.client.address import path_part
+
+_COLUMNS = {"NAME": "name", "VERSION": "version", "UPDATED": "updated_at", "DESCRIPTION": "description"}
+_PATH = "/config-files"
+_description = click.option("--description", help="What the file is for.")
+_label = click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
+
+
+@click.group("config-file")
+def config_file() -> None:
+    """Manage config files, which containers read as files or variables.
+
+    \b
+    hivemind config-file create nginx.conf ./nginx.conf
+
+    The settings of the cluster are in `hivemind admin config`.
+    """
+
+
+add_list(config_file, _PATH, "config_files", _COLUMNS, "List the config files.")
+add_request(config_file, "info", "GET", _PATH + "/{name}", "Show a config file and its users, without its contents.")
+
+
+def _make_body(file: Path | None, description: str | None, label: Sequence[str]) -> dict[str, Any]:
+    body: dict[str, Any] = {} if description is None else {"description": description}
+    if label:
+        body["labels"] = dict(parse_pair("--label", text) for text in label)
+    return body if file is None else body | encode_field("content", read_file(file))
+
+
+@config_file.command()
+@click.argument("name")
+@click.argument("file", type=DATA_FILE, required=False)
+@_description
+@_label
+@add_keyed_options
+@pass_session
+def create(
+    session: Session,
+    name: str,
+    file: Path | None,
+    literals: Sequence[str],
+    files: Sequence[str],
+    env_files: Sequence[Path],
+    **options: Any,
+) -> None:
+    """Create a config file with the contents of FILE (`-`: standard input)."""
+    if (file is None) != bool(literals or files or env_files):
+        raise click.UsageError("expected either FILE or --from-literal, --from-file and --from-env-file")
+    if file is None:
+        values = read_keyed_values(literals, files, env_files)
+        bodies = {
+            key: {**_make_body(None, **options), **encode_field("content", value)} for key, value in values.items()
+        }
+        create_all(session, _PATH, name, bodies)
+        return
+    body = {"name": name, **_make_body(file, **options)}
+    show(session.output, session.ask(lambda client: client.post(_PATH, body)))
+
+
+@config_file.command()
+@click.argument("name")
+@click.argument("file", type=DATA_FILE, required=False)
+@_description
+@_label
+@pass_session
+def update(session: Session, name: str, file: Path | None, **options: Any) -> None:
+    """Replace the contents of a config file by those of FILE (`-`: standard input), or its description.
+
+    Apps and jobs that did not choose a version get the new contents.
+    """
+    body = _make_body(file, **options)
+    if not body:
+        raise click.UsageError("expected FILE, --description or --label")
+    show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
+
+
+@config_file.command()
+@click.argument("name")
+@click.option("--version", type=click.IntRange(min=1), help="Version to print (default: the newest one).")
+@pass_session
+def cat(session: Session, name: str, version: int | None) -> None:
+    """Print the contents of a config file."""
+    import base64
+
+    query = {} if version is None else {"version": version}
+    answer = session.ask(lambda client: client.get(f"{_PATH}/{path_part(name)}/content", **query))
+    content = answer["content"]
+    data = base64.b64decode(content) if answer["encoding"] == "base64" else content.encode()
+    sys.stdout.buffer.write(data)
+    sys.stdout.buffer.flush()
+
+
+add_versions(config_file, _PATH, "List the versions of a config file, newest first.")
+add_request(config_file, "rm", "DELETE", _PATH + "/{name}", "Delete a config file that no app or job uses.")

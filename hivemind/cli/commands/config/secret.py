@@ -1,0 +1,184 @@
+"""``hivemind secret …``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from consensus.model.namespace import NAME_PATTERN
+from hivemind.cli.commands.config.keyed_data import add_keyed_options, create_all, read_env_variables, read_keyed_values
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.data_source import DATA_FILE, encode_field, read_secret
+from hivemind.cli.output.printing import format_yaml, show
+from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.templates.verbs import add_list, add_request, add_versions
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "NAME": "name",
+    "TYPE": "type",
+    "VERSION": "version",
+    "UPDATED": "updated_at",
+    "LAST ACCESSED": "last_accessed",
+    "DESCRIPTION": "description",
+}
+_PATH = "/security/secrets"
+_file = click.argument("file", type=DATA_FILE, required=False)
+_description = click.option("--description", help="What the secret is for.")
+_label = click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
+_host = click.option("--host", help="Registry of a login, such as ghcr.io.")
+_username = click.option("--username", help="User of a login.")
+_keep_newline = click.option("--keep-newline", is_flag=True, help="Keep the newline at the end of a single line.")
+
+
+@click.group()
+def secret() -> None:
+    """Manage secrets: passwords, keys and tokens for containers, and logins to image registries.
+
+    \b
+    hivemind secret create db-password password.txt
+    pass show db | hivemind secret create db-password -
+
+    Without FILE, the command asks for the value. Values are stored encrypted, and no command shows them.
+    """
+
+
+add_list(secret, _PATH, "secrets", _COLUMNS, "List the secrets.")
+add_request(secret, "info", "GET", _PATH + "/{name}", "Show a secret and its users, without its value.")
+
+
+def _make_description(description: str | None, label: Sequence[str], **options: str | None) -> dict[str, Any]:
+    labels = dict(parse_pair("--label", text) for text in label)
+    fields = {"description": description, "labels": labels or None, **options}
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+@secret.command()
+@click.argument("name")
+@_file
+@click.option(
+    "--type",
+    "kind",
+    type=click.Choice(["text", "registry"]),
+    help="Type; `registry` for a password or token of an image registry (default with --host).",
+)
+@_host
+@_username
+@_description
+@_label
+@_keep_newline
+@add_keyed_options
+@pass_session
+def create(
+    session: Session,
+    name: str,
+    file: Path | None,
+    kind: str | None,
+    keep_newline: bool,
+    literals: Sequence[str],
+    files: Sequence[str],
+    env_files: Sequence[Path],
+    **options: Any,
+) -> None:
+    """Create a secret with the value in FILE (`-`: standard input).
+
+    A shell remembers the value of --from-literal, but not that of a file.
+    """
+    body = {"name": name, "type": kind or ("registry" if options["host"] else "text"), **_make_description(**options)}
+    if literals or files or env_files:
+        if file is not None:
+            raise click.UsageError("expected either FILE or --from-literal, --from-file and --from-env-file")
+        values = read_keyed_values(literals, files, env_files, read=partial(read_secret, keep_newline=keep_newline))
+        bodies = {key: {**body, **encode_field("value", value)} for key, value in values.items()}
+        create_all(session, f"{_PATH}/create", name, bodies)
+        return
+    body |= encode_field("value", read_secret(file, keep_newline=keep_newline))
+    show(session.output, session.ask(lambda client: client.post(f"{_PATH}/create", body)))
+
+
+@secret.command()
+@click.argument("name")
+@_file
+@_host
+@_username
+@_description
+@_label
+@_keep_newline
+@pass_session
+def update(session: Session, name: str, file: Path | None, keep_newline: bool, **options: Any) -> None:
+    """Give a secret the value in FILE (`-`: standard input), or with options and no FILE another description.
+
+    Apps and jobs that did not choose a version get the new value.
+    """
+    body = _make_description(**options)
+    if file is not None or not body:
+        body |= encode_field("value", read_secret(file, keep_newline=keep_newline))
+    show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
+
+
+add_versions(secret, _PATH, "List the versions of a secret, newest first.")
+add_request(secret, "rm", "DELETE", _PATH + "/{name}", "Delete a secret that no app or job uses.")
+
+
+@secret.command("import")
+@click.argument("file", type=DATA_FILE)
+@click.option("--prefix", default="", help="Text before the name of each secret, such as `shop-`.")
+@click.option("--expand/--no-expand", default=None, help="Whether $NAME in a value inserts that variable of the file.")
+@pass_session
+def import_env(session: Session, file: Path, prefix: str, expand: bool | None) -> None:
+    """Create or update a secret for each variable of a `.env` file.
+
+    The variable DB_PASSWORD becomes the secret `db_password`. Variables without a value are left out.
+    """
+    variables = read_env_variables(file, expand=expand)
+    names = _names(variables, prefix)
+
+    async def store(client: AsyncRequests) -> list[dict[str, Any]]:
+        return [await _store(client, name, variable, variables[variable]) for name, variable in names.items()]
+
+    rows = session.ask(store)
+    show(session.output, rows, {"SECRET": "name", "VARIABLE": "variable", "VERSION": "version", "RESULT": "result"})
+    if session.output == "table" and rows:
+        click.echo("To use them as variables, add to the spec of an app or job:\n")
+        click.echo(format_yaml({"secrets": [{"name": row["name"], "env": row["variable"]} for row in rows]}), nl=False)
+
+
+def _names(variables: dict[str, str], prefix: str) -> dict[str, str]:
+    """Secret → variable. Raises click.UsageError where names are unusable, before anything is stored."""
+    import re
+
+    names: dict[str, str] = {}
+    for variable, value in variables.items():
+        name = prefix + variable.lower().strip("_")
+        if not value:
+            click.echo(f"{variable} has no value, and is left out.", err=True)
+        elif re.fullmatch(NAME_PATTERN, name) is None:
+            raise click.UsageError(f"{variable}: {name!r} is not a name for a secret: expected a-z, 0-9, . _ and -")
+        elif name in names:
+            raise click.UsageError(f"{names[name]} and {variable} would be the same secret, {name!r}")
+        else:
+            names[name] = variable
+    return names
+
+
+async def _store(client: AsyncRequests, name: str, variable: str, value: str) -> dict[str, Any]:
+    from hivemind.client import ApiError
+
+    try:
+        await client.post(f"{_PATH}/create", {"name": name, "value": value})
+    except ApiError as error:
+        if error.status != 409:
+            raise
+        before = (await client.get(f"{_PATH}/{path_part(name)}"))["version"]
+        version = (await client.put(f"{_PATH}/{path_part(name)}", {"value": value}))["version"]
+        result = "unchanged" if version == before else "updated"
+    else:
+        version, result = 1, "created"
+    return {"name": name, "variable": variable, "version": version, "result": result}

@@ -1,0 +1,95 @@
+"""``hivemind container …``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.completed_names import make_completer
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.lazy_commands import LazyCommands
+from hivemind.cli.output.printing import show
+from hivemind.cli.output.readable import format_ports
+from hivemind.cli.templates.logs import LogSource, choose_container, log_options, print_all_logs
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.verbs import SEVERAL, add_request
+from hivemind.cli.waits.diagnosis import list_notes
+from hivemind.client.address import path_part
+
+_COLUMNS = {
+    "ID": "id",
+    "STATUS": "status",
+    "HEALTH": "health.status",
+    "NODE": "node_id",
+    "IMAGE": "image",
+    "RESTARTS": "restart_count",
+    "STARTED": "started_at",
+    "PORTS": "ports",
+    "APP": "app",
+    "REVISION": "revision",
+    "MESSAGE": "message",
+}
+
+
+@click.group(commands=LazyCommands({"exec": "commands.containers.exec:exec_command"}))
+def container() -> None:
+    """Manage containers."""
+
+
+def _list_notes(rows: Sequence[Row]) -> Iterator[str]:
+    yield from list_notes(rows)
+    if not rows:
+        yield "`hivemind app ls` also lists the apps that are stopped"
+
+
+@container.command("ls")
+@click.option("--app", help="Only containers of this app.", shell_complete=make_completer("app"))
+@click.option("--node", help="Only containers on this node.", shell_complete=make_completer("node"))
+@click.option("--status", help="Only containers with this status, such as running.")
+@list_options(_COLUMNS, readable=format_ports, notes=_list_notes)
+def ls(session: Session, app: str | None, node: str | None, status: str | None) -> Sequence[Row]:
+    """List containers."""
+    rows = fetch_all_rows(session, "/containers", "containers", app=app, node=node, status=status)
+    flags = click.get_current_context().params
+    if flags["selectors"] or flags["show_labels"] or any(text.startswith("label") for text in flags["filters"]):
+        # Containers have the labels of their apps.
+        labels = {
+            (each["namespace"], each["name"]): each.get("labels") or {}
+            for each in fetch_all_rows(session, "/apps", "apps")
+        }
+        return [{**row, "labels": labels.get((row["namespace"], row["app"]), {})} for row in rows]
+    return rows
+
+
+add_request(container, "info", "GET", "/containers/{container_id}", "Show one container.")
+
+
+@container.command()
+@click.argument("container_id", **SEVERAL)
+@log_options
+def logs(session: Session, container_id: Sequence[str], **options: Any) -> None:
+    """Show the logs of containers. Of several, each line names its container."""
+    print_all_logs(session, [LogSource(("containers", each), each) for each in container_id], **options)
+
+
+@container.command()
+@click.argument("container_id")
+@choose_container
+@pass_session
+def stats(session: Session, container_id: str, container: str | None) -> None:
+    """Show the resource usage of a container, in percent of one core and in bytes."""
+    path = f"/containers/{path_part(container_id)}/stats"
+    show(session.output, session.ask(lambda client: client.get(path, container=container)))
+
+
+@container.command()
+@click.argument("container_id")
+@choose_container
+@pass_session
+def health(session: Session, container_id: str, container: str | None) -> None:
+    """Show the latest health check results of a container."""
+    path = f"/health/container/{path_part(container_id)}"
+    show(session.output, session.ask(lambda client: client.get(path, container=container)))

@@ -1,0 +1,240 @@
+"""``hivemind cp``: copies files into and out of containers, as `docker cp` does."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+import sys
+import tarfile
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_IN_CONTAINER = re.compile(r"(?P<container>[\w][\w./-]*):(?P<path>.*)", re.DOTALL)
+_NO_FILE = "no such file or directory"
+"""In the API's answer about a container that exists, but lacks the file."""
+_LINKS = 40
+"""The most symbolic links that are followed, as in Linux."""
+
+
+class _Remote(NamedTuple):
+    """`path` is absolute. It ends with a slash or ``/.`` if the user's path does."""
+
+    container: str
+    path: str
+
+
+class _Options(NamedTuple):
+    follow: bool
+    owners: bool
+    container: str | None
+
+
+@click.command(short_help="Copy files into and out of containers.")
+@click.argument("source", metavar="SOURCE")
+@click.argument("target", metavar="TARGET")
+@click.option("--archive", "-a", is_flag=True, help="Keep the owners of the files.")
+@click.option("--follow-link", "-L", is_flag=True, help="Follow SOURCE if it is a symbolic link.")
+@click.option("--quiet", "-q", is_flag=True, help="Print nothing.")
+@click.option("--container", "-c", help="The name of an init container or a sidecar (default: the main container).")
+@pass_session
+def cp(
+    session: Session,
+    source: str,
+    target: str,
+    archive: bool,
+    follow_link: bool,
+    quiet: bool,
+    container: str | None,
+) -> None:
+    """Copy files or directories between a container and this machine, or between two containers.
+
+    NAME:PATH is a path in a container. - is a tar archive from standard input, or to standard output. A directory that
+    ends with /. stands for its contents.
+
+    \b
+    hivemind cp web-1:/var/log/nginx .
+    hivemind cp site/. web-1:/usr/share/nginx/html
+    hivemind cp web-1:/data - | tar -t
+    """
+    options = _Options(follow_link, archive, container)
+    start, end = _parse_place(source), _parse_place(target)
+
+    async def work(client: Client) -> None:
+        if isinstance(start, _Remote) and isinstance(end, _Remote):
+            await _copy_between(client, start, end, options)
+        elif isinstance(start, _Remote):
+            await _copy_out(client, start, str(end), options)
+        elif isinstance(end, _Remote):
+            await _copy_in(client, str(start), end, options)
+        else:
+            raise click.UsageError("expected a container's path, such as web-1:/data, as SOURCE or TARGET")
+
+    try:
+        session.run(work)
+    except (OSError, tarfile.TarError) as error:
+        raise click.ClickException(_describe_error(error)) from error
+    if not quiet and "-" not in (source, target):
+        click.echo(f"Copied {source} to {target}", err=True)
+
+
+def _parse_place(text: str) -> _Remote | str:
+    """A path of this machine with a colon must begin with ``/`` or ``./``, as for `docker cp`."""
+    match = _IN_CONTAINER.fullmatch(text)
+    if match is None or text.startswith(("/", ".")):
+        return text
+    return _Remote(match["container"], posixpath.join("/", match["path"]))
+
+
+def _describe_error(error: Exception) -> str:
+    if isinstance(error, OSError) and error.strerror:
+        return f"{error.filename}: {error.strerror}" if error.filename else error.strerror
+    return str(error)
+
+
+@asynccontextmanager
+async def _open_archive(
+    client: Client, place: _Remote, options: _Options
+) -> AsyncIterator[tuple[Any, tarfile.TarInfo]]:
+    """The archive of a container's file or directory, and its first member. Its other members are read in a thread."""
+    import trio
+
+    from runtime.volumes.thread_streams import ThreadReader
+
+    path = place.path.removesuffix("/.").rstrip("/") or "/"
+    if options.follow:
+        path = (await _follow_links(client, _Remote(place.container, path), options))[0]
+    async with client.read_files(place.container, path, container=options.container) as pieces:
+        reader = cast(Any, ThreadReader(aiter(pieces)))
+
+        def begin() -> tuple[tarfile.TarFile, tarfile.TarInfo | None]:
+            archive = tarfile.open(fileobj=reader, mode="r|")  # noqa: SIM115
+            return archive, archive.next()
+
+        archive, root = await trio.to_thread.run_sync(begin)
+        if root is None:
+            raise tarfile.ReadError(f"the archive of {place.path} is empty")
+        yield archive, root
+
+
+async def _follow_links(client: Client, place: _Remote, options: _Options) -> tuple[str, tarfile.TarInfo | None]:
+    """The path behind symbolic links, and its entry; None if there is nothing. Raises ApiError."""
+    from hivemind.client import ApiError
+
+    path = place.path.removesuffix("/.").rstrip("/") or "/"
+    plain = _Options(False, False, options.container)
+    for _ in range(_LINKS):
+        try:
+            async with _open_archive(client, _Remote(place.container, path), plain) as (_, root):
+                entry: tarfile.TarInfo = root
+        except ApiError as error:
+            if error.status != 404 or _NO_FILE not in str(error):
+                raise
+            return path, None
+        if not entry.issym():
+            return path, entry
+        path = posixpath.normpath(posixpath.join(posixpath.dirname(path), entry.linkname))
+    raise click.ClickException(f"{place.container}:{place.path}: too many levels of symbolic links")
+
+
+async def _copy_out(client: Client, source: _Remote, target: str, options: _Options) -> None:
+    import trio
+
+    from hivemind.cli.commands.containers import tar_stream
+
+    if target == "-":
+        if sys.stdout.isatty():
+            raise click.UsageError("an archive is not for a terminal: redirect it, or name a file")
+        async with client.read_files(source.container, source.path, container=options.container) as pieces:
+            async for piece in pieces:
+                await trio.to_thread.run_sync(sys.stdout.buffer.write, piece)
+        sys.stdout.buffer.flush()
+        return
+    async with _open_archive(client, source, options) as (archive, root):
+        folder, name = _resolve_local_target(source.path, target, root.isdir())
+        unpack = lambda: tar_stream.unpack(archive, root, name, folder, owners=options.owners)  # noqa: E731
+        try:
+            await trio.to_thread.run_sync(unpack)
+        except tar_stream.Unsafe as error:
+            raise click.ClickException(f"{source.container}: {error}") from error
+
+
+def _resolve_local_target(source: str, target: str, is_directory: bool) -> tuple[Path, str]:
+    """The directory to write to, and the name there. Raises click.ClickException."""
+    place = Path(target)
+    if place.is_dir():
+        return place, _choose_name(source, source)
+    _check_new(target, place.exists(), is_directory)
+    if not place.parent.is_dir():
+        raise click.ClickException(f"{place.parent}: no such directory")
+    return place.parent, place.name
+
+
+def _check_new(target: str, exists: bool, is_directory: bool) -> None:
+    """Raises click.ClickException if a file or directory cannot be put at `target`, which is no directory."""
+    if exists and is_directory:
+        raise click.ClickException(f"{target}: a directory cannot replace a file")
+    if not is_directory and target.endswith("/"):
+        raise click.ClickException(f"{target}: no such directory")
+
+
+async def _copy_in(client: Client, source: str, target: _Remote, options: _Options) -> None:
+    from hivemind.cli.commands.containers import tar_stream
+    from runtime.volumes.thread_streams import in_turn
+
+    if source == "-":
+        pieces = iter(lambda: sys.stdin.buffer.read(tar_stream.PIECE_BYTES), b"")
+        folder, _ = await _follow_links(client, target, options)
+        await client.write_files(target.container, folder, in_turn(pieces), container=options.container)
+        return
+    follow = options.follow or source.endswith(("/", "/."))
+    is_directory, name = _resolve_local_source(source, follow)
+    folder, name = await _resolve_remote_target(client, name, target, is_directory, options)
+    pieces = tar_stream.pack(Path(source), name, follow=follow, owners=options.owners)
+    await client.write_files(target.container, folder, in_turn(pieces), container=options.container)
+
+
+def _resolve_local_source(source: str, follow: bool) -> tuple[bool, str]:
+    """Whether it is a directory, and its name; "." for the contents. Raises click.ClickException."""
+    path = Path(source)
+    if not path.exists() and not (path.is_symlink() and not follow):
+        raise click.ClickException(f"{source}: no such file or directory")
+    is_directory = path.is_dir() and (follow or not path.is_symlink())
+    return is_directory, _choose_name(source, os.path.abspath(source))
+
+
+def _choose_name(path: str, absolute: str) -> str:
+    """The name that a copy gets in a directory; "." for the contents of a directory."""
+    return "." if path.endswith("/.") else posixpath.basename(absolute.rstrip("/")) or "."
+
+
+async def _copy_between(client: Client, source: _Remote, target: _Remote, options: _Options) -> None:
+    from hivemind.cli.commands.containers import tar_stream
+    from runtime.volumes.thread_streams import in_turn
+
+    async with _open_archive(client, source, options) as (archive, root):
+        folder, name = await _resolve_remote_target(
+            client, _choose_name(source.path, source.path), target, root.isdir(), options
+        )
+        pieces = tar_stream.repack(archive, root, name)
+        await client.write_files(target.container, folder, in_turn(pieces), container=options.container)
+
+
+async def _resolve_remote_target(
+    client: Client, name: str, target: _Remote, is_directory: bool, options: _Options
+) -> tuple[str, str]:
+    """The directory of the container to write to, and the name there. Raises ApiError, click.ClickException."""
+    path, entry = await _follow_links(client, target, options)
+    if entry is not None and entry.isdir():
+        return path, name
+    _check_new(f"{target.container}:{target.path}", entry is not None, is_directory)
+    return posixpath.dirname(path), posixpath.basename(path)

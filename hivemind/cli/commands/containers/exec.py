@@ -1,0 +1,92 @@
+"""``hivemind container exec``."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.specs.env_options import apply_env_flags
+from hivemind.cli.templates.logs import choose_container
+
+
+class _Exec(click.Command):
+    """Also takes flags between the container and the command, as kubectl's users write them: ``web-1 -it -- sh``."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        command = self._find_words(ctx, args)[1:]
+        if command and command[0].startswith("-") and command[0] != "--":
+            place = len(args) - len(command) - 1
+            others = [*args[:place], *command]
+            last = len(others) - len(self._find_words(ctx, others))
+            args = [*others[:last], args[place], *others[last:]]
+        return super().parse_args(ctx, args)
+
+    def _find_words(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """The arguments after the flags."""
+        found = self.make_parser(ctx).parse_args(args=list(args))[0]
+        first, rest = found.get("container_id"), found.get("command")
+        return [*([first] if isinstance(first, str) else []), *(rest if isinstance(rest, tuple | list) else ())]
+
+
+@click.command(
+    "exec", cls=_Exec, short_help="Run a command in a container.", context_settings={"allow_interspersed_args": False}
+)
+@click.option("--stdin", "-i", "interactive", is_flag=True, help="Pass standard input to the command.")
+@click.option("--tty", "-t", "terminal", is_flag=True, help="Allocate a pseudo-TTY.")
+@click.option("--user", "-u", help="User of the command, by name or number (default: the container's).")
+@click.option("--workdir", "-w", help="Working directory of the command (default: the container's).")
+@click.option(
+    "--env",
+    "-e",
+    multiple=True,
+    metavar="KEY[=VALUE]",
+    help="Set an environment variable of the command; without VALUE, to that of this shell (repeatable).",
+)
+@click.option("--detach", "-d", is_flag=True, hidden=True)
+@choose_container
+@click.argument("container_id")
+@click.argument("command", nargs=-1, type=click.UNPROCESSED)
+@pass_session
+def exec_command(
+    session: Session,
+    container_id: str,
+    command: tuple[str, ...],
+    interactive: bool,
+    terminal: bool,
+    container: str | None,
+    user: str | None,
+    workdir: str | None,
+    env: Sequence[str],
+    detach: bool,
+) -> None:
+    """Run COMMAND in a container, and exit with its exit code. Without COMMAND, start a shell.
+
+    Example: hivemind container exec -it web.1.d05bb500bb sh -c "ls -l"
+    """
+    # Users may write -- before COMMAND. Click does not remove it, because options may not follow arguments here.
+    command = command[1:] if command[:1] == ("--",) else command
+    if detach:
+        raise click.UsageError(f"start it in the background instead: hivemind exec {container_id} sh -c 'COMMAND &'")
+    on_terminal = sys.stdin.isatty() and sys.stdout.isatty()
+    if on_terminal and not command:
+        interactive = terminal = True
+    if terminal and not on_terminal:
+        raise click.UsageError("--tty needs a terminal as standard input and output")
+    # Imported here, because WebSockets are slow to import and only this command needs them.
+    from hivemind.cli.commands.containers.exec_terminal import run
+
+    code = run(
+        session,
+        container_id,
+        command,
+        interactive=interactive,
+        terminal=terminal,
+        container=container,
+        user=user,
+        workdir=workdir,
+        env=apply_env_flags({}, env, (), ()),
+    )
+    sys.exit(code)

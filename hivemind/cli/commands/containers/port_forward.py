@@ -1,0 +1,135 @@
+"""``hivemind port-forward``: ports of this machine that lead into a container, through any node."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    import trio
+
+    from hivemind.client import Client
+
+_PIECE_BYTES = 64 * 1024
+_HIGHEST = 65535
+
+
+class _Port(NamedTuple):
+    """`local` is 0 for any free port."""
+
+    local: int
+    remote: int
+
+
+@click.command("port-forward")
+@click.argument("name")
+@click.argument("ports", nargs=-1, required=True, metavar="[LOCAL:]PORT...")
+@click.option(
+    "--address",
+    "addresses",
+    multiple=True,
+    default=["127.0.0.1"],
+    show_default=True,
+    help="Address of this machine to listen at (repeatable).",
+)
+@pass_session
+def port_forward(session: Session, name: str, ports: Sequence[str], addresses: Sequence[str]) -> None:
+    """Forward ports of this machine to a container, until Ctrl-C.
+
+    NAME is an app or a container. Of an app, each connection goes to its first running container.
+
+    \b
+    hivemind port-forward db 5432              the same port here
+    hivemind port-forward web 8080:80 9000     several ports
+    hivemind port-forward web :80              any free port
+    """
+    import trio
+
+    forwarded = [_parse_port(text) for text in ports]
+    session.run(lambda client: _check(client, name))
+    listening = [address for text in addresses for address in text.split(",")]
+    try:
+        trio.run(_forward, session, name, forwarded, listening)
+    except* KeyboardInterrupt:
+        click.echo()
+
+
+def _parse_port(text: str) -> _Port:
+    """Raises click.UsageError."""
+    local, colon, remote = text.rpartition(":")
+    try:
+        port = _Port(int((local or "0") if colon else remote), int(remote))
+    except ValueError:
+        port = _Port(-1, -1)
+    if not (0 <= port.local <= _HIGHEST and 0 < port.remote <= _HIGHEST):
+        raise click.UsageError(f"expected [LOCAL:]PORT, such as 8080:80, got {text!r}")
+    return port
+
+
+async def _check(client: Client, name: str) -> None:
+    """Raises ApiError if there is no such container."""
+    await client.get(f"/containers/{path_part(name)}")
+
+
+async def _forward(session: Session, name: str, ports: Sequence[_Port], addresses: Sequence[str]) -> None:
+    import trio
+
+    async with trio.open_nursery() as nursery:
+        for port in ports:
+            for address in addresses:
+                try:
+                    listeners = await trio.open_tcp_listeners(port.local, host=address)
+                except OSError as error:
+                    raise click.ClickException(f"cannot listen at {address}:{port.local}: {error.strerror}") from None
+                for listener in listeners:
+                    number = listener.socket.getsockname()[1]
+                    click.echo(f"Forwarding from {address}:{number} to port {port.remote} of {name}")
+                connect = functools.partial(_forward_connection, session, name, port.remote)
+                nursery.start_soon(trio.serve_listeners, connect, listeners)
+
+
+async def _forward_connection(session: Session, name: str, port: int, local: trio.SocketStream) -> None:
+    """Carries one connection. A failure ends it, and is printed; the others go on."""
+    import trio
+
+    from hivemind.client import ClientError
+    from hivemind.client.exec import Ended, open_port
+    from hivemind.exception_groups import first_error
+
+    try:
+        opened = open_port(
+            session.link.servers, session.credentials, name, port, namespace=session.namespace, ca=session.link.ca
+        )
+        async with opened as remote, trio.open_nursery() as nursery:
+
+            async def send() -> None:
+                while data := await local.receive_some(_PIECE_BYTES):
+                    await remote.send(bytes(data))
+                await remote.send_eof()
+
+            nursery.start_soon(_run_until_broken, send)
+            while not isinstance(message := await remote.receive(), Ended):
+                await local.send_all(message.data)
+            nursery.cancel_scope.cancel()
+    except (ClientError, trio.BrokenResourceError, BaseExceptionGroup) as error:
+        problem = first_error(error) if isinstance(error, BaseExceptionGroup) else error
+        if isinstance(problem, ClientError):
+            click.echo(f"hivemind: port {port} of {name}: {problem}", err=True)
+        elif not isinstance(problem, trio.BrokenResourceError):
+            raise
+
+
+async def _run_until_broken(work: Callable[[], Awaitable[None]]) -> None:
+    """The program on this machine may reset its connection at any time."""
+    import trio
+
+    try:
+        await work()
+    except trio.BrokenResourceError:
+        return

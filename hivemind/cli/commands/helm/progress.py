@@ -1,0 +1,61 @@
+"""Waits for the hooks and the apps of a release."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.stacks.stack import wait_for
+from hivemind.cli.connection.session import Session
+from hivemind.cli.exits import Exit
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_UNDER_WAY = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling", "testing")
+
+
+def follow(session: Session, name: str, *, exits: bool = True) -> dict[str, Any] | None:
+    """Returns the release when no hooks run any more; None if it is gone. With `exits`, exits 1 if the change failed.
+
+    The node that carries out the change limits the time.
+    """
+    # Slow to import, and most commands for charts do not wait.
+    from hivemind.cli.output.progress import show_bar
+
+    with show_bar(f"{name}: hooks are running"):
+        release = session.run(lambda client: _follow(client, session.namespace or "default", name))
+    if release is not None and release["message"] and exits:
+        click.echo(f"hivemind: release {name!r}: {release['message']}", err=True)
+        sys.exit(Exit.GENERAL)
+    return release
+
+
+async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] | None:
+    from hivemind.cli.waits.polling import look_until
+
+    known = True
+
+    async def look() -> bool:
+        nonlocal known
+        # The list is short, whereas the release has all its objects.
+        page = await client.request("GET", "/helm/releases", params={"namespace": namespace, "name": name})
+        rows = page.data["releases"]
+        known = bool(rows)
+        return not rows or rows[0]["status"] not in _UNDER_WAY
+
+    await look_until(look)
+    if not known:
+        return None
+    path = f"/helm/releases/{path_part(name)}"
+    return dict((await client.request("GET", path, params={"namespace": namespace})).data)
+
+
+def wait_for_apps(session: Session, changes: Iterable[dict[str, Any]], timeout_s: float) -> None:
+    """Returns when all apps among `changes` are ready. Exits 1 if one fails, or after `timeout_s` for one."""
+    for change in changes:
+        wait_for(session, change, timeout_s)

@@ -1,0 +1,512 @@
+"""``hivemind helm …``: releases."""
+
+from __future__ import annotations
+
+import difflib
+import hashlib
+import re
+import sys
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+from msgspec.structs import replace
+
+from hivemind.cli.commands.helm import repositories as helm_charts
+from hivemind.cli.commands.helm.flags import GoFlags, HelmCommands, add_helm_flags
+from hivemind.cli.commands.helm.progress import follow, wait_for_apps
+from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values, make_source, send
+from hivemind.cli.commands.stacks.stack import CHANGES, format_changes
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import Exit
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.output.printing import format_yaml, show
+from hivemind.cli.templates.logs import print_logs
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    pass
+
+_COLUMNS = {
+    "NAME": "name",
+    "NAMESPACE": "namespace",
+    "REVISION": "revision",
+    "UPDATED": "updated",
+    "STATUS": "status",
+    "CHART": "chart",
+    "VERSION": "version",
+}
+_HISTORY = {
+    "REVISION": "revision",
+    "UPDATED": "updated",
+    "STATUS": "status",
+    "CHART": "chart",
+    "VERSION": "version",
+    "APP VERSION": "app_version",
+    "DESCRIPTION": "description",
+}
+
+
+@click.group(cls=HelmCommands)
+def helm() -> None:
+    """Install Helm charts.
+
+    \b
+    hivemind helm repo add bitnami https://charts.bitnami.com/bitnami
+    hivemind helm install blog bitnami/wordpress
+    hivemind helm install news oci://registry-1.docker.io/bitnamicharts/wordpress
+    """
+
+
+for _command in helm_charts.COMMANDS:
+    helm.add_command(_command)
+_timeout = click.option(
+    "--timeout", type=Seconds(), default="5m", show_default=True, help="Time to wait for each hook and each app."
+)
+_no_hooks = click.option("--no-hooks", is_flag=True, help="Do not run the hooks of the chart.")
+_detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for hooks and replicas.")
+_dry_run = click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
+_wait = click.option("--wait", is_flag=True, help="Run hooks after the change only when all apps are ready.")
+
+
+def _add_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    atomic = click.option(
+        "--atomic",
+        "--rollback-on-failure",
+        is_flag=True,
+        help="Undo everything if a hook fails or an app does not become ready.",
+    )
+    description = click.option("--description", default="", help="Description for the history.")
+    hide_notes = click.option("--hide-notes", is_flag=True, help="Do not print the notes of the chart.")
+    for option in (
+        hide_notes, description, _no_hooks, _timeout, _wait, atomic, _detach, _dry_run,
+        add_values_options, add_source_options
+    ):  # fmt: skip
+        command = option(command)
+    return command
+
+
+@helm.command(cls=GoFlags)
+@click.argument("names", metavar="[NAME] CHART", nargs=-1, required=True)
+@click.option("--generate-name", "-g", is_flag=True, help="Make up the name of the release.")
+@_add_change_options
+@add_helm_flags
+@pass_session
+def install(session: Session, names: Sequence[str], generate_name: bool, **options: Any) -> None:
+    """Install CHART as release NAME. CHART is REPOSITORY/CHART, oci://…, the URL of an archive, a folder or a .tgz."""
+    if len(names) != 1 + (not generate_name):
+        raise click.UsageError("expected CHART alone with --generate-name, else NAME and CHART")
+    chart = names[-1]
+    stem = chart.rstrip("/").rpartition("/")[2].removesuffix(".tgz")
+    name = names[0] if len(names) == 2 else f"{stem}-{int(time.time())}"
+    _install(session, name, chart, options)
+
+
+def _install(session: Session, name: str, chart: str, options: dict[str, Any]) -> None:
+    body = {"name": name, "namespace": session.namespace or "default", **_make_body(chart, options)}
+    _finish(session, send(session, "POST", "/helm/releases", body), options)
+
+
+@helm.command(cls=GoFlags)
+@click.argument("name")
+@click.argument("chart")
+@click.option("--install", "-i", "or_install", is_flag=True, help="Install the chart if there is no such release.")
+@click.option(
+    "--reuse-values",
+    "--reset-then-reuse-values",
+    is_flag=True,
+    help="Keep the values of the release, and change those that are given.",
+)
+@click.option("--reset-values", is_flag=True, help="Drop the values of the release, even if none are given.")
+@_add_change_options
+@add_helm_flags
+@pass_session
+def upgrade(
+    session: Session,
+    name: str,
+    chart: str,
+    or_install: bool,
+    reuse_values: bool,
+    reset_values: bool,
+    **options: Any,
+) -> None:
+    """Upgrade release NAME to CHART. Without new values, it keeps those that it has."""
+    if or_install and _find_release(session, name) is None:
+        _install(session, name, chart, options)
+        return
+    body = {
+        **_make_body(chart, options),
+        "reuse_values": reuse_values and not reset_values,
+        "reset_values": reset_values,
+    }
+    _finish(session, send(session, "PUT", _make_path(name), body, namespace=session.namespace), options)
+
+
+def _make_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
+    return {
+        **make_source(chart, options),
+        "values": collect_values(options),
+        "skip_schema_validation": options["skip_schema_validation"],
+        "description": options["description"],
+        **_make_change_fields(options),
+    }
+
+
+def _make_change_fields(options: dict[str, Any]) -> dict[str, Any]:
+    """The fields that all changes have. The command follows the hooks itself."""
+    return {
+        "hooks": not options["no_hooks"],
+        "timeout": options["timeout"],
+        "wait": options["wait"],
+        "dry_run": options["dry_run"],
+        "detach": True,
+    }
+
+
+class _List(click.Command):
+    """Understands the flags of ``helm list``, where a filter is a regular expression for names."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        words = {"--short": "--quiet"}
+        plain = [words.get(text, text) for text in args if text not in ("--all", "-a")]
+        for place, text in enumerate(plain[1:]):
+            if plain[place] in ("-f", "--filter") and "=" not in text:
+                plain[place] = "--name-matches"
+        return super().parse_args(ctx, plain)
+
+
+@helm.command("ls", cls=_List)
+@click.option("--failed", "chosen", flag_value="failed", help="List only failed releases.")
+@click.option("--deployed", "chosen", flag_value="deployed", help="List only deployed releases.")
+@click.option("--pending", "chosen", flag_value="pending", help="List only releases whose hooks run.")
+@click.option("--name-matches", "pattern", default="", help="List only names that match a regular expression; also -f.")
+@list_options(_COLUMNS)
+def ls(session: Session, chosen: str | None, pattern: str) -> Sequence[Row]:
+    """List the releases."""
+    try:
+        matches = re.compile(pattern).search
+    except re.error as error:
+        raise click.UsageError(f"--filter: expected a regular expression, got {pattern!r}: {error}") from None
+    rows = fetch_all_rows(session, "/helm/releases", "releases")
+    return [row for row in rows if (chosen is None or row["status"].startswith(chosen)) and matches(row["name"])]
+
+
+@helm.command(cls=GoFlags)
+@click.argument("name")
+@click.argument("revision", type=int, required=False)
+@_no_hooks
+@_timeout
+@_wait
+@_detach
+@_dry_run
+@add_helm_flags
+@pass_session
+def rollback(session: Session, name: str, revision: int | None, **options: Any) -> None:
+    """Install the objects of an earlier revision again (default: the previous one)."""
+    body = {"revision": revision or None, **_make_change_fields(options)}
+    answer = send(session, "POST", f"{_make_path(name)}/rollback", body, namespace=session.namespace)
+    _finish(session, answer, options)
+
+
+@helm.command(cls=GoFlags)
+@click.argument("names", metavar="NAME", nargs=-1, required=True)
+@_no_hooks
+@_timeout
+@_detach
+@click.option("--dry-run", is_flag=True, help="Only say which releases there are.")
+@click.option("--ignore-not-found", is_flag=True, help="Succeed if there is no such release.")
+@click.option("--wait", is_flag=True, hidden=True)
+@click.option("--description", hidden=True)
+@add_helm_flags
+@pass_session
+def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **options: Any) -> None:
+    """Delete releases. Their volumes stay."""
+    for name in names:
+        if ignore_not_found and _find_release(session, name) is None:
+            click.echo(f"there is no release {name!r}", err=True)
+            continue
+        hooks = _fetch_release(session, name)["hooks"]
+        if options["dry_run"]:
+            click.echo(f"release {name!r} would be uninstalled")
+            continue
+        timeout, no_hooks = f"{options['timeout']:g}s", options["no_hooks"] or None
+        namespace = session.namespace
+        answer = send(
+            session, "DELETE", _make_path(name), namespace=namespace, no_hooks=no_hooks, timeout=timeout, detach=True
+        )
+        if not options["detach"]:
+            follow(session, name)
+            answer["message"] = "Release uninstalled successfully"
+            if not options["no_hooks"]:
+                _note_failures(session, [hook["name"].lower() for hook in hooks if "post-delete" in hook["events"]])
+        show(session.output, answer)
+
+
+def _note_failures(session: Session, jobs: Sequence[str]) -> None:
+    """Exits 1 if a hook failed after the release was deleted. Only the jobs of such hooks remain."""
+    for row in fetch_all_rows(session, "/jobs", "jobs") if jobs else ():
+        if row["name"] in jobs and row["namespace"] == (session.namespace or "default"):
+            option = f" -n {session.namespace}" if session.namespace else ""
+            click.echo(
+                f"hivemind: hook {row['name']!r} failed; see `hivemind job logs {row['name']}{option}`", err=True
+            )
+            sys.exit(Exit.GENERAL)
+
+
+@helm.command(cls=GoFlags)
+@click.argument("name")
+@click.option("--logs", is_flag=True, help="Print the logs of the tests.")
+@click.option("--filter", "filters", multiple=True, metavar="name=TEST", help="Run only this test; !name=TEST: not it.")
+@_timeout
+@click.option("--hide-notes", is_flag=True, hidden=True)
+@add_helm_flags
+@pass_session
+def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeout: float, hide_notes: bool) -> None:
+    """Run the tests of a release. Exits 1 if one fails."""
+    release = _fetch_release(session, name)
+    names = _choose_tests([hook["name"] for hook in release["hooks"] if "test" in hook["events"]], filters)
+    body = {"names": names, "timeout": timeout, "detach": True}
+    send(session, "POST", f"{_make_path(name)}/test", body, namespace=session.namespace)
+    release = follow(session, name, exits=False) or release
+    ran = [hook for hook in release["hooks"] if hook["name"] in names]
+    show(session.output, ran, {"TEST": "name", "STATUS": "status", "STARTED": "started_at", "ENDED": "finished_at"})
+    for hook in ran if logs else ():
+        if hook["run_id"] is not None:
+            click.echo(f"\nLogs of {hook['name']}:")
+            own = replace(session, namespace=release["namespace"])
+            print_logs(own, "jobs", hook["name"].lower(), "runs", hook["run_id"], follow=False)
+    if release["message"]:
+        click.echo(f"hivemind: {release['message']}", err=True)
+        sys.exit(Exit.GENERAL)
+
+
+def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
+    """The tests that ``--filter name=a,!name=b`` means."""
+    wanted, unwanted = set[str](), set[str]()
+    for part in ",".join(filters).split(",") if filters else ():
+        field, _, name = part.strip().partition("=")
+        if field not in ("name", "!name") or name not in tests:
+            raise click.UsageError(
+                f"--filter: expected name=TEST, got {part!r}; there are: {', '.join(tests) or 'none'}"
+            )
+        (unwanted if field.startswith("!") else wanted).add(name)
+    return [name for name in tests if name not in unwanted and (not wanted or name in wanted)]
+
+
+@helm.command(cls=GoFlags)
+@click.argument("names", metavar="[NAME] CHART", nargs=-1, required=True)
+@click.option(
+    "--show-only", "-s", "only", multiple=True, metavar="TEMPLATE", help="Print only the objects of a template."
+)
+@click.option("--no-hooks", is_flag=True, help="Leave out hooks.")
+@click.option("--skip-tests", is_flag=True, help="Leave out tests.")
+@click.option("--generate-name", "-g", is_flag=True, hidden=True)
+@click.option("--dry-run", is_flag=True, hidden=True)
+@add_values_options
+@add_source_options
+@add_helm_flags
+@pass_session
+def template(
+    session: Session,
+    names: Sequence[str],
+    only: Sequence[str],
+    no_hooks: bool,
+    skip_tests: bool,
+    generate_name: bool,
+    dry_run: bool,
+    **options: Any,
+) -> None:
+    """Print the objects that CHART makes as release NAME."""
+    if len(names) > 2:
+        raise click.UsageError("expected NAME and CHART")
+    made = _render_template(session, names[0] if len(names) == 2 else "release-name", names[-1], options)
+    pairs = list(zip(made["sources"], made["objects"], strict=True))
+    known = {source.partition("/")[2] for source, _ in pairs}
+    if unknown := sorted(set(only) - known):
+        raise click.UsageError(
+            f"--show-only: {', '.join(unknown)} made no object; there are: {', '.join(sorted(known))}"
+        )
+    for source, document in pairs:
+        events = _format_events(document)
+        left_out = (no_hooks and events) or (skip_tests and "test" in events)
+        if not left_out and (not only or source.partition("/")[2] in only):
+            click.echo(f"---\n# Source: {source}\n{format_yaml(document)}", nl=False)
+
+
+def _format_events(document: dict[str, Any]) -> str:
+    """Those at which a hook is created; "" if it is none."""
+    return str(((document.get("metadata") or {}).get("annotations") or {}).get("helm.sh/hook") or "")
+
+
+@helm.command()
+@click.argument("name")
+@click.argument("chart")
+@add_values_options
+@add_source_options
+@pass_session
+def diff(session: Session, name: str, chart: str, **options: Any) -> None:
+    """Show how an upgrade of release NAME to CHART would change its objects. Values of secrets are hidden."""
+    before, after = (
+        _format_manifest(map(_hide_values, release["objects"])).splitlines()
+        for release in (_fetch_release(session, name), _render_template(session, name, chart, options))
+    )
+    click.echo("\n".join(difflib.unified_diff(before, after, "release", "chart", lineterm="")))
+
+
+@helm.command(cls=GoFlags)
+@click.argument("name")
+@click.option("--revision", type=int, help="A revision (default: the newest).")
+@add_helm_flags
+@pass_session
+def status(session: Session, name: str, revision: int | None) -> None:
+    """Show a release and its notes."""
+    release = _fetch_release(session, name, revision=revision)
+    if session.output != "table":
+        show(session.output, release)
+        return
+    show(session.output, [release], _COLUMNS)
+    for text in (release["message"], release["notes"]):
+        if text:
+            click.echo(f"\n{text}")
+
+
+@helm.command(cls=GoFlags)
+@click.argument("name")
+@click.option("--max", "most", type=click.IntRange(min=1), default=256, help="Number of revisions, the newest.")
+@add_helm_flags
+@pass_session
+def history(session: Session, name: str, most: int) -> None:
+    """List the revisions of a release."""
+    numbers = _fetch_release(session, name)["revisions"][-most:]
+    releases = [_fetch_release(session, name, revision=number) for number in numbers]
+    show(session.output, [{field: each[field] for field in _HISTORY.values()} for each in releases], _HISTORY)
+
+
+@helm.command(cls=GoFlags)
+@click.argument("what", type=click.Choice(["all", "hooks", "manifest", "metadata", "notes", "values"]))
+@click.argument("name")
+@click.option("--revision", type=int, help="A revision (default: the newest).")
+@click.option("--all", "-a", "computed", is_flag=True, hidden=True)
+@add_helm_flags
+@pass_session
+def get(session: Session, what: str, name: str, revision: int | None, computed: bool) -> None:
+    """Print the values, the objects, the hooks or the notes of a release."""
+    if computed:
+        raise click.UsageError("--all is not supported: `hivemind helm show values CHART` prints the chart's defaults")
+    release = _fetch_release(session, name, revision=revision)
+    manifest = _format_manifest(each for each in release["objects"] if not _format_events(each))
+    hooks = _format_manifest(each for each in release["objects"] if _format_events(each))
+    metadata = {name: value for name, value in release.items() if isinstance(value, str | int) and name != "notes"}
+    if what in ("values", "metadata"):
+        show(
+            "yaml" if session.output == "table" else session.output, release["values"] if what == "values" else metadata
+        )
+    elif what == "all":
+        for title, text in (
+            ("RELEASE", format_yaml(metadata)),
+            ("USER-SUPPLIED VALUES", format_yaml(release["values"])),
+            ("HOOKS", hooks),
+            ("MANIFEST", manifest),
+            ("NOTES", f"{release['notes']}\n"),
+        ):
+            click.echo(f"{title}:\n{text}")
+    else:
+        click.echo({"manifest": manifest, "hooks": hooks, "notes": f"{release['notes']}\n"}[what], nl=False)
+
+
+def _make_path(name: str) -> str:
+    return f"/helm/releases/{path_part(name)}"
+
+
+def _fetch_release(session: Session, name: str, **query: Any) -> dict[str, Any]:
+    return send(session, "GET", _make_path(name), namespace=session.namespace, **query)
+
+
+def _find_release(session: Session, name: str) -> dict[str, Any] | None:
+    from hivemind.client import ApiError
+
+    try:
+        return _fetch_release(session, name)
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return None
+
+
+def _render_template(session: Session, name: str, chart: str, options: dict[str, Any]) -> dict[str, Any]:
+    body = {
+        "name": name,
+        "namespace": session.namespace or "default",
+        **make_source(chart, options),
+        "values": collect_values(options),
+        "skip_schema_validation": options["skip_schema_validation"],
+    }
+    return send(session, "POST", "/helm/templates", body)
+
+
+def _format_manifest(objects: Iterable[dict[str, Any]]) -> str:
+    return "---\n".join(map(format_yaml, objects))
+
+
+def _hide_values(document: dict[str, Any]) -> dict[str, Any]:
+    """A Secret with a checksum for each value."""
+    if document["kind"] != "Secret":
+        return document
+    hidden: dict[str, Any] = {
+        field: {key: _compute_checksum(str(value)) for key, value in (document.get(field) or {}).items()}
+        for field in ("data", "stringData")
+        if field in document
+    }
+    return {**document, **hidden}
+
+
+def _compute_checksum(value: str) -> str:
+    """The API has already replaced the values of an installed release by their checksums."""
+    if value.startswith("<hidden> "):
+        return value.removeprefix("<hidden> ")
+    return f"sha256 {hashlib.sha256(value.encode()).hexdigest()[:12]}"
+
+
+def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -> None:
+    """Prints the warnings, waits for hooks and apps, and prints the changes and the notes.
+
+    If a hook fails or an app does not become ready, `atomic` undoes everything.
+    """
+    for warning in answer["warnings"]:
+        click.echo(f"warning: {warning}", err=True)
+    own = replace(session, namespace=answer["namespace"])
+    if not (options["detach"] or options["dry_run"]):
+        try:
+            if answer["status"].startswith("pending"):
+                release = follow(own, answer["name"]) or {}
+                answer = {**answer, "objects": release["apps"], "status": release["status"]}
+            wait_for_apps(own, answer["objects"], options["timeout"])
+        except SystemExit:
+            if options.get("atomic"):
+                _undo(own, answer)
+            raise
+    if session.output != "table":
+        show(session.output, answer)
+        return
+    show(session.output, format_changes(answer), CHANGES)
+    if answer["notes"] and not options.get("hide_notes"):
+        click.echo(f"\n{answer['notes']}")
+
+
+def _undo(session: Session, answer: dict[str, Any]) -> None:
+    from hivemind.cli.waits.deployment_progress import undo_deployment
+
+    for change in answer["objects"]:
+        if change.get("deployment_id"):
+            undo_deployment(session, change["deployment_id"])
+    path, name = _make_path(answer["name"]), answer["name"]
+    if answer["revision"] == 1:
+        send(session, "DELETE", path, namespace=session.namespace, no_hooks=True)
+        click.echo(f"release {name!r} was uninstalled", err=True)
+        return
+    send(session, "POST", f"{path}/rollback", {"detach": True}, namespace=session.namespace)
+    release = follow(session, name) or {"description": ""}
+    click.echo(f"release {name!r} was rolled back to revision {release['description'].rpartition(' ')[2]}", err=True)

@@ -1,0 +1,342 @@
+"""``hivemind helm …``: repositories, and charts that are not installed."""
+
+from __future__ import annotations
+
+import base64
+import re
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from api.formats.helm.charts.model import ChartError
+from consensus import durable
+from hivemind.cli.commands.helm.flags import GoFlags, HelmCommands, add_helm_flags
+from hivemind.cli.commands.helm.sources import (
+    add_source_options,
+    add_values_options,
+    collect_values,
+    make_source,
+    pack_chart,
+    send,
+)
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import Exit
+from hivemind.cli.inputs.password_input import password_stdin_option, read_password
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.verbs import add_list
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from api.formats.helm.charts.chart import Chart
+
+_FOUND = {"NAME": "name", "CHART VERSION": "version", "APP VERSION": "app_version", "DESCRIPTION": "description"}
+
+
+@click.group(cls=HelmCommands)
+def repo() -> None:
+    """Manage repositories of charts."""
+
+
+add_list(repo, "/helm/repositories", "repositories", {"NAME": "name", "URL": "url"}, "List the repositories.")
+
+
+@repo.command(cls=GoFlags)
+@click.argument("name")
+@click.argument("url")
+@click.option("--username", "-u")
+@click.option("--password")
+@password_stdin_option
+@click.option("--timeout", hidden=True)
+@add_helm_flags
+@pass_session
+def add(
+    session: Session,
+    name: str,
+    url: str,
+    username: str | None,
+    password: str | None,
+    password_stdin: bool,
+    timeout: str | None,
+) -> None:
+    """Add the repository at URL (https:// or oci://), or change its login."""
+    if password_stdin:
+        password = read_password()
+    if username is not None and password is None:
+        password = click.prompt("Password", hide_input=True, err=True)
+    body = {"name": name, "url": url, "username": username, "password": password}
+    show(session.output, send(session, "POST", "/helm/repositories", body))
+
+
+@repo.command()
+@click.argument("names", metavar="NAME", nargs=-1, required=True)
+@pass_session
+def remove(session: Session, names: Sequence[str]) -> None:
+    """Remove repositories. Their releases stay."""
+    for name in names:
+        show(session.output, send(session, "DELETE", f"/helm/repositories/{path_part(name)}"))
+
+
+@repo.command(cls=GoFlags)
+@click.argument("names", metavar="[NAME]", nargs=-1)
+@click.option("--timeout", hidden=True)
+@add_helm_flags
+@pass_session
+def update(session: Session, names: Sequence[str], timeout: str | None) -> None:
+    """Check that the repositories answer. Nothing has to be updated, because each command reads them anew."""
+    rows = fetch_all_rows(session, "/helm/repositories", "repositories")
+    known = {row["name"]: row for row in rows if not row["is_oci"]}
+    if unknown := [name for name in names if name not in {row["name"] for row in rows}]:
+        raise click.UsageError(f"there is no repository {', '.join(unknown)}")
+    failed = False
+    for name in known if not names else [name for name in names if name in known]:
+        found = send(session, "GET", "/helm/charts", repository=name, keyword="no chart has this name")
+        for warning in found["warnings"]:
+            failed = True
+            click.echo(f"hivemind: {warning}", err=True)
+        if not found["warnings"]:
+            click.echo(f"repository {name} answers")
+    if failed:
+        sys.exit(Exit.GENERAL)
+
+
+@click.group(cls=HelmCommands)
+def search() -> None:
+    """Find charts."""
+
+
+@search.command("repo", cls=GoFlags)
+@click.argument("keyword", default="")
+@click.option("--versions", "-l", "all_versions", is_flag=True, help="List all versions of each chart.")
+@click.option("--version", default="", help="Only versions that meet this constraint.")
+@click.option("--devel", is_flag=True, help="Also list pre-releases.")
+@click.option("--regexp", "-r", is_flag=True, help="KEYWORD is a regular expression.")
+@click.option("--fail-on-no-result", is_flag=True, help="Exit 1 if there is no such chart.")
+@add_helm_flags
+@pass_session
+def search_repositories(session: Session, keyword: str, regexp: bool, fail_on_no_result: bool, **query: Any) -> None:
+    """Find charts whose name, description or keywords contain KEYWORD, in the repositories that were added."""
+    try:
+        pattern = re.compile(keyword if regexp else "", re.IGNORECASE)
+    except re.error as error:
+        raise click.UsageError(f"KEYWORD: {error}") from None
+    repository, slash, rest = keyword.partition("/")
+    if slash and not regexp:
+        query["repository"], keyword = repository, rest
+    query = {name: value for name, value in query.items() if value}
+    found = send(session, "GET", "/helm/charts", keyword="" if regexp else keyword, **query)
+    for warning in found["warnings"]:
+        click.echo(f"warning: {warning}", err=True)
+    charts = [each for each in found["charts"] if pattern.search(f"{each['name']} {each['description']}")]
+    show(session.output, charts, _FOUND)
+    if fail_on_no_result and not charts:
+        sys.exit(Exit.GENERAL)
+
+
+@search.command("hub")
+@click.argument("keyword", nargs=-1)
+def search_hub(keyword: Sequence[str]) -> None:
+    """Not supported: search https://artifacthub.io in a browser."""
+    raise click.UsageError("search https://artifacthub.io in a browser, then add the repository that it names")
+
+
+def _fetch_archive(session: Session, chart: str, options: dict[str, Any]) -> bytes:
+    """The chart as .tgz, from this machine or from its repository."""
+    body = make_source(chart, options)
+    if "archive" in body:
+        return base64.b64decode(body["archive"])
+    body["namespace"] = session.namespace or "default"
+    return base64.b64decode(send(session, "POST", "/helm/charts/fetch", body)["archive"])
+
+
+def _open_chart(archive: bytes) -> Chart:
+    from api.formats.helm.charts.chart import read_archive
+
+    try:
+        return read_archive(archive)
+    except ChartError as error:
+        raise click.UsageError(f"CHART: {error}") from None
+
+
+@click.command("show", cls=GoFlags)
+@click.argument("what", type=click.Choice(["all", "chart", "readme", "values", "crds"]))
+@click.argument("chart")
+@add_source_options
+@add_helm_flags
+@pass_session
+def show_chart(session: Session, what: str, chart: str, **options: Any) -> None:
+    """Print Chart.yaml, the README or the default values of CHART."""
+    found = _open_chart(_fetch_archive(session, chart, options))
+    texts = {
+        "chart": found.read_text("Chart.yaml"),
+        "values": found.read_text("values.yaml"),
+        "readme": found.read_text("README.md"),
+    }
+    texts["crds"] = "---\n".join(found.read_text(name) for name in found.files if name.startswith("crds/"))
+    chosen = ("chart", "values", "readme") if what == "all" else (what,)
+    click.echo("\n---\n".join(texts[name].rstrip("\n") for name in chosen if texts[name]))
+
+
+@click.command(cls=GoFlags)
+@click.argument("charts", metavar="CHART", nargs=-1, required=True)
+@click.option("--untar", is_flag=True, help="Unpack the chart.")
+@click.option("--untardir", default=".", help="Directory for --untar, below that of --destination.")
+@click.option("--destination", "-d", default=".", help="Directory for the chart.")
+@add_source_options
+@add_helm_flags
+@pass_session
+def pull(session: Session, charts: Sequence[str], untar: bool, untardir: str, destination: str, **options: Any) -> None:
+    """Download CHART (REPOSITORY/CHART, oci://… or the URL of an archive)."""
+    for chart in charts:
+        archive = _fetch_archive(session, chart, options)
+        found = _open_chart(archive)
+        folder = Path(destination) / untardir if untar else Path(destination)
+        try:
+            folder.mkdir(parents=True, exist_ok=True)
+            if untar:
+                _unpack(archive, folder / _check_file_name(found.name))
+                continue
+            path = _save(archive, folder)
+        except OSError as error:
+            raise click.UsageError(f"{error.filename or folder}: {error.strerror}") from None
+        click.echo(str(path))
+
+
+def _save(archive: bytes, folder: Path) -> Path:
+    """Write a chart as NAME-VERSION.tgz, and return its path. Raises OSError, click.UsageError."""
+    chart = _open_chart(archive)
+    path = folder / _check_file_name(f"{chart.name}-{chart.version}.tgz")
+    with durable.open_replacement(path, 0o666) as file:
+        file.write(archive)
+    return path
+
+
+def _check_file_name(text: str) -> str:
+    """Refuse a text of Chart.yaml that would lead out of the folder. Raises click.UsageError."""
+    if "/" in text or "\0" in text or text in (".", ".."):
+        raise click.UsageError(f"Chart.yaml: expected a name and a version that are no path, got {text!r}")
+    return text
+
+
+def _unpack(archive: bytes, target: Path) -> None:
+    """Write a chart to the new folder `target`, whatever the archive calls it. Raises OSError, click.UsageError."""
+    from api.formats.helm.charts.chart import extract_files
+
+    if target.exists():
+        raise click.UsageError(f"{target} exists already")
+    for name, content in extract_files(archive).items():
+        path = target.joinpath(*name.split("/")[1:])
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+    click.echo(str(target))
+
+
+@click.command(cls=GoFlags)
+@click.argument("paths", metavar="[PATH]", nargs=-1)
+@click.option("--strict", is_flag=True, help="Also fail for warnings.")
+@click.option("--quiet", is_flag=True, hidden=True)
+@click.option("--with-subcharts", is_flag=True, hidden=True)
+@add_values_options
+@add_helm_flags
+@pass_session
+def lint(
+    session: Session, paths: Sequence[str], strict: bool, quiet: bool, with_subcharts: bool, **options: Any
+) -> None:
+    """Check that the charts at PATH (default: .) can be rendered. Exits 1 if one cannot."""
+    from hivemind.client import ApiError
+
+    failed = 0
+    values, skips = collect_values(options), options["skip_schema_validation"]
+    for path in paths or (".",):
+        archive = pack_chart(Path(path))
+        problems = []
+        try:
+            chart = _open_chart(archive)
+            problems = list(chart.find_problems())
+            body: dict[str, Any] = {
+                "name": "test-release",
+                "chart": path,
+                "archive": base64.b64encode(archive).decode(),
+            }
+            body |= {"values": values, "skip_schema_validation": skips}
+            send(session, "POST", "/helm/templates", body)
+        except click.UsageError as error:
+            problems.append(("ERROR", error.message))
+        except ApiError as error:
+            if error.status != 400:
+                raise
+            problems.append(("ERROR", str(error)))
+        failed += any(level == "ERROR" or strict for level, _ in problems)
+        click.echo("\n".join([f"==> Linting {path}", *(f"[{level}] {text}" for level, text in problems)]))
+    click.echo(f"\n{len(paths or (1,))} chart(s) linted, {failed} chart(s) failed")
+    if failed:
+        sys.exit(Exit.GENERAL)
+
+
+@click.command(cls=GoFlags)
+@click.argument("paths", metavar="PATH", nargs=-1, required=True)
+@click.option("--destination", "-d", default=".", help="Directory for the archive.")
+@add_helm_flags
+def package(paths: Sequence[str], destination: str) -> None:
+    """Pack the chart in the folder PATH as .tgz."""
+    for path in paths:
+        archive = pack_chart(Path(path))
+        try:
+            target = _save(archive, Path(destination))
+        except OSError as error:
+            raise click.UsageError(f"{destination}: {error.strerror}") from None
+        click.echo(str(target))
+
+
+@click.group(cls=HelmCommands)
+def dependency() -> None:
+    """Manage the subcharts of a chart."""
+
+
+@dependency.command("ls")
+@click.argument("path", metavar="[PATH]", default=".")
+@click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table")
+def list_dependencies(path: str, output: str) -> None:
+    """List the subcharts that the chart at PATH needs."""
+    from api.formats.helm.charts.dependencies import list_missing
+
+    chart = _open_chart(pack_chart(Path(path)))
+    absent = {each["name"] for each in list_missing(chart)}
+    rows = [
+        {**{name: each.get(name, "") for name in ("name", "version", "repository")}, "status": status}
+        for each in chart.dependencies
+        for status in ["missing" if each["name"] in absent else "ok"]
+    ]
+    show(output, rows, {"NAME": "name", "VERSION": "version", "REPOSITORY": "repository", "STATUS": "status"})
+
+
+@dependency.command("update", cls=GoFlags)
+@click.argument("path", metavar="[PATH]", default=".")
+@add_helm_flags
+@pass_session
+def update_dependencies(session: Session, path: str) -> None:
+    """Download the missing subcharts of the chart at PATH to its folder charts/."""
+    from api.formats.helm.charts.dependencies import find_locked_version, list_missing
+
+    folder = Path(path)
+    chart = _open_chart(pack_chart(folder))
+    for each in list_missing(chart):
+        place, body = str(each.get("repository") or ""), {"version": find_locked_version(chart, each)}
+        if place.startswith(("@", "alias:")):
+            body["chart"] = f"{place.removeprefix('@').removeprefix('alias:')}/{each['name']}"
+        elif place.startswith("oci://"):
+            body["chart"] = f"{place.rstrip('/')}/{each['name']}"
+        elif place:
+            body |= {"chart": each["name"], "repo": place}
+        else:
+            raise click.UsageError(f"Chart.yaml: dependency {each['name']!r}: expected a repository")
+        archive = base64.b64decode(send(session, "POST", "/helm/charts/fetch", body)["archive"])
+        (folder / "charts").mkdir(exist_ok=True)
+        click.echo(str(_save(archive, folder / "charts")))
+
+
+dependency.add_command(update_dependencies, "build")
+COMMANDS = (repo, search, show_chart, pull, lint, package, dependency)

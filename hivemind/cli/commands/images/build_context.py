@@ -1,0 +1,151 @@
+"""The files that a build needs, as a tar archive and as a fingerprint."""
+
+from __future__ import annotations
+
+import codecs
+import hashlib
+import io
+import os
+import tarfile
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, cast
+
+import click
+from msgspec import Struct
+
+from api.formats import text_files
+from consensus.model.path_patterns import PathPatterns
+
+PIECE_BYTES = 256 * 1024
+_IGNORE_FILE = ".dockerignore"
+
+
+class Context(Struct, frozen=True, kw_only=True):
+    """The context of a build.
+
+    Attributes:
+        folder: the directory whose files are sent.
+        dockerfile: the name of the Dockerfile in the archive.
+        added: the Dockerfile's contents, if it is not a file in `folder`.
+        ignored: what stays out.
+    """
+
+    folder: Path
+    dockerfile: str
+    added: bytes | None
+    ignored: PathPatterns
+
+    def list_files(self) -> Iterator[tuple[str, Path]]:
+        """The files and directories to send, by their names in the archive. Raises OSError."""
+
+        def refuse(error: OSError) -> None:
+            raise error
+
+        for place, folders, names in os.walk(self.folder, onerror=refuse):
+            inside = Path(place).relative_to(self.folder).as_posix()
+            prefix = "" if inside == "." else f"{inside}/"
+            folders[:] = sorted(name for name in folders if not self.ignored.match_all_in(prefix + name))
+            for name in sorted([*folders, *names]):
+                if prefix + name == self.dockerfile or not self.ignored.match(prefix + name):
+                    yield prefix + name, Path(place, name)
+
+    def fingerprint(self) -> str:
+        """Changes with the contents, names and permissions of the files, but not with their times. Raises OSError."""
+        total = hashlib.sha256(self.dockerfile.encode() + b"\0" + (self.added or b""))
+        for name, path in self.list_files():
+            status = path.lstat()
+            total.update(f"\0{name}\0{status.st_mode:o}\0".encode(errors="surrogateescape"))
+            if path.is_symlink():
+                total.update(os.fsencode(path.readlink()))
+            elif path.is_file():
+                with path.open("rb") as file:
+                    total.update(hashlib.file_digest(file, "sha256").digest())
+        return total.hexdigest()
+
+    def write(self, write: Callable[[bytes], None]) -> None:
+        """Pass the archive to `write` in pieces. Raises OSError, and the errors of `write`."""
+        sink = cast(Any, _Sink(write))
+        with tarfile.open(fileobj=sink, mode="w|", bufsize=PIECE_BYTES, format=tarfile.PAX_FORMAT) as tar:
+            # Builders look at the first header to tell an archive from a Dockerfile, and know only the simplest kind.
+            top = tarfile.TarInfo("./")
+            top.type, top.mode = tarfile.DIRTYPE, 0o755
+            tar.addfile(top)
+            if self.added is not None:
+                entry = tarfile.TarInfo(self.dockerfile)
+                entry.size = len(self.added)
+                tar.addfile(entry, io.BytesIO(self.added))
+            for name, path in self.list_files():
+                entry = tar.gettarinfo(path, name)
+                if entry is None:  # a socket
+                    continue
+                # As Docker does: whoever builds, the files in the image belong to root.
+                entry.uid = entry.gid = 0
+                entry.mtime = int(entry.mtime)
+                entry.uname = entry.gname = ""
+                if entry.isreg():
+                    with path.open("rb") as file:
+                        tar.addfile(entry, file)
+                else:
+                    tar.addfile(entry)
+
+    @asynccontextmanager
+    async def open_archive(self) -> AsyncIterator[AsyncIterator[bytes]]:
+        """The archive, packed in a thread while it is read."""
+        # Imported here, so that other commands do not wait for it.
+        import trio
+
+        send, receive = trio.open_memory_channel[bytes](4)
+
+        def pack() -> None:
+            self.write(lambda piece: trio.from_thread.run(send.send, piece))
+
+        async def packed() -> None:
+            try:
+                await trio.to_thread.run_sync(pack)
+            except trio.BrokenResourceError:
+                return  # The server has answered already, and its answer says why.
+            # Only now: a truncated archive must not look like a whole one.
+            send.close()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(packed)
+            async with receive:
+                yield receive
+
+
+class _Sink:
+    def __init__(self, write: Callable[[bytes], None]) -> None:
+        self._write = write
+
+    def write(self, data: bytes) -> int:
+        self._write(bytes(data))
+        return len(data)
+
+
+def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> Context:
+    """The context in `folder`. `dockerfile` is relative to it, as in compose files. Raises click.UsageError."""
+    if not folder.is_dir():
+        raise click.UsageError(f"{folder}: expected the directory with the files of the image")
+    added, ignore_files = None, [folder / _IGNORE_FILE]
+    if inline is not None:
+        name, added = "Dockerfile.inline", inline.encode()
+    else:
+        path = folder / (dockerfile or "Dockerfile")
+        if not path.is_file():
+            raise click.UsageError(f"{path}: there is no such Dockerfile")
+        ignore_files.insert(0, path.with_name(f"{path.name}{_IGNORE_FILE}"))
+        name, data = Path(os.path.relpath(path, folder)).as_posix(), path.read_bytes()
+        if name.startswith("../"):
+            name, added = f"{path.name}.outside", data
+        elif data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+            # Builders read UTF-8 only.
+            name, added = f"{name}.utf8", text_files.decode_file(data).encode()
+    found = next((path for path in ignore_files if path.is_file()), None)
+    try:
+        lines = [] if found is None else text_files.decode_file(found.read_bytes()).splitlines()
+        ignored = PathPatterns(lines)
+    except ValueError as error:
+        raise click.UsageError(f"{found}: {error}") from None
+    return Context(folder=folder, dockerfile=name, added=added, ignored=ignored)

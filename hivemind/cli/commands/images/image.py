@@ -1,0 +1,209 @@
+"""``hivemind image …``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.images.build import build
+from hivemind.cli.commands.images.push import push
+from hivemind.cli.commands.images.scan import scan
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.verbs import SEVERAL, run_for_each
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "IMAGE": "image",
+    "NODE": "node_id",
+    "SIZE": "size",
+    "CONTAINERS": "containers",
+    "PULLED": "pulled",
+    "LAST USED": "last_used",
+}
+_HELD = {
+    "IMAGE": "name",
+    "NAMESPACE": "namespace",
+    "SIZE": "size",
+    "NODES": "nodes",
+    "PUSHED": "pushed_at",
+    "STATUS": "status",
+}
+_REMOVED = {"IMAGE": "image", "NODE": "node_id", "FREED": "freed"}
+_PULL_TIMEOUT_S = 3600.0
+_PROGRESS_INTERVAL_S = 0.5
+_MEBIBYTE = 1 << 20
+_ID_WIDTH = len("sha256:") + 12
+"""As much of an id as `docker images` shows."""
+_all_or_one = click.option("--node", help="Node (default: all).")
+
+
+@click.group()
+def image() -> None:
+    """Manage the images on the nodes.
+
+    Nodes remove images by themselves that nothing uses: `hivemind admin config get 'images.*'`.
+    """
+
+
+image.add_command(build)
+image.add_command(push)
+image.add_command(scan)
+
+
+@image.command()
+@_all_or_one
+@list_options(_COLUMNS, readable=lambda row: _format_row(row))
+def ls(session: Session, node: str | None) -> Sequence[Row]:
+    """List the images."""
+    rows = fetch_all_rows(session, "/images", "images", node=_choose_node(node))
+    if session.output == "table":
+        for name in rows[0]["unanswered"] if rows else ():
+            click.echo(f"warning: node {name} did not answer", err=True)
+    return rows if node is not None else [*rows, *_list_only_held(session, rows)]
+
+
+def _list_only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
+    """The images that the cluster holds and no node has on its engine yet, as rows without a node."""
+    present = {name for row in rows for name in row["names"]}
+    return [
+        {
+            "node_id": None,
+            "id": image["digest"],
+            "names": [image["name"]],
+            "digests": [],
+            "size": image["size"],
+            "containers": 0,
+            "pulled": False,
+            "created_at": image["pushed_at"],
+            "last_used": image["pushed_at"],
+            "unanswered": [],
+        }
+        for image in fetch_all_rows(session, "/images/held", "images")
+        if image["name"] not in present and image.get("status") != "lost"
+    ]
+
+
+@image.command()
+@list_options(_HELD, readable=lambda row: _format_row({**row, "names": [row["name"]]}))
+def held(session: Session) -> Sequence[Row]:
+    """List the images that the cluster itself holds, because they were built on a node or pushed."""
+    return fetch_all_rows(session, "/images/held", "images")
+
+
+@image.command()
+@click.argument("image", **SEVERAL)
+@pass_session
+def rm(session: Session, image: Sequence[str]) -> None:
+    """Remove the names of images that the cluster holds.
+
+    An image itself stays as long as an app could be rolled back to it.
+    """
+
+    async def one(client: AsyncRequests, name: str) -> Any:
+        return await client.post("/images/remove", {"image": name, "namespace": session.namespace or "default"})
+
+    run_for_each(session, image, one)
+
+
+def _choose_node(node: str | None) -> str | None:
+    return None if node == "all" else node
+
+
+def _format_row(row: dict[str, Any]) -> dict[str, Any]:
+    """The row with one name and with sizes in MiB, for tables."""
+    names = row["names"] or row.get("digests") or [row["id"][:_ID_WIDTH]]
+    sizes: dict[str, Any] = {name: f"{row[name] / _MEBIBYTE:.1f}MiB" for name in ("size", "freed") if name in row}
+    return {**row, "image": ", ".join(names), **sizes}
+
+
+@image.command()
+@click.argument("image")
+@_all_or_one
+@pass_session
+def pull(session: Session, image: str, node: str | None) -> None:
+    """Pull an image on the nodes, with the logins of the namespace."""
+    import trio
+
+    from hivemind.cli.output.progress import Bar, show_bar
+
+    body = {"image": image, "node": _choose_node(node), "namespace": session.namespace or "default"}
+    body = {name: value for name, value in body.items() if value is not None}
+
+    async def follow(client: Client, shown: Bar) -> None:
+        sizes: dict[tuple[str, str], int] = {}
+        while True:
+            await trio.sleep(_PROGRESS_INTERVAL_S)
+            pulls = (await client.get("/images/pulls", node=_choose_node(node)))["pulls"]
+            done, total = sum_pulls(pulls, sizes)
+            if total:
+                shown.update(done // _MEBIBYTE, total // _MEBIBYTE, f"{image}, MiB")
+
+    async def work(client: Client) -> Any:
+        with show_bar(image) as shown:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(_follow_if_possible, follow, client, shown)
+                answer = await client.request("POST", "/images/pull", body=body, timeout_s=_PULL_TIMEOUT_S)
+                nursery.cancel_scope.cancel()
+        return answer.data
+
+    _finish(session, session.run(work))
+
+
+def sum_pulls(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], int]) -> tuple[int, int]:
+    """The bytes that have arrived, and all that will.
+
+    `pulls` lacks those that have ended, so `sizes` collects the sizes of all.
+    """
+    current = {(each["node_id"], each["image"]): each["current"] for each in pulls}
+    sizes |= {(each["node_id"], each["image"]): each["total"] for each in pulls}
+    return sum(current.get(pull, size) for pull, size in sizes.items()), sum(sizes.values())
+
+
+async def _follow_if_possible(follow: Any, client: Client, shown: Any) -> None:
+    """The progress is for people only: where it cannot be read, the pull goes on without it."""
+    from hivemind.client import ClientError
+
+    try:
+        await follow(client, shown)
+    except ClientError as error:
+        shown.say(f"no progress: {error}")
+
+
+@image.command()
+@_all_or_one
+@click.option("--all", "-a", "everything", is_flag=True, help="Also remove images that Hivemind did not pull.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be removed.")
+@pass_session
+def prune(session: Session, node: str | None, everything: bool, dry_run: bool) -> None:
+    """Remove the images that nothing needs.
+
+    Images of containers and jobs stay. So do those of apps' revisions that no registry has.
+    """
+    body: dict[str, Any] = {"all": everything, "dry_run": dry_run}
+    if _choose_node(node) is not None:
+        body["node"] = node
+    answer = session.ask(lambda client: client.post("/images/prune", body))
+    if session.output == "table" and answer["removed"]:
+        show(session.output, [_format_row(row) for row in answer["removed"]], _REMOVED)
+        click.echo(f"{answer['freed'] / _MEBIBYTE:.1f} MiB {'would be freed' if dry_run else 'freed'}")
+    _finish(session, answer)
+
+
+def _finish(session: Session, answer: dict[str, Any]) -> None:
+    """Prints the answer. Exits with 1 if a node failed."""
+    if session.output == "table":
+        click.echo(answer["message"])
+        for problem in answer["problems"]:
+            click.echo(f"{problem['node_id']}: {problem['message']}", err=True)
+    else:
+        show(session.output, answer)
+    if answer["problems"]:
+        raise SystemExit(1)

@@ -1,0 +1,140 @@
+"""``hivemind image push``: brings an image of the local Docker engine to the cluster.
+
+The engine pushes by itself, so that only layers that the cluster lacks are sent. It needs no certificate for registries
+on loopback. A node has one; on other machines, this command serves one that passes all requests on to the cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING
+
+import click
+
+from consensus.model.cluster_image import tagged
+from consensus.model.namespace import DEFAULT
+from consensus.model.registry import LOOPBACK_HEADER, TOKEN_USER
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output.printing import show
+from hivemind.client import Basic
+
+if TYPE_CHECKING:
+    import ssl
+
+    from hivemind.client import Credentials
+    from hivemind.client._async.requests import AsyncRequests
+    from runtime.engine.registry_login import RegistryLogin
+
+_ELSEWHERE = """
+The engine does not reach this command: it is on another machine, or in a virtual one. Run the command there, or use
+`docker push` with TLS (`hivemind help images`)."""
+_TIMEOUT_S = 5.0
+
+
+@click.command()
+@click.argument("image")
+@click.option("--as", "name", help="Name in the cluster (default: the same).")
+@pass_session
+def push(session: Session, image: str, name: str | None) -> None:
+    """Push an image of this machine's Docker engine to the cluster. All nodes can then run it."""
+    if session.credentials is None:
+        raise click.UsageError("log in first: `hivemind login`")
+    from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed
+
+    try:
+        # Podman does not say what it has pushed.
+        digest = (
+            _push(session, session.credentials, image, name or image) or _find_held_digest(session, name or image) or ""
+        )
+    except ImageNotFound as error:
+        # `image build` stores images in the cluster itself.
+        held = _find_held_digest(session, image) if name is None else None
+        if held is None:
+            raise click.ClickException(str(error)) from None
+        digest = held
+        print_remark(f"the cluster already has {tagged(image)}")
+    except EngineError as error:
+        hint = _ELSEWHERE if isinstance(error, ImagePullFailed) and "connection refused" in str(error) else ""
+        raise click.ClickException(f"{error}{hint}") from None
+    show(session.output, {"image": tagged(name or image), "digest": digest})
+
+
+def _find_held_digest(session: Session, image: str) -> str | None:
+    """The digest of an image that the cluster holds."""
+    namespace = session.namespace or DEFAULT
+    held = {
+        (each["namespace"], each["name"]): each["digest"] for each in fetch_all_rows(session, "/images/held", "images")
+    }
+    return held.get((namespace, tagged(image)))
+
+
+def _push(session: Session, credentials: Credentials, image: str, name: str) -> str:
+    """Returns the digest. Raises EngineError."""
+    from hivemind.cli.commands.images.local_engine import LocalEngine
+    from runtime.registry.paths import name_at
+
+    engine = LocalEngine()
+    image_id = engine.fetch_image_id(image)
+    with _open_registry(session, credentials) as login:
+        passing = name_at(login.place, session.namespace or DEFAULT, name)
+        with engine.lend_name(passing, image_id, lasting=tagged(name)):
+            return engine.push(passing, login, partial(click.echo, err=True))
+
+
+@contextmanager
+def _open_registry(session: Session, credentials: Credentials) -> Iterator[RegistryLogin]:
+    """The login for a registry on loopback that stores images in the cluster."""
+    from runtime.engine.registry_login import RegistryLogin
+
+    link = session.link
+    server = session.ask(_find_server, anonymous=True) if len(link.servers) > 1 else link.servers[0]
+    address = _find_local_registry(server, credentials, link.ca)
+    if address:
+        given = credentials if isinstance(credentials, Basic) else Basic(TOKEN_USER, credentials.token)
+        yield RegistryLogin(place=address, username=given.username, password=given.password, source="")
+        return
+    from hivemind.cli.commands.images.registry_bridge import open_bridge
+
+    with open_bridge(server, credentials, link.ca) as address:
+        yield RegistryLogin(place=address, username="", password="", source="")
+
+
+async def _find_server(client: AsyncRequests) -> str:
+    """The first server that answers."""
+    await client.request("GET", "/health")
+    return client.server
+
+
+def _find_local_registry(server: str, credentials: Credentials, ca: str | None) -> str:
+    """The address on loopback of the registry of the server's node, if that is this machine; otherwise ""."""
+    from hivemind.client.plain import is_plain
+    from hivemind.client.trust import trusted
+
+    if not is_plain([server], ca):
+        return ""
+    tls = trusted(ca) if server.startswith("https:") else None
+    expected = _fetch_registry_address(server, {"Authorization": credentials.header}, tls)
+    address = expected.partition(" ")[0]
+    # Without the credentials: the server may be reached by a tunnel, and another program may listen here.
+    return address if address and _fetch_registry_address(f"http://{address}", {}, None) == expected else ""
+
+
+def _fetch_registry_address(server: str, headers: dict[str, str], tls: ssl.SSLContext | None) -> str:
+    """What the registry of `server` says about its place on loopback; "" if there is none."""
+    import h11
+
+    from hivemind.client.http_connection import HttpConnection
+
+    try:
+        connection = HttpConnection(server, _TIMEOUT_S, tls)
+        try:
+            _, answered = connection.send("GET", f"{server}/v2/", headers, None, _TIMEOUT_S)
+        finally:
+            connection.close()
+    except (OSError, h11.ProtocolError):
+        return ""
+    return str(answered.get(LOOPBACK_HEADER, ""))

@@ -1,0 +1,116 @@
+"""``hivemind registry …``: logins to image registries, which are secrets."""
+
+from __future__ import annotations
+
+import re
+import sys
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.password_input import password_stdin_option, read_password
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_PATH = "/security/secrets"
+_COLUMNS = {"HOST": "host", "USERNAME": "username", "SECRET": "name", "UPDATED": "updated_at", "BY": "updated_by"}
+
+
+@click.group()
+def registry() -> None:
+    """Manage logins to image registries.
+
+    A login serves the apps and jobs of its namespace, at once and without a new deployment.
+    """
+
+
+@registry.command()
+@click.argument("host")
+@click.option("--username", "-u", help="User name (default: that with which the registry takes tokens).")
+@password_stdin_option
+@click.option("--check/--no-check", default=True, help="Whether to try the login before it is stored (default: yes).")
+@pass_session
+def login(session: Session, host: str, username: str | None, password_stdin: bool, check: bool) -> None:
+    """Log in to the image registry HOST, such as ghcr.io, or to a part of it, such as ghcr.io/team.
+
+    \b
+    hivemind registry login ghcr.io -u ann --password-stdin < token.txt
+    """
+    from runtime.engine.registry_login import is_place, place_of, usual_username
+
+    place = place_of(host)
+    username = username or usual_username(place)
+    if not is_place(place):
+        raise click.UsageError(f"HOST: expected a registry such as ghcr.io, got {host!r}")
+    password = _get_password(from_stdin=password_stdin)
+
+    async def store(client: AsyncRequests) -> Any:
+        if check:
+            await _check(client, place, username, password)
+        before = await _find_login(client, session, place)
+        body = {"value": password, "host": place, "username": username}
+        if before is not None:
+            return await client.put(f"{_PATH}/{path_part(before)}", body)
+        name = "registry-" + re.sub(r"[^a-z0-9.]+", "-", place.lower())
+        return await client.post(f"{_PATH}/create", {"name": name, "type": "registry", **body})
+
+    stored = session.ask(store)
+    show(session.output, {"host": place, "username": username, "secret": stored["name"], "message": "Login stored"})
+
+
+def _get_password(*, from_stdin: bool) -> str:
+    if not from_stdin:
+        if not sys.stdin.isatty():
+            raise click.UsageError("expected --password-stdin, because standard input is not a terminal")
+        return str(click.prompt("Password", hide_input=True, err=True))
+    return read_password()
+
+
+async def _check(client: AsyncRequests, place: str, username: str, password: str) -> None:
+    """Raises ApiError if the registry refuses the login. If it cannot be checked, a warning says so."""
+    from hivemind.client import ApiError
+
+    try:
+        await client.post("/images/check-login", {"host": place, "username": username, "password": password})
+    except ApiError as error:
+        if error.status not in (403, 503):
+            raise
+        click.echo(f"warning: the login was not checked: {error}", err=True)
+
+
+async def _find_login(client: AsyncRequests, session: Session, place: str) -> str | None:
+    """The secret with the login for `place` in the session's namespace."""
+    namespace = session.namespace or "default"
+    data = await client.get(_PATH, type="registry", host=place, namespace=namespace)
+    return next((str(row["name"]) for row in data["secrets"]), None)
+
+
+@registry.command()
+@list_options(_COLUMNS)
+def ls(session: Session) -> list[Row]:
+    """List the logins, without their passwords."""
+    return fetch_all_rows(session, _PATH, "secrets", type="registry")
+
+
+@registry.command()
+@click.argument("host")
+@pass_session
+def logout(session: Session, host: str) -> None:
+    """Delete the login to the image registry HOST."""
+    from runtime.engine.registry_login import place_of
+
+    place = place_of(host)
+
+    async def delete(client: AsyncRequests) -> Any:
+        name = await _find_login(client, session, place)
+        if name is None:
+            raise click.ClickException(f"namespace {session.namespace or 'default'!r} has no login for {place}")
+        return await client.delete(f"{_PATH}/{path_part(name)}")
+
+    show(session.output, session.ask(delete))

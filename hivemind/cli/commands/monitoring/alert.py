@@ -1,0 +1,88 @@
+"""``hivemind alert …``."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from consensus.encoding.timestamp import format_utc
+from consensus.model.namespace import name_from
+from consensus.model.quantity import duration_s
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import Exit
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "ID": "id",
+    "SEVERITY": "severity",
+    "RESOURCE": "resource",
+    "SINCE": "created_at",
+    "SEEN BY": "acknowledged_by",
+    "MESSAGE": "message",
+}
+
+
+@click.group()
+def alert() -> None:
+    """Manage alerts."""
+
+
+add_list(alert, "/alerts", "alerts", _COLUMNS, "List active alerts, newest first.")
+add_request(alert, "info", "GET", "/alerts/{alert_id}", "Show one alert.")
+add_request(alert, "ack", "POST", "/alerts/{alert_id}/acknowledge", "Acknowledge an alert.")
+
+
+def _end(_context: click.Context, _parameter: click.Parameter, value: str) -> str:
+    try:
+        return format_utc(round(time.time() + duration_s(value)))
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+
+@alert.command("silence")
+@click.argument("alert_id")
+@click.option("--for", "until", default="1h", show_default=True, callback=_end, help="How long, such as 30m or 2h.")
+@click.option("--reason", default="", help="Why, for other people.")
+@pass_session
+def silence(session: Session, alert_id: str, until: str, reason: str) -> None:
+    """Keep an alert from receivers for some time from now on."""
+    found = session.ask(lambda client: client.get(f"/alerts/{path_part(alert_id)}"))
+    name = name_from(found["id"])
+    body = {
+        "name": name,
+        "kind": found["kind"],
+        "subject": found["subject"],
+        "until": until,
+        "reason": reason,
+    }
+    show(session.output, session.ask(lambda client: _create_silence(client, name, body)))
+
+
+async def _create_silence(client: AsyncRequests, name: str, body: Mapping[str, Any]) -> Any:
+    from hivemind.client import ApiError
+
+    try:
+        return await client.post("/silences", body)
+    except ApiError as error:
+        if error.status != 409:
+            raise
+        return await client.put(f"/silences/{path_part(name)}", body)
+
+
+@alert.command("test")
+@click.argument("receiver")
+@pass_session
+def test(session: Session, receiver: str) -> None:
+    """Send a test message to a receiver of alerts, and show whether it has taken it."""
+    answer = session.ask(lambda client: client.post(f"/alert-receivers/{path_part(receiver)}/test"))
+    show(session.output, answer)
+    if not answer["taken"]:
+        raise SystemExit(Exit.GENERAL)

@@ -1,0 +1,32 @@
+"""``hivemind audit``: the audit log."""
+
+from __future__ import annotations
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.printing import show
+
+_COLUMNS = {
+    "TIME": "timestamp",
+    "USER": "user_id",
+    "KEY": "key_name",
+    "FROM": "address",
+    "ACTION": "action",
+    "TARGET": "target",
+    "OUTCOME": "outcome",
+    "MESSAGE": "message",
+}
+
+
+@click.command()
+@click.option("--user", help="Only actions of this user.")
+@click.option("--outcome", help="Only actions with this outcome, such as done or permission_denied.")
+@click.option(
+    "--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="Maximum number of records."
+)
+@pass_session
+def audit(session: Session, user: str | None, outcome: str | None, limit: int) -> None:
+    """Show the audit log, newest first: who did what, from where, and the outcome."""
+    query = {"user": user, "outcome": outcome, "limit": limit}
+    show(session.output, session.ask(lambda client: client.get("/audit", **query))["records"], _COLUMNS)

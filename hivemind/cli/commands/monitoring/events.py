@@ -1,0 +1,116 @@
+"""``hivemind events``: past and live events of the cluster."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.printing import format_yaml, show
+from hivemind.cli.output.table import escape_controls
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+    from hivemind.client._async.requests import AsyncRequests
+
+_EVENT_ID = re.compile(r"\w+\.\d+\.\d+")
+
+
+def _check_sort_order(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
+    """kubectl's users ask for the order that events have here."""
+    if value is not None and not value.lower().rstrip("}").endswith(("timestamp", "time")):
+        raise click.BadParameter(f"expected .metadata.creationTimestamp, as events are sorted by time; got {value!r}")
+
+
+@click.command()
+@click.option("--follow", "-f", "--watch", "-w", is_flag=True, help="Stream new events until Ctrl-C.")
+@click.option("--types", help="Comma-separated event types.")
+@click.option("--resources", help="Comma-separated resources, such as app/web or node/node-1.")
+@click.option("--since", help="Only events after this event ID, or since a time such as 10m ago.")
+@click.option("--until", help="Only events until a time, such as 5m ago.")
+@click.option("--all-namespaces", "-A", is_flag=True, hidden=True, expose_value=False)
+@click.option("--sort-by", hidden=True, expose_value=False, callback=_check_sort_order)
+@pass_session
+def events(
+    session: Session, follow: bool, types: str | None, resources: str | None, since: str | None, until: str | None
+) -> None:
+    """Show past events, or stream new ones with --follow."""
+    is_id = since is not None and _EVENT_ID.fullmatch(since) is not None
+    first, last = None if is_id else _parse_time(since), _parse_time(until)
+    since = since if is_id else None
+
+    async def past(client: AsyncRequests) -> str | None:
+        """Returns the id of the newest event."""
+        filters = {"types": types, "resources": resources, "since": since}
+        rows = (await client.get("/events", limit=1000, **filters))["events"]
+        times = [row["data"].get("timestamp") or "" for row in rows]
+        found = [
+            row
+            for row, at in zip(rows, times, strict=True)
+            if (first is None or at >= first) and (last is None or at <= last)
+        ]
+        if "=" in session.output and not follow:
+            show(session.output, found)
+        else:
+            for event in found:
+                _print(session.output, event)
+        return rows[-1]["id"] if rows else since
+
+    async def live(client: Client) -> None:
+        begin = since if first is None else await past(client)
+        stream = client.events(types=_split(types), resources=_split(resources), since=begin)
+        async with aclosing(stream):
+            async for event in stream:
+                if event.type != "heartbeat":
+                    _print(session.output, {"id": event.id, "type": event.type, "data": event.data})
+
+    try:
+        if follow:
+            session.run(live)
+        else:
+            session.ask(past)
+    except KeyboardInterrupt:
+        click.echo()
+
+
+def _parse_time(text: str | None) -> str | None:
+    """A time of events, as RFC 3339 in UTC, from the forms that `logs` accepts. Raises click.UsageError."""
+    if text is None:
+        return None
+    from api.http.times import parse_time
+    from consensus.encoding.timestamp import format_utc
+    from consensus.model.quantity import duration_s
+
+    try:
+        return format_utc(time.time() - duration_s(text) if text[-1:] in tuple("smhd") else parse_time(text))
+    except ValueError as error:
+        raise click.UsageError(f"expected RFC 3339, Unix seconds, or a time ago such as 10m, got {text!r}") from error
+
+
+def _split(text: str | None) -> list[str]:
+    return [part.strip() for part in (text or "").split(",") if part.strip()]
+
+
+def _print(output: str, event: dict[str, Any]) -> None:
+    if output == "yaml":
+        click.echo("---\n" + format_yaml(event), nl=False)
+        return
+    if output == "json":
+        click.echo(json.dumps(event))
+        return
+    if "=" in output:
+        show(output, event)
+        return
+    data = event["data"]
+    about = " ".join(
+        f"{key}={value}"
+        for key, value in data.items()
+        if key not in ("timestamp", "container_id") and value not in (None, "")
+    )
+    # Messages may have several lines, and what a program has printed.
+    click.echo(f"{data.get('timestamp', '-')}  {event['type']:<26} {escape_controls(' '.join(about.split()))}")

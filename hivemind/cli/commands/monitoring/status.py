@@ -1,0 +1,149 @@
+"""``hivemind status``, ``wait`` and ``version``."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import click
+
+from hivemind.cli.connection.link import are_local
+from hivemind.cli.connection.listing import fetch_labelled_apps
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import Exit
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.installed_version import read_installed_version
+from hivemind.cli.output.printing import show
+from hivemind.client import ApiError, ClientError, UntrustedServer
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Client, Response
+    from hivemind.client._async.requests import AsyncRequests
+
+_CONTAINER = re.compile(r".+[.-]\d+(\.[0-9a-f]{10})?")
+
+
+@click.command()
+@pass_session
+def status(session: Session) -> None:
+    """Show the health of the cluster."""
+    health = session.ask(lambda client: client.get("/health"))
+    if session.output != "table":
+        show(session.output, health)
+        return
+    counts = ", ".join(f"{number} {severity}" for severity, number in health["alerts"].items() if number)
+    if health["leader"] is None:
+        counts = "unknown without a leader" + (f"; earlier: {counts}" if counts else "")
+    show("table", {"status": health["status"], "leader": health["leader"], "alerts": counts or "none"})
+    rows = [{"component": name, **component} for name, component in health["components"].items()]
+    rows = [{**row, "healthy": None, "unhealthy": None} if row["status"] == "unknown" else row for row in rows]
+    show("table", rows, {name.upper(): name for name in ("component", "status", "total", "healthy", "unhealthy")})
+    # Nodes of older versions do not report them.
+    if failing := health.get("failing_parts"):
+        show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
+
+
+def _parse_condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
+    """kubectl's condition."""
+    condition = (value or "ready").lower().removeprefix("condition=").removesuffix("=true")
+    if condition not in ("ready", "available", "complete"):
+        raise click.BadParameter(f"expected condition=Ready or Complete, got {value!r}: only these are waited for")
+    return condition
+
+
+@click.command()
+@click.argument("app", nargs=-1)
+@click.option("--nodes", default=1, show_default=True, help="Number of nodes that must be ready.")
+@click.option("--timeout", type=Seconds(), help="Seconds to wait (default: 30, for apps 300).")
+@click.option("--for", "condition", hidden=True, callback=_parse_condition)
+@click.option("--selector", "-l", metavar="KEY=VALUE", help="Wait for the apps with this label.")
+@pass_session
+def wait(
+    session: Session, app: Sequence[str], nodes: int, timeout: float | None, condition: str, selector: str | None
+) -> None:
+    """Wait until apps are ready, or without APP the cluster: it has a leader and enough ready nodes.
+
+    Exits 1 after --timeout.
+    """
+    if selector is not None:
+        app = fetch_labelled_apps(session, selector)
+    if condition == "complete" and app:
+        from hivemind.cli.commands.apps.job import wait_for_newest
+
+        for name in app:
+            wait_for_newest(session, name, 300.0 if timeout is None else timeout)
+    elif app:
+        from hivemind.cli.waits.app_progress import wait_for_replicas
+
+        for name in [_resolve_app(session, each) for each in app]:
+            wait_for_replicas(session, name, 300.0 if timeout is None else timeout)
+            click.echo(f"{name} is ready")
+    else:
+        _wait_for_nodes(session, nodes, 30.0 if timeout is None else timeout)
+
+
+def _resolve_app(session: Session, name: str) -> str:
+    """The app of a container such as ``web-1``; other names are returned as they are."""
+    if _CONTAINER.fullmatch(name) is None:
+        return name
+
+    async def find(client: AsyncRequests) -> str:
+        for kind, field in (("apps", "name"), ("containers", "app")):
+            with suppress(ApiError):
+                return str((await client.get(f"/{kind}/{path_part(name)}"))[field])
+        return name
+
+    return session.ask(find)
+
+
+def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
+    from hivemind.cli.waits.polling import look_until
+    from hivemind.client import Client
+
+    async def ask_health(client: Client) -> Response:
+        try:
+            return await client.request("GET", "/health")
+        except UntrustedServer:
+            if not are_local(session.servers):
+                raise
+        # After `admin restore` this machine's cluster has a new CA, and scripts wait before they log in again. The
+        # request needs no credentials.
+        async with Client(*session.servers) as anonymous:
+            return await anonymous.request("GET", "/health")
+
+    async def missing(client: Client) -> str | None:
+        try:
+            answer = await ask_health(client)
+        except ClientError as error:
+            return str(error)
+        ready = answer.data["components"]["nodes"]["healthy"]
+        if ready < nodes:
+            return f"{ready} of {nodes} nodes are ready"
+        return None if answer.leader else "the cluster has no leader"
+
+    async def until_ready(client: Client) -> str | None:
+        problem: str | None = "no answer yet"
+
+        async def look() -> bool:
+            nonlocal problem
+            problem = await missing(client)
+            return problem is None
+
+        await look_until(look, timeout)
+        return problem
+
+    problem = session.run(until_ready)
+    if problem is not None:
+        click.echo(f"hivemind: not ready after {timeout:g} s: {problem}", err=True)
+        sys.exit(Exit.GENERAL)
+
+
+@click.command()
+@click.option("--client", "--short", is_flag=True, hidden=True, expose_value=False)
+def version() -> None:
+    """Print the version."""
+    click.echo(read_installed_version())

@@ -1,0 +1,98 @@
+"""``hivemind usage``: CPU, memory and network in the last hours."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.session import Session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output.readable import format_size
+from hivemind.cli.templates.logs import parse_moment
+from hivemind.cli.templates.rows import Row, list_options
+
+_COLUMNS = {
+    "NAME": "name",
+    "CPU": "cpu_now",
+    "PEAK": "cpu_peak",
+    "CPU OVER TIME": "graph",
+    "MEMORY": "memory_now",
+    "MEMORY PEAK": "memory_peak",
+    "IN/S": "received",
+    "OUT/S": "sent",
+    "CONNECTIONS/S": "accepted",
+    "REQUESTS/S": "answered",
+    "ERRORS/S": "failed",
+    "RESPONSE": "response",
+    "NODE": "node_id",
+}
+_WIDTH = 30
+_BARS = "▁▂▃▄▅▆▇█"
+_SHORTEST_STEP_S = 15
+
+
+@click.command(short_help="Show the CPU, memory and network use of the last hours.")
+@click.argument("app", required=False)
+@click.option("--by", type=click.Choice(["node", "app", "container"]), help="A row for each of these (default: node).")
+@click.option("--node", help="Only what runs on this node.")
+@click.option("--since", default="1h", callback=parse_moment, help="From this time on; at most 6h ago (default: 1h).")
+@list_options(_COLUMNS, readable=lambda row: _format_row(row))
+def usage(session: Session, app: str | None, by: str | None, node: str | None, since: str) -> list[Row]:
+    """Show the usage of CPU, memory and network in the last hours: of all nodes, or of the containers of an app.
+
+    Requests are those to the domains of apps: `--by app` shows whose. CPU is in cores. The nodes keep these figures
+    themselves; `hivemind top` measures containers now.
+    """
+    step_s = _SHORTEST_STEP_S
+    if since.replace(".", "", 1).isdecimal():
+        step_s = max(step_s, math.ceil((time.time() - float(since)) / _WIDTH))
+    answer = session.ask(
+        lambda client: client.get("/history", by=by, app=app, node=node, since=since, step=f"{step_s}s")
+    )
+    for problem in answer["problems"]:
+        print_remark(f"The figures of {problem['node_id']} are missing: {problem['message']}")
+    return list(answer["series"])
+
+
+def _format_row(row: dict[str, Any]) -> dict[str, Any]:
+    cpu, memory = _drop_missing(row["cpu"]), _drop_missing(row["memory"])
+    return {
+        **row,
+        "cpu_now": f"{cpu[-1]:.2f}" if cpu else None,
+        "cpu_peak": f"{max(cpu):.2f}" if cpu else None,
+        "graph": draw_graph(row["cpu"]),
+        "memory_now": _format_peak(memory[-1:]),
+        "memory_peak": _format_peak(memory),
+        "received": _format_peak(_drop_missing(row["network_rx"])[-1:]),
+        "sent": _format_peak(_drop_missing(row["network_tx"])[-1:]),
+        "accepted": _format_rate(row["connections"]),
+        "answered": _format_rate(row["requests"]),
+        "failed": _format_rate(row["errors"]),
+        "response": f"{times[-1] * 1000:.0f}ms" if (times := _drop_missing(row["response_time"])) else None,
+    }
+
+
+def _format_rate(values: list[float | None]) -> str | None:
+    """The latest value."""
+    known = _drop_missing(values)
+    return f"{known[-1]:.1f}" if known else None
+
+
+def _drop_missing(values: list[float | None]) -> list[float]:
+    return [value for value in values if value is not None]
+
+
+def _format_peak(values: list[float]) -> str | None:
+    """The largest value with a unit."""
+    return format_size(max(values)) if values else None
+
+
+def draw_graph(values: list[float | None]) -> str:
+    """A bar for each value, relative to the highest; a dot where there is none."""
+    highest = max(_drop_missing(values), default=0.0)
+    if highest <= 0:
+        return "".join("·" if value is None else _BARS[0] for value in values)
+    return "".join("·" if value is None else _BARS[round(value / highest * (len(_BARS) - 1))] for value in values)

@@ -1,0 +1,8 @@
+"""Commands for services, domains, certificates and the overlay.
+
+certificate.py        ``hivemind certificate …``
+certificate_files.py  reads certificates and keys in the formats of other systems
+domain.py             ``hivemind domain …``
+overlay.py            ``hivemind overlay …``: the network that connects the containers of all nodes
+service.py            ``hivemind service …``
+"""

@@ -1,0 +1,113 @@
+"""``hivemind certificate …``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.inputs.data_source import DATA_FILE
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "NAME": "name",
+    "DOMAINS": "domains",
+    "SOURCE": "source",
+    "STATUS": "status",
+    "EXPIRES": "expires_at",
+    "REASON": "reason",
+}
+_FIRST = dict.fromkeys(("name", "subject", "domains", "issuer", "valid_from", "expires_at"))
+_PATH = "/certificates"
+_certificate = click.argument("certificate", type=DATA_FILE)
+_key = click.argument("key", type=DATA_FILE, required=False)
+
+
+@click.group()
+def certificate() -> None:
+    """Manage the certificates of domains.
+
+    \b
+    hivemind certificate add shop fullchain.pem privkey.pem
+
+    Domains without a certificate of yours get one by ACME.
+    """
+
+
+add_list(certificate, _PATH, "certificates", _COLUMNS, "List the certificates.")
+
+
+@certificate.command()
+@click.argument("name", **SEVERAL)
+@click.option("--pem", is_flag=True, help="Print only the certificate and those of its CAs, in PEM.")
+@details_options
+def info(session: Session, name: Sequence[str], pem: bool) -> None:
+    """Show a certificate: its subject, domains, issuer and dates."""
+
+    async def work(client: AsyncRequests, name: str) -> Any:
+        answer = await client.get(f"{_PATH}/{path_part(name)}")
+        if session.output != "table" or pem:
+            return answer
+        chain = answer.pop("chain")
+        if not chain:
+            return answer
+        from hivemind.cli.commands.network.certificate_files import describe_certificate
+
+        return {**_FIRST, **answer, **describe_certificate(chain)}
+
+    if not pem:
+        run_for_each(session, name, work)
+        return
+
+    async def chains(client: AsyncRequests) -> list[str]:
+        return [(await work(client, each))["chain"] for each in name]
+
+    click.echo("".join(session.ask(chains)), nl=False)
+
+
+def _read_contents(certificate: Path, key: Path | None) -> dict[str, Any]:
+    # The library takes a tenth of a second to import.
+    from hivemind.cli.commands.network.certificate_files import read_pem
+
+    files = {"certificate": certificate} if key is None else {"certificate": certificate, "key": key}
+    return {name: read_pem(file) for name, file in files.items()}
+
+
+@certificate.command()
+@click.argument("name")
+@_certificate
+@_key
+@pass_session
+def add(session: Session, name: str, certificate: Path, key: Path | None) -> None:
+    """Upload a certificate.
+
+    CERTIFICATE also has the certificates of the CAs between it and the root. KEY is the private key, unless it is in
+    the same file. The files have the format PEM, DER or PKCS #12 (`.pfx`); a passphrase is asked for.
+    """
+    body = {"name": name, **_read_contents(certificate, key)}
+    show(session.output, session.ask(lambda client: client.post(_PATH, body)))
+
+
+@certificate.command()
+@click.argument("name")
+@_certificate
+@_key
+@pass_session
+def update(session: Session, name: str, certificate: Path, key: Path | None) -> None:
+    """Replace an uploaded certificate. Its domains serve the new one at once."""
+    body = _read_contents(certificate, key)
+    show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
+
+
+add_request(
+    certificate, "renew", "POST", _PATH + "/{name}/renew", "Obtain a new certificate now, also after a failure."
+)
+add_request(certificate, "rm", "DELETE", _PATH + "/{name}", "Delete a certificate that no route names.")

@@ -1,0 +1,53 @@
+"""``hivemind overlay …``: the network that connects the containers of all nodes."""
+
+from __future__ import annotations
+
+import click
+
+from consensus.model.network import Encryption
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.verbs import add_request
+
+_COLUMNS = {
+    "NODE": "node_id",
+    "MODE": "mode",
+    "SUBNET": "subnet",
+    "STATUS": "overlay_status",
+    "WHY": "overlay_message",
+}
+
+
+@click.group()
+def overlay() -> None:
+    """Manage the network that connects the containers of all nodes."""
+
+
+@overlay.command("ls")
+@list_options(_COLUMNS)
+def ls(session: Session) -> list[Row]:
+    """List the subnet and the overlay status of each node."""
+    return list(session.ask(lambda client: client.get("/overlay"))["nodes"])
+
+
+add_request(overlay, "info", "GET", "/overlay", "Show the address ranges and their usage.")
+
+
+@overlay.command()
+@click.argument("how", type=click.Choice([each.value for each in Encryption]))
+@pass_session
+def encrypt(session: Session, how: str) -> None:
+    """Turn WireGuard encryption between nodes on or off. All nodes must support it."""
+    show(session.output, session.ask(lambda client: client.put("/overlay", {"encryption": how})))
+
+
+@overlay.command()
+@click.argument("cidr")
+@pass_session
+def extend(session: Session, cidr: str) -> None:
+    """Add an address range for containers, such as 10.246.0.0/16.
+
+    With the first IPv6 range, such as fd12:3456:789a::/48, containers get IPv6 addresses in addition to IPv4.
+    """
+    show(session.output, session.ask(lambda client: client.post("/overlay/ranges", {"range": cidr})))

@@ -1,0 +1,9 @@
+"""Commands for compose projects and Kubernetes manifests.
+
+apply.py     ``hivemind apply`` and ``hivemind delete``: Kubernetes manifests
+builds.py    builds the images of a compose project's services before the stack is deployed
+folders.py   fills the new volumes of a stack with the files of the project's folders
+run.py       ``hivemind stack run``: a command in a new container of a service
+services.py  which services of a compose project are deployed, and with how many replicas
+stack.py     ``hivemind stack …``
+"""

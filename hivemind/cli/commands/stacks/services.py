@@ -1,0 +1,55 @@
+"""Which services of a compose project are deployed, and with how many replicas. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+from msgspec.structs import replace
+
+if TYPE_CHECKING:
+    from api.formats.compose.loader.loading import Project
+
+
+def select_services(project: Project, names: Sequence[str], *, with_needed: bool) -> Project:
+    """The project with only the services `names`, and `with_needed` those that they need. Raises click.UsageError."""
+    services = project.document["services"]
+    _require(services, names)
+    kept = set(_list_needed(services, names)) if with_needed else set(names)
+    return _replace_services(project, {name: service for name, service in services.items() if name in kept})
+
+
+def scale_services(project: Project, numbers: Sequence[str]) -> Project:
+    """The project with the replicas in `numbers`, each as ``web=3``. Raises click.UsageError."""
+    services = dict(project.document["services"])
+    for text in numbers:
+        name, _, number = text.partition("=")
+        if not number.isdecimal():
+            raise click.UsageError(f"--scale: expected SERVICE=NUMBER, got {text!r}")
+        _require(services, [name])
+        deploy = {**(services[name].get("deploy") or {}), "replicas": int(number)}
+        services[name] = {**services[name], "deploy": deploy}
+    return _replace_services(project, services)
+
+
+def _list_needed(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[str]:
+    """`names`, and all that these services depend on."""
+    left, seen = list(names), set[str]()
+    while left:
+        if (name := left.pop()) in seen or name not in services:
+            continue
+        seen.add(name)
+        yield name
+        mode = services[name].get("network_mode") or ""
+        left += [*(services[name].get("depends_on") or ()), mode.removeprefix("service:")]
+
+
+def _require(services: Collection[str], names: Sequence[str]) -> None:
+    for name in names:
+        if name not in services:
+            raise click.UsageError(f"the files have no service {name!r}; there are: {', '.join(services)}")
+
+
+def _replace_services(project: Project, services: Mapping[str, Any]) -> Project:
+    return replace(project, document={**project.document, "services": services})

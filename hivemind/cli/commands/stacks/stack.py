@@ -1,0 +1,344 @@
+"""``hivemind stack …``."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+from msgspec.structs import replace
+
+from hivemind.cli.commands.stacks.run import run
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.inputs.compose_files import find_default_files, resolve_stack
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.spec_file import read
+from hivemind.cli.output.printing import show, warn
+from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs, print_logs
+from hivemind.cli.templates.verbs import add_list, run_for_each
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from api.formats.compose.loader.loading import Project
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "NAME": "name",
+    "STATUS": "status",
+    "RUNNING": "running_apps",
+    "APPS": "apps",
+    "UPDATED": "updated_at",
+}
+_APP_COLUMNS = {
+    "NAME": "name",
+    "IMAGE": "image",
+    "STATUS": "status",
+    "RUNNING": "running_replicas",
+    "REPLICAS": "replicas",
+}
+CHANGES = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
+
+
+@click.group()
+def stack() -> None:
+    """Run the services of compose files. Each stack is in a namespace of its own."""
+
+
+_FILE = click.Path(path_type=Path)
+_OPTIONS = (
+    click.argument("name", required=False),
+    click.option(
+        "--file",
+        "-f",
+        "--compose-file",
+        "-c",
+        "files",
+        multiple=True,
+        type=_FILE,
+        help="Compose file, or - for stdin (repeatable; default: compose.yaml and compose.override.yaml).",
+    ),
+    click.option("--profile", "profiles", multiple=True, help="Also run the services of this profile (repeatable)."),
+    click.option("--env-file", "env_files", multiple=True, type=_FILE, help="Variables for the files (default: .env)."),
+)
+
+
+def _add_project_options(command: Any) -> Any:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@stack.command()
+@_add_project_options
+@click.option("--prune/--no-prune", default=True, show_default=True, help="Delete services that left the files.")
+@click.option(
+    "--build/--no-build",
+    "build",
+    default=None,
+    help="Build all images again, or none (default: those that are missing or whose files changed).",
+)
+@click.option("--only", multiple=True, metavar="SERVICE", help="Only this service and what it needs (repeatable).")
+@click.option("--no-deps", is_flag=True, help="With --only: not what the services need.")
+@click.option("--scale", multiple=True, metavar="SERVICE=N", help="Number of replicas of a service (repeatable).")
+@click.option("--force-recreate", is_flag=True, help="Replace the containers of unchanged services, too.")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
+# The cluster has the logins for all nodes.
+@click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False)
+@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for each service.")
+@pass_session
+def deploy(
+    session: Session,
+    name: str | None,
+    files: Sequence[Path],
+    profiles: Sequence[str],
+    env_files: Sequence[Path],
+    prune: bool,
+    build: bool | None,
+    only: Sequence[str],
+    no_deps: bool,
+    scale: Sequence[str],
+    force_recreate: bool,
+    detach: bool,
+    timeout: float,
+) -> None:
+    """Deploy a compose project, or update it. NAME is by default that of the project."""
+    from hivemind.cli.commands.stacks import services as stack_services
+    from hivemind.cli.commands.stacks.builds import add_images, build_all, find_outdated, list_builds
+
+    project, source = _read_project(name, files, profiles, env_files)
+    project = stack_services.scale_services(project, scale)
+    if only:
+        project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
+    own = replace(session, namespace=project.name)
+    if build is not False and (builds := list_builds(project)):
+        pending = list(find_outdated(own, builds, again=bool(build)))
+        if pending:
+            # First see whether the stack can be deployed.
+            _put(session, add_images(project, pending), prune=prune, dry_run=True, quiet=True)
+            build_all(own, pending)
+    project = add_images(project)
+    copied = _create_folder_volumes(own, project, prune=prune) if project.folders else frozenset()
+    answer = _put(session, project, prune=prune, source=source)
+    for change in answer["objects"]:
+        if change["kind"] == "volume" and change["name"] in copied:
+            change["change"] = "create"
+    if force_recreate:
+        unchanged = [each for each in answer["objects"] if (each["kind"], each["change"]) == ("app", "none")]
+        own.ask(lambda client: _restart(client, [each["name"] for each in unchanged]))
+        for change in unchanged:
+            change["change"] = "restart"
+    if not detach:
+        for change in answer["objects"]:
+            wait_for(own, change, timeout)
+    show(session.output, answer if session.output != "table" else format_changes(answer), CHANGES)
+
+
+stack.add_command(run)
+
+
+async def _restart(client: AsyncRequests, names: Sequence[str]) -> None:
+    for name in names:
+        await client.post("/restart", {"name": name})
+
+
+@stack.command()
+@_add_project_options
+@click.option("--services", is_flag=True, help="Print only the names of the services.")
+@click.option("--images", is_flag=True, help="Print only the images.")
+@click.option("--quiet", "-q", is_flag=True, help="Print nothing: only check the files.")
+@pass_session
+def config(
+    session: Session,
+    name: str | None,
+    files: Sequence[Path],
+    profiles: Sequence[str],
+    env_files: Sequence[Path],
+    services: bool,
+    images: bool,
+    quiet: bool,
+) -> None:
+    """Print the project as a deploy reads it: with variables, overrides and defaults filled in."""
+    document = _read_project(name, files, profiles, env_files)[0].document
+    if services or images:
+        found = document["services"]
+        for text in found if services else [each["image"] for each in found.values() if each.get("image")]:
+            click.echo(text)
+    elif not quiet:
+        show("yaml" if session.output == "table" else session.output, document)
+
+
+@stack.command()
+@_add_project_options
+@click.option("--prune/--no-prune", default=True, help="As for deploy.")
+@click.option("--build/--no-build", "build", default=None, help="As for deploy.")
+@pass_session
+def diff(
+    session: Session,
+    name: str | None,
+    files: Sequence[Path],
+    profiles: Sequence[str],
+    env_files: Sequence[Path],
+    prune: bool,
+    build: bool | None,
+) -> None:
+    """Show what a deploy would change."""
+    from hivemind.cli.commands.stacks.builds import add_images, find_outdated, list_builds
+
+    project, _ = _read_project(name, files, profiles, env_files)
+    builds = [] if build is False else list_builds(project)
+    pending = list(find_outdated(replace(session, namespace=project.name), builds, again=bool(build)))
+    answer = _put(session, add_images(project, pending), prune=prune, dry_run=True)
+    show(session.output, answer if session.output != "table" else format_changes(answer), CHANGES)
+
+
+add_list(stack, "/stacks", "stacks", _COLUMNS, "List the stacks.")
+
+
+@stack.command()
+@click.argument("name", required=False)
+@details_options
+def info(session: Session, name: str | None) -> None:
+    """Show the services of a stack, by default that of the compose file here."""
+    name = resolve_stack(name or ".")
+    answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
+    show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
+
+
+@stack.command()
+@click.argument("name")
+@click.option("--directory", "-d", type=_FILE, help="Write all files here: also .env and those that the file names.")
+@pass_session
+def export(session: Session, name: str, directory: Path | None) -> None:
+    """Show the compose file of a stack's last deploy."""
+    import msgspec
+
+    from api.formats.compose.files import ComposeFiles
+    from api.formats.compose.loader.sources import write
+
+    found = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}/file"))
+    if directory is not None:
+        try:
+            click.echo("\n".join(map(str, write(msgspec.convert(found, ComposeFiles), directory))))
+        except OSError as error:
+            raise click.ClickException(f"{error.filename}: {error.strerror}") from None
+    elif session.output != "table":
+        show(session.output, found, {})
+    else:
+        click.echo(found["file"], nl=not found["file"].endswith("\n"))
+
+
+@stack.command()
+@click.argument("name", nargs=-1)
+@click.option("--volumes", "-v", is_flag=True, help="Delete the volumes of the stack, too, with their data.")
+@pass_session
+def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
+    """Delete stacks, by default that of the compose file here.
+
+    Their volumes, secrets and config files stay, unless --volumes is given.
+    """
+
+    async def work(client: AsyncRequests, name: str) -> Any:
+        params = {"volumes": volumes or None}
+        return (await client.request("DELETE", f"/stacks/{path_part(name)}", params=params)).data
+
+    run_for_each(session, [resolve_stack(each) for each in name or ["."]], work)
+
+
+@stack.command()
+@click.argument("name")
+@click.argument("service", nargs=-1)
+@log_options
+def logs(session: Session, name: str, service: Sequence[str], **options: Any) -> None:
+    """Show the logs of a stack, or of some of its services. Each line names its container.
+
+    The NAME . is the stack of the compose file here.
+    """
+    name = resolve_stack(name)
+    own = replace(session, namespace=name)
+    if options["container"] is not None and not service:
+        raise click.UsageError("--container needs SERVICE")
+    if service:
+        print_all_logs(own, [LogSource(("apps", each)) for each in service], **options)
+    else:
+        print_logs(session, "stacks", name, **options)
+
+
+def _read_project(
+    name: str | None, files: Sequence[Path], profiles: Sequence[str], env_files: Sequence[Path]
+) -> tuple[Project, dict[str, Any]]:
+    """The project with the contents of its local files, and its files as they are written. Raises click.UsageError."""
+    from api.formats.compose.loader.errors import ComposeError
+    from api.formats.compose.loader.loading import load
+    from api.formats.compose.loader.local_files import embed_local_files
+    from api.formats.compose.loader.sources import collect_sources
+
+    contents: dict[Path, bytes] = {}
+
+    def remembered(path: Path) -> bytes:
+        contents[path] = read(path)
+        return contents[path]
+
+    try:
+        chosen = list(files) or find_default_files(os.environ)
+        project = load(
+            chosen,
+            read=remembered,
+            environment=os.environ,
+            env_files=env_files or None,
+            name=name,
+            profiles=profiles,
+        )
+        project = embed_local_files(project, chosen[0].absolute().parent)
+        source = collect_sources(
+            project, chosen, contents, environment=os.environ, env_files=env_files, profiles=profiles
+        )
+    except ComposeError as error:
+        raise click.UsageError(str(error)) from None
+    for warning in project.warnings:
+        click.echo(f"warning: {warning}", err=True)
+    return project, source
+
+
+def _create_folder_volumes(session: Session, project: Project, *, prune: bool) -> Collection[str]:
+    """Creates the missing volumes that begin with files of the project. Returns their names."""
+    from hivemind.cli.commands.stacks.folders import fill_volumes
+
+    # First see whether the stack can be deployed.
+    _put(session, project, prune=prune, dry_run=True, quiet=True)
+    present = {volume["name"]: volume["node_id"] for volume in fetch_all_rows(session, "/volumes", "volumes")}
+    return session.run(lambda client: fill_volumes(client, project, present))
+
+
+def _put(
+    session: Session,
+    project: Project,
+    *,
+    prune: bool,
+    dry_run: bool = False,
+    quiet: bool = False,
+    source: dict[str, Any] | None = None,
+) -> dict[str, Any]:
+    body = {"compose": project.document, "source": source, "prune": prune, "dry_run": dry_run}
+    answer = session.ask(lambda client: client.put(f"/stacks/{path_part(project.name)}", body))
+    for warning in () if quiet else answer["warnings"]:
+        warn(warning)
+    return dict(answer)
+
+
+def format_changes(answer: dict[str, Any]) -> list[dict[str, Any]]:
+    words = {"none": "unchanged"}
+    return [{**item, "change": words.get(item["change"], item["change"])} for item in answer["objects"]]
+
+
+def wait_for(session: Session, change: dict[str, Any], timeout_s: float) -> None:
+    """Waits for the deployment of a changed app, or else for its replicas. Exits 1 if they fail."""
+    from hivemind.cli.waits.app_progress import wait_for_replicas
+    from hivemind.cli.waits.deployment_progress import wait_for_deployment
+
+    if change.get("deployment_id"):
+        wait_for_deployment(session, change["deployment_id"], timeout_s)
+    elif change["kind"] == "app" and change["change"] != "delete":
+        wait_for_replicas(session, change["name"], timeout_s)

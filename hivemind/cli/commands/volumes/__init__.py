@@ -1,0 +1,8 @@
+"""Commands for volumes and their backups.
+
+backup_schedule.py  ``hivemind volume backup-schedule …``
+files.py            volume backups as files
+kept_copies.py      ``hivemind volume kept …``
+requests.py         requests that copy the data of volumes
+volume.py           ``hivemind volume …``
+"""

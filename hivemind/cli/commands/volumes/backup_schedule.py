@@ -1,0 +1,201 @@
+"""``hivemind volume backup-schedule …``."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.volumes.requests import announce_restore, copy_data
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
+from hivemind.cli.output.printing import show
+from hivemind.cli.specs.app_spec import merge, pick_given
+from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "NAME": "name",
+    "VOLUME": "volume",
+    "SCHEDULE": "schedule",
+    "TARGET": "target",
+    "STATUS": "status",
+    "LAST SUCCESS": "last_success_at",
+    "NEXT": "next_backup_at",
+    "ERROR": "last_error",
+}
+_PLAIN = ("volume", "schedule", "time_zone", "compression", "timeout", "suspended")
+_S3 = ("bucket", "prefix", "endpoint", "region", "access_key_id")
+
+
+@click.group("backup-schedule")
+def backup_schedule() -> None:
+    """Manage scheduled backups of volumes."""
+
+
+_FILE = BODY_FILE
+_OPTIONS = (
+    click.option("--file", "-f", type=_FILE, help="YAML or JSON file with the body of POST /backup-schedules."),
+    click.option("--volume", help="Local volume to back up."),
+    click.option("--schedule", help='Cron expression, such as "0 3 * * *" or @daily.'),
+    click.option("--time-zone", help="Time zone of the schedule, such as Europe/Berlin (default: UTC)."),
+    click.option("--directory", help="Store backups in this existing directory on the volume's node."),
+    click.option("--s3-bucket", help="Store backups in this S3 bucket."),
+    click.option("--s3-prefix", help="Prefix of the object names."),
+    click.option("--s3-endpoint", help="URL of the S3 service (default: AWS)."),
+    click.option("--s3-region", help="Region of the bucket."),
+    click.option("--s3-access-key-id", help="Access key ID (default: from the node's environment or role)."),
+    click.option("--s3-secret-key-file", type=_FILE, help="File with the secret access key."),
+    click.option("--keep-count", type=click.IntRange(min=1), help="Number of backups to keep."),
+    click.option("--keep-age", help="Delete backups older than this, such as 30d; the newest is always kept."),
+    click.option("--compression", type=click.Choice(["zstd", "gzip"]), help="Compression of the backups."),
+    click.option("--passphrase-file", type=_FILE, help="Encrypt backups with the passphrase in this file."),
+    click.option("--timeout", help="Time limit for a backup (default: 12h)."),
+)
+
+
+def _add_options(command: Any) -> Any:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+    """Applies the flags to `body`, and returns it. Raises click.UsageError for flags that exclude each other."""
+    body |= pick_given(options, _PLAIN)
+    merge(body, "keep", pick_given(options, ("count", "age"), prefix="keep_"))
+    s3 = pick_given(options, _S3, prefix="s3_")
+    if options["s3_secret_key_file"] is not None:
+        s3["secret_access_key"] = options["s3_secret_key_file"].read_text().strip()
+    if options["directory"] is not None and s3:
+        raise click.UsageError("expected --directory or --s3-…, not both")
+    if options["directory"] is not None:
+        body["target"] = {"type": "directory", "path": options["directory"]}
+    elif s3:
+        before = body.get("target", {})
+        body["target"] = {**(before if before.get("type") == "s3" else {}), **s3, "type": "s3"}
+    if options["passphrase_file"] is not None:
+        body["passphrase"] = options["passphrase_file"].read_text().strip()
+    return body
+
+
+@backup_schedule.command()
+@click.argument("name")
+@_add_options
+@click.option("--suspended", is_flag=True, default=None, help="Start no backups until the schedule is resumed.")
+@pass_session
+def create(session: Session, name: str, file: Path | None, **options: Any) -> None:
+    """Create a backup schedule."""
+    body = _apply_flags({} if file is None else read_body(file), options) | {"name": name}
+    for required in ("volume", "schedule", "target"):
+        if not body.get(required):
+            flag = "--directory or --s3-bucket" if required == "target" else f"--{required}"
+            raise click.UsageError(f"{flag} is required (or `{required}` in the file)")
+    show(session.output, session.ask(lambda client: client.post("/backup-schedules", body)))
+
+
+@backup_schedule.command()
+@click.argument("name")
+@_add_options
+@click.option("--suspend/--resume", "suspended", default=None, help="Suspend or resume the schedule.")
+@click.option("--no-encryption", is_flag=True, help="Stop encrypting new backups.")
+@pass_session
+def update(session: Session, name: str, file: Path | None, no_encryption: bool, **options: Any) -> None:
+    """Change a backup schedule.
+
+    Flags change single settings. --file replaces all settings, except for secrets that the file leaves out.
+    """
+
+    async def work(client: AsyncRequests) -> Any:
+        body = (await client.get(f"/backup-schedules/{path_part(name)}"))["spec"] if file is None else read_body(file)
+        changed = _apply_flags(body, options) | {"name": name} | ({"passphrase": ""} if no_encryption else {})
+        return await client.put(f"/backup-schedules/{path_part(name)}", changed)
+
+    show(session.output, session.ask(work))
+
+
+add_list(
+    backup_schedule,
+    "/backup-schedules",
+    "backup_schedules",
+    _COLUMNS,
+    "List backup schedules, and the status of their last backups.",
+)
+add_request(backup_schedule, "info", "GET", "/backup-schedules/{name}", "Show a backup schedule, and its last backup.")
+add_request(
+    backup_schedule,
+    "delete",
+    "DELETE",
+    "/backup-schedules/{name}",
+    "Delete a backup schedule. Its backups are kept.",
+)
+
+
+@backup_schedule.command()
+@click.argument("name")
+@click.option("--wait", is_flag=True, help="Wait for the backup, and fail if it fails.")
+@pass_session
+def run(session: Session, name: str, wait: bool) -> None:
+    """Start a backup now."""
+    from hivemind.cli.waits.polling import look_until
+
+    async def work(client: AsyncRequests) -> Any:
+        backup = await client.post(f"/backup-schedules/{path_part(name)}/run")
+        number = backup["number"]
+
+        async def look() -> bool:
+            nonlocal backup
+            last = (await client.get(f"/backup-schedules/{path_part(name)}"))["last"]
+            if last is None or last["number"] < number:
+                return False
+            backup = last
+            return True
+
+        if wait:
+            await look_until(look)
+            if backup["status"] == "failed":
+                raise click.ClickException(f"backup {backup['number']} failed: {backup['message']}")
+        return backup
+
+    show(session.output, session.run(work) if wait else session.ask(work))
+
+
+@backup_schedule.command()
+@click.argument("name")
+@click.option("--node", help="Node to search, if the volume's own node is gone.")
+@pass_session
+def backups(session: Session, name: str, node: str | None) -> None:
+    """List the stored backups, newest first."""
+    rows = fetch_all_rows(session, f"/backup-schedules/{path_part(name)}/backups", "backups", node=node)
+    show(session.output, rows, {"NAME": "name", "BYTES": "bytes"})
+
+
+@backup_schedule.command()
+@click.argument("name")
+@click.argument("backup", required=False)
+@click.option(
+    "--volume", help="Volume to restore to, by default the schedule's volume. A bare name is in its namespace."
+)
+@click.option("--node", help="Node for a volume without data, or whose node is gone.")
+@pass_session
+def restore(session: Session, name: str, backup: str | None, volume: str | None, node: str | None) -> None:
+    """Replace the contents of the volume with BACKUP (default: the newest)."""
+
+    async def work(client: AsyncRequests) -> Any:
+        target = volume
+        if target is None or "/" not in target:
+            path = f"/backup-schedules/{path_part(name)}"
+            schedule = await change_own(client, path, lambda: client.get(path))
+            target = schedule["volume"] if target is None else target
+            target = f"{schedule['namespace']}/{target}" if "namespace" in schedule else target
+        await announce_restore(client, target)
+        body = {"schedule": name, "backup": backup, "node": node}
+        return await copy_data(client, f"/volumes/{path_part(target)}/restore", body)
+
+    show(session.output, session.ask(work))

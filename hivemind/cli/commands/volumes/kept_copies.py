@@ -1,0 +1,69 @@
+"""``hivemind volume kept …``."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.volumes.requests import add_backup_options
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "ID": "id",
+    "VOLUME": "volume",
+    "NODE": "node_id",
+    "STATUS": "status",
+    "SIZE": "bytes",
+    "CHANGED": "changed_at",
+    "KEPT": "kept_at",
+    "REASON": "reason",
+}
+
+
+@click.group()
+def kept() -> None:
+    """Manage kept copies: data of volumes that is not in use."""
+
+
+add_list(kept, "/kept-copies", "kept_copies", _COLUMNS, "List the kept copies.", qualified=False)
+add_request(kept, "info", "GET", "/kept-copies/{id}", "Show a kept copy.")
+add_request(kept, "delete", "DELETE", "/kept-copies/{id}", "Delete kept copies and their contents.")
+
+
+@kept.command()
+@click.argument("id")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@add_backup_options
+@pass_session
+def backup(session: Session, id: str, file: Path, compression: str, passphrase_file: Path | None) -> None:
+    """Back up a kept copy to FILE, a compressed tar archive."""
+    from hivemind.cli.commands.volumes.files import write_backup
+
+    size = session.run(
+        lambda client: write_backup(client.backup_kept_copy(id, compression=compression), file, passphrase_file)
+    )
+    click.echo(f"{file}: {size} bytes")
+
+
+@kept.command()
+@click.argument("id")
+@click.option("--volume", help="Volume that gets the data, by default the one that had it. A new name creates one.")
+@pass_session
+def restore(session: Session, id: str, volume: str | None) -> None:
+    """Make a kept copy the data of its volume.
+
+    The volume is then on the copy's node. The data that the volume has now is not deleted: it becomes a kept copy.
+    """
+
+    async def work(client: AsyncRequests) -> Any:
+        return await client.post(f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
+
+    show(session.output, session.ask(work))

@@ -1,0 +1,231 @@
+"""``hivemind volume …``."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.volumes.backup_schedule import backup_schedule
+from hivemind.cli.commands.volumes.kept_copies import kept
+from hivemind.cli.commands.volumes.requests import add_backup_options, announce_restore, copy_data
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.printing import show
+from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.client import ApiError
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+    from hivemind.client._async.requests import AsyncRequests
+
+_LONGEST_STOP_S, _PAUSE_S = 30.0, 0.5
+"""How long `delete` waits for containers that stop."""
+_COLUMNS = {
+    "NAME": "name",
+    "TYPE": "type",
+    "SIZE": "size",
+    "NODE": "node_id",
+    "USED BY": "used_by",
+    "CREATED": "created_at",
+    "DATA": "status",
+}
+
+
+@click.group()
+def volume() -> None:
+    """Manage volumes."""
+
+
+volume.add_command(backup_schedule)
+volume.add_command(kept)
+
+
+add_list(volume, "/volumes", "volumes", _COLUMNS, "List the volumes.")
+add_request(volume, "info", "GET", "/volumes/{name}", "Show one volume.")
+
+
+@volume.command()
+@click.argument("name")
+@click.option(
+    "--type",
+    "--driver",
+    "-d",
+    "kind",
+    default="local",
+    show_default=True,
+    help="Type: local, hostpath, nfs, network or ephemeral.",
+)
+@click.option("--size", help="Size, such as 10G.")
+@click.option("--label", "-l", "labels", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
+@click.option("--node", help="Node of a local or hostpath volume.")
+@click.option("--path", help="Directory on the host, or exported by the server.")
+@click.option("--from-server", help="Server of an nfs or network volume.")
+@click.option("--filesystem", help="Filesystem type of a network volume, such as cifs.")
+@click.option("--mount-options", help="Options for mount(8), such as nfsvers=4,soft.")
+@click.option(
+    "--without-quota",
+    type=click.Choice(["warn", "refuse"]),
+    help="Action if no quota can enforce the size (default: warn).",
+)
+@pass_session
+def create(session: Session, name: str, kind: str, labels: Sequence[str], **options: str | None) -> None:
+    """Create a volume."""
+    options["server"] = options.pop("from_server")
+    given = {key: value for key, value in options.items() if value is not None}
+    body: dict[str, Any] = {"name": name, "type": kind, **given}
+    if labels:
+        body["labels"] = dict(parse_pair("--label", text) for text in labels)
+    show(session.output, session.ask(lambda client: client.post("/volumes/create", body)))
+
+
+@volume.command()
+@click.argument("name", **SEVERAL)
+@click.option("--force", "-f", is_flag=True, help="Delete the volumes even if containers use them.")
+@pass_session
+def delete(session: Session, name: Sequence[str], force: bool) -> None:
+    """Delete volumes and their contents."""
+
+    async def work(client: AsyncRequests, name: str) -> Any:
+        path, body = f"/volumes/{path_part(name)}", {"name": name, "force": force}
+        end_s = time.monotonic() + _LONGEST_STOP_S
+        while True:
+            try:
+                return await change_own(client, path, lambda: client.post("/volumes/delete", body))
+            except ApiError as error:
+                if error.status != 409 or time.monotonic() > end_s or not await _is_released(client, path):
+                    raise
+            await client._pause(_PAUSE_S)
+
+    run_for_each(session, name, work)
+
+
+async def _is_released(client: AsyncRequests, path: str) -> bool:
+    """Whether only containers of deleted apps use the volume, which still stop, as after ``rm web``."""
+    users = (await client.get(path))["used_by"]
+    for container in users:
+        try:
+            found = await client.get(f"/containers/{path_part(container)}")
+            await client.get(f"/apps/{path_part(found['app'])}", namespace=found["namespace"])
+        except ApiError as error:
+            if error.status != 404:
+                raise
+        else:
+            return False
+    return bool(users)
+
+
+add_request(volume, "usage", "GET", "/volumes/{name}/usage", "Show the disk usage of a volume, and its node.")
+
+
+@volume.command()
+@click.argument("name")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@add_backup_options
+@pass_session
+def backup(session: Session, name: str, file: Path, compression: str, passphrase_file: Path | None) -> None:
+    """Back up a volume to FILE, a compressed tar archive."""
+    from hivemind.cli.commands.volumes.files import write_backup
+
+    size = session.run(
+        lambda client: write_backup(client.backup_volume(name, compression=compression), file, passphrase_file)
+    )
+    click.echo(f"{file}: {size} bytes")
+
+
+@volume.command()
+@click.argument("name")
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option("--node", help="Node for a volume without data, or whose node is gone.")
+@click.option(
+    "--passphrase-file", type=click.Path(exists=True, path_type=Path), help="File with the passphrase of the backup."
+)
+@pass_session
+def restore(session: Session, name: str, file: Path, node: str | None, passphrase_file: Path | None) -> None:
+    """Replace the contents of a volume with the backup FILE.
+
+    If the volume's node is away, the backup is restored on another node. The data on the absent node is not deleted:
+    it becomes a kept copy.
+    """
+    from hivemind.cli.commands.volumes.files import restore_from
+
+    async def send(client: Client) -> Any:
+        await announce_restore(client, name)
+        return await restore_from(client, name, file, node, passphrase_file)
+
+    async def work(client: Client) -> Any:
+        return await change_own(client, f"/volumes/{path_part(name)}", lambda: send(client))
+
+    show(session.output, session.run(work))
+
+
+@volume.command()
+@click.argument("name")
+@pass_session
+def reset(session: Session, name: str) -> None:
+    """Go on with an empty volume, if its data is missing.
+
+    This also works while the volume's node is away. No data is deleted: data that turns up later is a kept copy.
+    """
+    path = f"/volumes/{path_part(name)}"
+    show(session.output, session.ask(lambda client: change_own(client, path, lambda: client.post(f"{path}/reset"))))
+
+
+@volume.command()
+@click.argument("name")
+@click.argument("new_name")
+@pass_session
+def clone(session: Session, name: str, new_name: str) -> None:
+    """Copy a volume to the new volume NEW_NAME on the same node."""
+    body = {"name": new_name}
+    show(session.output, session.ask(lambda client: copy_data(client, f"/volumes/{path_part(name)}/clone", body)))
+
+
+@volume.command()
+@click.argument("name")
+@click.argument("snapshot_name")
+@pass_session
+def snapshot(session: Session, name: str, snapshot_name: str) -> None:
+    """Create SNAPSHOT_NAME, a read-only snapshot of a volume."""
+    body = {"name": snapshot_name}
+    show(session.output, session.ask(lambda client: copy_data(client, f"/volumes/{path_part(name)}/snapshots", body)))
+
+
+@volume.command()
+@click.argument("name")
+@pass_session
+def snapshots(session: Session, name: str) -> None:
+    """List the snapshots of a volume, oldest first."""
+    show(session.output, fetch_all_rows(session, f"/volumes/{path_part(name)}/snapshots", "snapshots"), _COLUMNS)
+
+
+@volume.command()
+@click.argument("name")
+@click.argument("snapshot_name")
+@pass_session
+def rollback(session: Session, name: str, snapshot_name: str) -> None:
+    """Restore a volume to the snapshot SNAPSHOT_NAME."""
+    path, body = f"/volumes/{path_part(name)}", {"snapshot": snapshot_name}
+
+    async def work(client: AsyncRequests) -> Any:
+        return await change_own(client, path, lambda: copy_data(client, f"{path}/rollback", body))
+
+    show(session.output, session.ask(work))
+
+
+@volume.command()
+@click.argument("name")
+@click.argument("node")
+@pass_session
+def move(session: Session, name: str, node: str) -> None:
+    """Move a volume to NODE. No container may mount it."""
+    show(
+        session.output,
+        session.ask(lambda client: copy_data(client, f"/volumes/{path_part(name)}/move", {"node": node})),
+    )

@@ -1,0 +1,151 @@
+"""Commands of kubectl whose flags have another form here. Pure. The others are in habits.py."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+
+from hivemind.cli.compat.commands import Meaning, drop_kind
+
+_SWITCHES = ("--all", "--list", "--overwrite", "--record", "-d")
+"""All other flags of these commands have a value."""
+_WITH_VALUES = (
+    "--cascade", "--context", "--field-selector", "--file", "--filename", "--filter", "--format", "--grace-period",
+    "--namespace", "--output", "--selector", "--server", "--sort-by", "--template", "--timeout", "--token",
+    "-f", "-l", "-n", "-o",
+)  # fmt: skip
+"""Flags of ``get``, ``describe`` and ``delete`` here and of kubectl, if their value is a word of its own."""
+_OF_LISTS = {"-w", "--watch", "--no-headers", "--show-labels"}
+"""Flags of ``get`` that only lists have here."""
+_BARE_FORMAT = re.compile(r"(-o=?|--output=)?(?:(?:go-)?template(?:-?file)?|jsonpath)")
+"""An output format without the template that it needs."""
+_NEEDLESS = ("--current-replicas", "--overwrite", "--record")
+_RESOURCES = {
+    "requests": {"cpu": "--cpu", "memory": "--memory"},
+    "limits": {"cpu": "--cpu-limit", "memory": "--memory-limit"},
+}
+
+
+def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[list[str]]:
+    """``get deploy,svc web`` and ``get deploy/web svc/web`` as a command for each kind, all with the same flags.
+
+    Other words of ``get``, ``describe`` and ``delete`` make one command. Names come before the flags. ``delete web``
+    is ``rm web``.
+    """
+    verb, names, flags, left = words[0], list[str](), list[str](), list(words[1:])
+    while left:
+        word = left.pop(0)
+        if not word.startswith("-"):
+            names.append(word)
+        elif word in _WITH_VALUES and left:
+            flags += [f"{word}={left.pop(0)}"] if word.startswith("--") else [word, left.pop(0)]
+        else:
+            flags.append(word)
+    flags = _translate_template(flags)
+    if verb == "describe" and len(names) == 1 and "/" not in names[0]:
+        verb = "get"
+    if (verb, names) == ("get", ["all"]):
+        names = ["pods,services,deployments,jobs"]
+    if verb == "delete" and len(names) == 1 and not any(flag.startswith(("-f", "--file")) for flag in flags):
+        is_app = names[0] != "all" and not any(map(is_kind, _parse_kind(names[0]).split(",")))
+        verb = "rm" if is_app else verb
+    groups = dict[str, list[str]]()
+    if names and all("/" in name and is_kind(_parse_kind(name)) for name in names):
+        for name in names:
+            groups.setdefault(_parse_kind(name), []).append(name.partition("/")[2])
+    elif names:
+        groups = dict.fromkeys(names[0].split(","), names[1:])
+    else:
+        return [[verb, *flags]]
+    if verb == "delete":
+        # One name each: a second one would mean a run of a job, and services may go with their apps.
+        singles = [(kind, [name]) for kind, group in groups.items() for name in group]
+        return [[verb, kind, *group, *flags] for kind, group in singles or groups.items()]
+    if verb == "get" and _OF_LISTS.intersection(flags) and all(len(group) < 2 for group in groups.values()):
+        groups = {kind: [f"--filter=name={name}" for name in group] for kind, group in groups.items()}
+    return [[verb, kind, *group, *flags] for kind, group in groups.items()]
+
+
+def _translate_template(flags: list[str]) -> list[str]:
+    """``--template T`` as ``--output=go-template=T``, or as a part of the ``-o`` that needs it."""
+    templates = [flag.partition("=")[2] for flag in flags if flag.startswith("--template=")]
+    if not templates:
+        return flags
+    others = [flag for flag in flags if not flag.startswith("--template=")]
+    for place, flag in enumerate(others):
+        bare = _BARE_FORMAT.fullmatch(flag)
+        if bare is not None and (bare[1] or others[place - 1] == "-o"):
+            others[place] += f"={templates[-1]}"
+            return others
+    return [*others, f"--output=go-template={templates[-1]}"]
+
+
+def _parse_kind(name: str) -> str:
+    """``deployments.apps/web`` → ``deployments``"""
+    return name.partition("/")[0].partition(".")[0]
+
+
+def translate_kubectl(words: Sequence[str]) -> Meaning | None:
+    """What ``set …``, ``autoscale``, ``expose``, ``label`` and ``scale`` mean here; else None."""
+    length = 2 if words[0] == "set" else 1
+    flags, names = _split_flags(words[length:])
+    names = drop_kind(names)
+    if not names or "--all" in flags:
+        return None
+    app, others = names[0], names[1:]
+    match list(words[:length]):
+        case ["set", "image"] if len(others) == 1 and "=" in others[0] and not flags:
+            return Meaning(["app", "update", app, "--image", others[0].partition("=")[2]])
+        case ["set", "env"] if "--list" in flags:
+            return Meaning(["inspect", app, "--format", "{{.env}}"])
+        case ["set", "env"] if others and not flags:
+            return Meaning(["app", "update", app, *_translate_assignments(others, "--env", "--env-rm")])
+        case ["set", "resources"] if flags and flags.keys() <= {"--limits", "--requests"}:
+            return _translate_resources(app, flags)
+        case ["autoscale"] if "--max" in flags:
+            percent = (flags.get("--cpu-percent") or flags.get("--cpu") or "80").rstrip("%")
+            return Meaning(
+                ["app", "update", app, "--autoscale", f"{flags.get('--min', '1')}-{flags['--max']}@{percent}"]
+            )
+        case ["expose"] if flags.get("--type") in ("NodePort", "LoadBalancer") and "--port" in flags:
+            port = f"{flags['--port']}:{flags.get('--target-port', flags['--port'])}"
+            return Meaning(["app", "update", app, "--add", "--publish", port])
+        case ["label"] if others and words[1].partition("/")[0].rstrip("s") not in ("node", "no"):
+            return Meaning(["app", "update", app, *_translate_assignments(others, "--label", "--unset", "labels.")])
+        case ["scale"] if "--replicas" in flags and flags.keys() <= {"--replicas", "--timeout", "-d"}:
+            others = [f"{flag}={flags[flag]}" if flags[flag] else flag for flag in ("--timeout", "-d") if flag in flags]
+            return Meaning(["scale", *(f"{name}={flags['--replicas']}" for name in names), *others])
+    return None
+
+
+def _split_flags(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
+    """The flags with their values, and the other words."""
+    flags, names, left = dict[str, str](), list[str](), list(words)
+    while left:
+        word = left.pop(0)
+        flag, equals, value = word.partition("=")
+        if not word.startswith("-"):
+            names.append(word)
+        elif equals or flag in _SWITCHES or not left:
+            flags[flag] = value
+        else:
+            flags[flag] = left.pop(0)
+    return {flag: value for flag, value in flags.items() if flag not in _NEEDLESS}, names
+
+
+def _translate_assignments(words: Sequence[str], sets: str, removes: str, prefix: str = "") -> list[str]:
+    """``A=1`` sets A, and ``A-`` removes it."""
+    return [
+        part for word in words for part in ((sets, word) if "=" in word else (removes, prefix + word.removesuffix("-")))
+    ]
+
+
+def _translate_resources(app: str, flags: dict[str, str]) -> Meaning | None:
+    update = ["app", "update", app]
+    for flag, values in flags.items():
+        for text in values.split(","):
+            name, _, value = text.partition("=")
+            if (own := _RESOURCES[flag.lstrip("-")].get(name)) is None:
+                return None
+            update += [own, value]
+    return Meaning(update)

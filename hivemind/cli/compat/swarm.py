@@ -1,0 +1,96 @@
+"""The flags of ``docker service create`` and ``docker service update``, and what they are here. Pure."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Sequence
+
+from hivemind.cli.compat.commands import Meaning
+
+_RENAMED = {
+    "--config-add": "--config",
+    "--container-label": "--label",
+    "--container-label-add": "--label",
+    "--dns-add": "--dns",
+    "--env-add": "--env",
+    "--group": "--group-add",
+    "--host": "--add-host",
+    "--host-add": "--add-host",
+    "--label-add": "--label",
+    "--mount-add": "--mount",
+    "--network-add": "--network",
+    "--publish-add": "--publish",
+    "--restart-condition": "--restart",
+    "--secret-add": "--secret",
+    "--update-delay": "--batch-delay",
+    "--update-failure-action": "--on-failure",
+    "--update-order": "--order",
+    "--update-parallelism": "--max-surge",
+}
+_SWITCHES = (
+    "--detach", "--force", "--init", "--no-healthcheck", "--no-resolve-image", "--quiet", "--read-only", "--rollback",
+    "--tty", "--with-registry-auth", "-d", "-q", "-t",
+)  # fmt: skip
+"""All other flags have a value."""
+_NEEDLESS = ("--force", "--quiet", "--with-registry-auth", "-q")
+"""What happens anyway, where something else changes, too."""
+_CONSTRAINTS = ("--constraint", "--constraint-add")
+_CONSTRAINT = re.compile(r"node\.(?:labels\.)?(?P<label>[\w./-]+?)\s*(?P<operator>==|!=)\s*(?P<value>.+)")
+_NAMES = {"hostname": "node.id", "id": "node.id", "platform.arch": "node.arch"}
+_RESTARTS = {"any": "always", "none": "no"}
+_SHARED = {"-n", "--namespace"}
+_OWN = {*_RENAMED, *_CONSTRAINTS, "--args", "--force", "--label-rm", "--mode", "--with-registry-auth"}
+
+
+def translate_swarm(words: Sequence[str]) -> Meaning | None:
+    """What ``service create`` and ``service update`` mean here, if they have flags that only Swarm has; else None."""
+    if tuple(words[:2]) not in (("service", "create"), ("service", "update")):
+        return None
+    creates, left = words[1] == "create", list(words[2:])
+    flags, args, affinity, is_swarms = list[str](), list[str](), list[str](), False
+    # The image of `create` ends the flags; the service of `update` may stand anywhere.
+    while left and left[0] != "--" and (left[0].startswith("-") or not creates):
+        word = left.pop(0)
+        flag, equals, value = word.partition("=")
+        is_swarms = is_swarms or flag in _OWN
+        if not flag.startswith("-") or flag in _SWITCHES:
+            if flag not in _NEEDLESS and value != "false":
+                flags.append(flag)
+            continue
+        if not equals:
+            if not left:
+                return None
+            value = left.pop(0)
+        if flag in _CONSTRAINTS:
+            affinity += _translate_affinity(value)
+        elif flag == "--mode":
+            flags += ["--global"] if value == "global" else []
+        elif flag == "--args":
+            args = shlex.split(value)
+        elif flag == "--restart-condition":
+            flags += ["--restart", _RESTARTS.get(value, value)]
+        elif flag == "--label-rm":
+            flags += ["--unset", f"labels.{value}"]
+        else:
+            flags += [_RENAMED.get(flag, flag), value]
+    if not is_swarms:
+        return None
+    others = [flag for flag in flags if flag not in ("-d", "--detach")]
+    if "--force" in words and not (affinity or args or {flag for flag in others if flag[0] == "-"} - _SHARED):
+        return Meaning(["restart", *others])
+    if affinity:
+        flags += ["--node-affinity", ",".join(affinity)]
+    return Meaning(
+        [*(["run"] if creates else ["app", "update", "--add"]), *flags, *left, *(["--", *args] if args else [])]
+    )
+
+
+def _translate_affinity(constraint: str) -> list[str]:
+    """``node.labels.disk==ssd`` → ``disk=ssd``. All nodes have the same role."""
+    match = _CONSTRAINT.fullmatch(constraint.strip())
+    if match is None:
+        return [constraint]
+    if match["label"] == "role":
+        return []
+    return [f"{_NAMES.get(match['label'], match['label'])}{match['operator'].replace('==', '=')}{match['value']}"]

@@ -1,0 +1,117 @@
+"""The names of apps, nodes and other resources as arguments of commands, which shells complete."""
+
+from __future__ import annotations
+
+import io
+import os
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import redirect_stderr, redirect_stdout
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.compat.commands import split_kind
+from hivemind.cli.lazy_commands import LazyCommands
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+_CREATES = ("create", "deploy", "plan")
+_NOUN_OF = {
+    "exec": "container",
+    **dict.fromkeys(("logs", "port-forward", "scale", "stop", "start", "restart", "rm", "wait"), "app"),
+    **dict.fromkeys(("inspect", "stats", "top"), "app"),
+}
+"""Commands without a noun → the noun whose names they complete."""
+_WITH_KIND = ("app", "container", "job", "deployment", "service")
+"""Nouns whose names may follow a kind of kubectl, as in ``deploy/web``.
+
+So may those of commands without a noun, except `rm`: ``rm service/web`` must not delete the app.
+"""
+_SHARED = ("server", "token", "namespace")
+_PATIENCE_S = 3.0
+
+
+class _Name(click.types.StringParamType):
+    """A name that `ls`, called with `flags`, prints."""
+
+    def __init__(self, ls: Callable[[], click.Command], flags: Sequence[str], *, with_kind: bool) -> None:
+        self._ls = ls
+        self._flags = flags
+        self._with_kind = with_kind
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return split_kind(value)[-1] if self._with_kind and isinstance(value, str) else value
+
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+        from click.shell_completion import CompletionItem
+
+        given = {**ctx.find_root().params, **{name: value for name, value in ctx.params.items() if value}}
+        options = [f"--{name}={given[name]}" for name in _SHARED if given.get(name)]
+        # A shell that waits for a lost server cannot be used.
+        limit = threading.Timer(_PATIENCE_S, os._exit, [0])
+        limit.start()
+        output = io.StringIO()
+        try:
+            with redirect_stdout(output), redirect_stderr(io.StringIO()):
+                self._ls().main(["--bare", *self._flags, *options], prog_name="hivemind-names", standalone_mode=False)
+        except Exception:
+            # For example, because the token has expired. An error would be printed into the command on the screen.
+            return []
+        finally:
+            limit.cancel()
+        return [CompletionItem(name) for name in output.getvalue().split() if name.startswith(incomplete)]
+
+
+def make_completer(noun: str) -> Callable[[click.Context, click.Parameter, str], list[CompletionItem]]:
+    """The `shell_complete` of an option whose value is the name of a `noun`."""
+
+    def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+        root = context.find_root().command
+        assert isinstance(root, click.Group)
+        return _Name(lambda: _find_list_command(root, noun), ["--quiet"], with_kind=False).shell_complete(
+            context, parameter, incomplete
+        )
+
+    return complete
+
+
+def complete_names(root: click.Group, name: str, command: click.Command) -> None:
+    """Makes the first argument of the command `name` of `root` complete to the names that `ls` of its noun prints."""
+
+    def visit(group: click.Group, *, with_kind: bool) -> None:
+        commands = group.commands
+        ls = commands.get("ls")
+
+        def prepare(name: str, command: click.Command) -> None:
+            if isinstance(command, click.Group):
+                visit(command, with_kind=with_kind)
+            elif ls is not None and name not in _CREATES:
+                short = any(each.name == "app" for each in ls.params)
+                _complete(command, lambda: ls, ["--format={{.name}}"] if short else ["--quiet"], with_kind=with_kind)
+
+        if isinstance(commands, LazyCommands):
+            commands.prepare = prepare
+        for name, command in commands.list_loaded() if isinstance(commands, LazyCommands) else commands.items():
+            prepare(name, command)
+
+    if isinstance(command, click.Group):
+        visit(command, with_kind=name in _WITH_KIND)
+    elif name in _NOUN_OF:
+        flags = ["--format={{.name}}"] if _NOUN_OF[name] == "container" else ["--quiet"]
+        _complete(command, lambda: _find_list_command(root, _NOUN_OF[name]), flags, with_kind=name != "rm")
+
+
+def _find_list_command(root: click.Group, noun: str) -> click.Command:
+    group = root.commands[noun]
+    assert isinstance(group, click.Group)
+    return group.commands["ls"]
+
+
+def _complete(
+    command: click.Command, ls: Callable[[], click.Command], flags: Sequence[str], *, with_kind: bool
+) -> None:
+    argument = next((each for each in command.params if isinstance(each, click.Argument)), None)
+    if argument is not None and (argument.type is click.STRING or isinstance(argument.type, _Name)):
+        argument.type = _Name(ls, flags, with_kind=with_kind)

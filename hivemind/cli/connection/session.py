@@ -1,0 +1,267 @@
+"""The options that all commands share: server, credentials, namespace and output format."""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import urlsplit
+
+import click
+from click.core import ParameterSource
+from msgspec import Struct
+from msgspec.structs import replace
+
+from hivemind.cli.connection.link import Link, find_link
+from hivemind.cli.connection.saved_contexts import find, load, read_saved_token
+from hivemind.client import Basic, Token
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+    from hivemind.client import Client, Credentials
+    from hivemind.client._async.requests import AsyncRequests
+
+
+API_PORT = 4483
+DEFAULT_SERVER = f"http://127.0.0.1:{API_PORT}"
+_HOST = re.compile(r"([\w.-]+|\[[\da-fA-F:.]+\])(?::(\d+))?")
+T = TypeVar("T")
+TYPED = "hivemind.typed"
+"""The key in click's `meta` of the words that the user typed."""
+
+
+class Session(Struct, frozen=True, dict=True):
+    """The options that all commands share.
+
+    Attributes:
+        server: URLs of nodes, separated by commas.
+        server_is_given: whether `server` comes from --server or HIVEMIND_SERVER, and not from the last login.
+        output: `table`, `json`, `yaml`, or one of `TEMPLATES` with its fields.
+        namespace: the namespace of new resources, and of names without a namespace.
+        namespace_by_flag: whether `namespace` comes from --namespace, and not from HIVEMIND_NAMESPACE.
+        given_link: replaces the link that follows from the saved contexts.
+    """
+
+    server: str
+    token: str | None
+    output: str
+    namespace: str | None = None
+    namespace_by_flag: bool = False
+    server_is_given: bool = True
+    given_link: Link | None = None
+
+    @property
+    def credentials(self) -> Credentials | None:
+        """The given token, else username and password from the environment, else the token that `login` saved."""
+        if self.token:
+            return Token(self.token)
+        username, password = os.environ.get("HIVEMIND_USERNAME"), os.environ.get("HIVEMIND_PASSWORD")
+        if username and password:
+            return Basic(username, password)
+        saved = read_saved_token()
+        return None if saved is None else Token(saved)
+
+    @property
+    def servers(self) -> list[str]:
+        return [server.strip() for server in self.server.split(",") if server.strip()]
+
+    @functools.cached_property
+    def link(self) -> Link:
+        """The URLs and the CA for all connections to the cluster. Raises as `find_link`."""
+        credentials = self.credentials
+        return self.given_link or find_link(self.servers, credentials.token if isinstance(credentials, Token) else None)
+
+    def make_client(self, *, anonymous: bool = False) -> Client:
+        # Imported here, like trio below, so that `--help` does not wait for them.
+        from hivemind.client import Client
+
+        credentials = None if anonymous else self.credentials
+        return Client(*self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca)
+
+    def narrow_to(self, spec: Mapping[str, Any]) -> Session:
+        """The session for requests about the resource that `spec` describes.
+
+        The namespace in `spec` takes precedence over HIVEMIND_NAMESPACE. Raises click.UsageError if it contradicts
+        --namespace.
+        """
+        own = spec.get("namespace")
+        if not own or own == self.namespace:
+            return self
+        if self.namespace_by_flag:
+            raise click.UsageError(f"--namespace is {self.namespace!r}, but `namespace` in the file is {own!r}")
+        return replace(self, namespace=str(own))
+
+    def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]], *, anonymous: bool = False) -> T:
+        """Calls `work` with a client for requests, and returns its result. `work` must wait for nothing else.
+
+        It mostly runs without an event loop and httpx, whose import takes longer than the requests.
+        """
+        from hivemind.client.plain import PlainClient, finished, is_plain
+
+        if not is_plain(self.link.servers, self.link.ca):
+            return self.run(work, anonymous=anonymous)
+        credentials = None if anonymous else self.credentials
+        with PlainClient(
+            *self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca
+        ) as client:
+            return finished(work(client))
+
+    def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
+        """Calls `work` with a client under trio, and returns its result."""
+        import trio
+
+        async def with_client() -> T:
+            async with self.make_client(anonymous=anonymous) as client:
+                return await work(client)
+
+        return trio.run(with_client)
+
+
+def _find_default_server() -> str:
+    """That of the last login, or of `context use`."""
+    return load().server or DEFAULT_SERVER
+
+
+def _check_server(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    for server in (value or "").split(",") if value is not None else ():
+        url = urlsplit(server.strip())
+        if url.scheme not in ("http", "https") or not url.netloc:
+            # Not completed here: whether a password travels in the clear is for the user to say.
+            host = _HOST.fullmatch(server.strip())
+            example = DEFAULT_SERVER if host is None else f"http://{host[1]}:{host[2] or API_PORT}"
+            raise click.BadParameter(f"expected a URL such as {example}, got {server.strip()!r}")
+    return value
+
+
+_SERVER_HELP = "URL of any node, or several separated by commas for failover."
+_TOKEN_HELP = "API token (default: the token saved by `login`)."
+_CONTEXT_HELP = "Cluster of `context ls` (default: that of the last login)."
+_NAMESPACE_HELP = "Namespace of the resources that the command reads, changes or creates; . is the stack of the folder."
+_OUTPUT_HELP = "Output format."
+
+
+TEMPLATES = ("jsonpath=", "custom-columns=", "go-template=")
+"""How output formats of kubectl begin that choose fields."""
+_GO_TEMPLATE = re.compile(r"(?P<kind>(?:go-)?template(?P<file>-?file)?)=(?P<value>.+)", re.DOTALL)
+
+
+class Outputs(click.Choice[str]):
+    """Output formats. Knows those of kubectl: details are always ``wide``, and `TEMPLATES` stay as they are.
+
+    A ``go-template-file`` becomes a ``go-template`` with its text.
+    """
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        value = value.removeprefix("=")  # as in `-o=json`
+        if (match := _GO_TEMPLATE.fullmatch(value)) is not None:
+            # Imported here, because the engine takes long.
+            from hivemind.cli.output.go_template import parse_template, read
+
+            template = read(Path(match["value"])) if match["file"] else match["value"]
+            try:
+                parse_template(template)
+            except ValueError as error:
+                self.fail(f"{match['kind']}: {error}", param, ctx)
+            return f"go-template={template}"
+        kind, _, chosen = value.partition("=")
+        if value.startswith(TEMPLATES) and (chosen or kind != "go-template"):
+            return value
+        if kind.startswith(("jsonpath", "custom-columns", "go-template", "template")):
+            example = "go-template='{{.metadata.name}}'" if "template" in kind else "jsonpath='{.metadata.name}'"
+            self.fail(f"{kind!r}: use -o {example}, or -o json", param, ctx)
+        return "table" if value == "wide" and value not in self.choices else super().convert(value, param, ctx)
+
+
+OUTPUTS = Outputs(["table", "json", "yaml"])
+
+
+def _names_of_contexts(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    return [name for name in load().contexts if name.startswith(incomplete)]
+
+
+def _names_of_namespaces(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    # Imported here, because only completion needs it.
+    from hivemind.cli.connection.completed_names import make_completer
+
+    return make_completer("namespace")(context, parameter, incomplete)
+
+
+_context_option = click.option("--context", help=_CONTEXT_HELP, shell_complete=_names_of_contexts)
+
+
+def add_outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the shared options to the root command, for use before a command: ``hivemind --server … status``."""
+
+    @click.option("--server", callback=_check_server, help=_SERVER_HELP)
+    @click.option("--token", help=_TOKEN_HELP)
+    @_context_option
+    @click.option("--output", "-o", type=OUTPUTS, help=_OUTPUT_HELP)
+    @click.option("--namespace", "-n", help=_NAMESPACE_HELP, shell_complete=_names_of_namespaces)
+    @click.pass_context
+    @functools.wraps(group)
+    def with_outer(context: click.Context, /, **given: str | None) -> Any:
+        context.obj = {name: value for name, value in given.items() if value is not None}
+        return group()
+
+    return with_outer
+
+
+def pass_session(
+    command: Callable[..., Any], *, outputs: click.Choice[str] = OUTPUTS, with_context: bool = True
+) -> Callable[..., Any]:
+    """Adds the options of a Session, such as ``--server``, and passes one as the first argument.
+
+    Options after the command's name override those before it, and both override the environment.
+    """
+
+    @click.option(
+        "--server",
+        envvar="HIVEMIND_SERVER",
+        default=_find_default_server,
+        show_default=f"that of the last login, else {DEFAULT_SERVER}",
+        callback=_check_server,
+        help=_SERVER_HELP,
+    )
+    @click.option("--token", envvar="HIVEMIND_TOKEN", help=_TOKEN_HELP)
+    @click.option("--output", "-o", type=outputs, default="table", show_default=True, help=_OUTPUT_HELP)
+    @click.option(
+        "--namespace", "-n", envvar="HIVEMIND_NAMESPACE", help=_NAMESPACE_HELP, shell_complete=_names_of_namespaces
+    )
+    @functools.wraps(command)
+    def with_session(server: str, token: str | None, output: str, namespace: str | None, **rest: Any) -> Any:
+        context, outer = click.get_current_context(), click.get_current_context().find_root().obj or {}
+        chosen = {"server": server, "token": token, "output": output, "namespace": namespace}
+        by_flag = {name for name in chosen if context.get_parameter_source(name) is ParameterSource.COMMANDLINE}
+        chosen |= {name: value for name, value in outer.items() if name in chosen and name not in by_flag}
+        by_flag |= outer.keys()
+        cluster = rest.pop("context", None) if with_context else None
+        if cluster := cluster or outer.get("context"):
+            chosen = {
+                **chosen,
+                **{name: value for name, value in _read_context(cluster).items() if name not in by_flag},
+            }
+        if "." in (chosen["namespace"] or ""):
+            from hivemind.cli.inputs.compose_files import resolve_stack
+
+            chosen["namespace"] = resolve_stack(str(chosen["namespace"]))
+        given = "server" in by_flag or context.get_parameter_source("server") is ParameterSource.ENVIRONMENT
+        session = Session(**chosen, namespace_by_flag="namespace" in by_flag, server_is_given=given)  # type: ignore[arg-type]
+        return command(session, **rest)
+
+    return _context_option(with_session) if with_context else with_session
+
+
+details_options = functools.partial(pass_session, outputs=Outputs([*OUTPUTS.choices, "name"]))
+"""As `pass_session`, for commands that show single resources."""
+
+
+def _read_context(name: str) -> dict[str, str]:
+    """Raises click.UsageError."""
+    saved = find(load(), name)
+    if saved.token is None:
+        raise click.UsageError(f"log in first: hivemind login --context {name} --server {saved.server}")
+    return {"server": saved.server, "token": saved.token}

@@ -1,0 +1,87 @@
+"""``hivemind help``: the help of commands, and the manual's pages."""
+
+from __future__ import annotations
+
+import difflib
+import re
+import shutil
+import sys
+from collections.abc import Sequence
+
+import click
+
+from hivemind.cli.output.table import compute_widths, lay_out_row
+from hivemind.cli.synonyms import canonicalise
+from hivemind.manual.pages import Page, pages
+from hivemind.manual.terminal import page_text, topics_text
+
+_WIDEST = 100
+"""Longer lines are hard to read."""
+_GAP = 2
+
+
+@click.command("help")
+@click.argument("topic", nargs=-1, shell_complete=lambda context, parameter, text: _list_topics(text))
+@click.option("--manual", is_flag=True, help="Show the page of the manual, where a command has the same name.")
+@click.pass_context
+def help_command(context: click.Context, topic: Sequence[str], manual: bool) -> None:
+    """Show the help of a command, or a page of the manual.
+
+    \b
+    hivemind help                the commands, and the topics of the manual
+    hivemind help app scale      a command
+    hivemind help volumes        a topic
+    """
+    root = context.find_root().command
+    assert isinstance(root, click.Group)
+    found = {page.topic: page for page in pages()}
+    name = "-".join(topic).lower().removesuffix(".md")
+    if name in found and (manual or name not in root.commands):
+        _print(found[name])
+    elif not topic:
+        click.echo(root.get_help(context.find_root()))
+        click.echo(f"\n{topics_text()}\nhivemind help TOPIC shows a page; every node has them at /docs.")
+    elif manual or canonicalise(root, topic)[0] not in root.commands:
+        raise click.UsageError(
+            f"No such command or topic: {' '.join(topic)!r}.{_make_hint(name, [*found, *root.commands])}"
+        )
+    else:
+        if name in found:
+            click.echo(f"The manual has a page, too: `hivemind help --manual {name}`\n")
+        root.main([*topic, "--help"], prog_name="hivemind")
+
+
+def _list_topics(start: str) -> list[str]:
+    return [page.topic for page in pages() if page.topic.startswith(start)]
+
+
+def _make_hint(name: str, names: Sequence[str]) -> str:
+    """What the user may have meant: a similar name, or pages that contain the word."""
+    near = difflib.get_close_matches(name, names, n=3, cutoff=0.7)
+    if not near:
+        word = re.compile(rf"\b{re.escape(name)}\b", re.IGNORECASE)
+        near = sorted((page.topic for page in pages() if word.search(page.text)), key=lambda topic: _rank(topic, word))
+    return f" Did you mean {' or '.join(f'`hivemind help {each}`' for each in near[:3])}?" if near else ""
+
+
+def _rank(topic: str, word: re.Pattern[str]) -> int:
+    """Pages with the word in many places come first."""
+    return -next(len(word.findall(page.text)) for page in pages() if page.topic == topic)
+
+
+def _print(page: Page) -> None:
+    size = shutil.get_terminal_size()
+    text = page_text(page, min(size.columns, _WIDEST), _format_columns, lambda title: click.style(title, bold=True))
+    if sys.stdout.isatty() and text.count("\n") >= size.lines:
+        click.echo_via_pager(text)
+    else:
+        click.echo(text, nl=False)
+
+
+def _format_columns(rows: Sequence[Sequence[str]], width: int) -> list[str]:
+    """A table, with lines between its rows where cells are folded."""
+    widths = compute_widths(rows, width - _GAP * (len(rows[0]) - 1))
+    folded = [[(" " * _GAP).join(line).rstrip() for line in lay_out_row(row, widths)] for row in rows]
+    rule = (" " * _GAP).join("-" * each for each in widths)
+    apart = "\n\n" if any(len(lines) > 1 for lines in folded[1:]) else "\n"
+    return [*folded[0], rule, *apart.join("\n".join(lines) for lines in folded[1:]).split("\n")]

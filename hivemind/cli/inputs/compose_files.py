@@ -1,0 +1,45 @@
+"""Which compose files a command means, and the stack that they describe."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+import click
+
+from hivemind.cli.inputs.spec_file import read
+
+_OVERRIDES = (
+    "compose.override.yaml",
+    "compose.override.yml",
+    "docker-compose.override.yaml",
+    "docker-compose.override.yml",
+)
+
+
+def find_default_files(environment: Mapping[str, str]) -> list[Path]:
+    """As docker compose: COMPOSE_FILE, also in .env, or else compose.yaml with its override, here or further up."""
+    from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
+
+    variables = {**read_project_variables(Path.cwd(), environment=environment), **environment}
+    if given := variables.get("COMPOSE_FILE"):
+        return [Path(part) for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR", os.pathsep))]
+    for folder in (Path.cwd(), *Path.cwd().parents):
+        if main := next((folder / name for name in FILE_NAMES if (folder / name).exists()), None):
+            return [main, *[folder / name for name in _OVERRIDES if (folder / name).exists()][:1]]
+    raise click.UsageError(f"there is no {FILE_NAMES[0]} in this directory; name the file with --file")
+
+
+def resolve_stack(name: str) -> str:
+    """The name of the stack `name`: ``.`` is that of the compose file here, and ``shop.yaml`` that of this file."""
+    if "." not in name:
+        return name
+    from api.formats.compose.loader.errors import ComposeError
+    from api.formats.compose.loader.loading import load
+
+    try:
+        files = find_default_files(os.environ) if name == "." else [Path(name)]
+        return load(files, read=read, environment=os.environ).name
+    except ComposeError as error:
+        raise click.UsageError(str(error)) from None

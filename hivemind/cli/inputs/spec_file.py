@@ -1,0 +1,152 @@
+"""Reads request bodies from YAML and JSON files, in the encodings that editors write."""
+
+from __future__ import annotations
+
+import json
+import sys
+from decimal import Decimal
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from api.formats import text_files
+
+if TYPE_CHECKING:
+    import yaml
+
+BODY_FILE = click.Path(exists=True, allow_dash=True, path_type=Path)
+"""The type of a command's `--file`."""
+URLS = ("http://", "https://")
+_TEXT_FIELDS = ("env", "environment", "labels", "ports")
+"""Fields whose scalars stay text. YAML would read `0755`, `1.10` and `22:22` as numbers, and `yes` as true."""
+_WORD_FIELDS = ("encryption", "policy", "proxy_protocol", "tls")
+"""Fields that may be `off` or `no`, which YAML would read as false."""
+
+
+def read(file: Path) -> bytes:
+    """The contents of `file`; `-` is standard input. Raises OSError."""
+    return sys.stdin.buffer.read() if str(file) == "-" else file.read_bytes()
+
+
+def download(url: str, option: str) -> bytes:
+    """The content at the `url` that `option` names. Raises click.UsageError."""
+    import httpx2
+
+    try:
+        answer = httpx2.get(url, follow_redirects=True, timeout=30.0)
+        answer.raise_for_status()
+    except (httpx2.HTTPError, httpx2.InvalidURL) as error:
+        raise click.UsageError(f"{option}: {url}: {error}") from None
+    return answer.content
+
+
+def read_body(file: Path) -> dict[str, Any]:
+    """The mapping in `file`; `-` is standard input. Raises click.UsageError if there is none."""
+    try:
+        data = read(file)
+    except OSError as error:
+        raise click.UsageError(f"{file}: {error.strerror}") from error
+    text = decode_text(data, file, fault="is neither YAML nor JSON")
+    content = _parse_json(text, file) if text.lstrip().startswith("{") else _parse_yaml(text, file)
+    if not isinstance(content, dict):
+        raise click.UsageError(f"{file}: expected a mapping, the body of the request")
+    return content
+
+
+def decode_text(data: bytes, file: Path, *, fault: str) -> str:
+    """The text in `data`, without a byte-order mark. Raises click.UsageError, which says `fault` of the file."""
+    try:
+        return text_files.decode_file(data)
+    except ValueError as error:
+        raise click.UsageError(f"{file} {fault}: {error}") from None
+
+
+def _parse_json(text: str, file: Path) -> Any:
+    """Reads JSON, or else YAML that starts with ``{``. YAML alone would refuse the tabs and surrogate pairs of JSON."""
+    try:
+        return _convert_scalars(json.loads(text, object_pairs_hook=_make_object, parse_float=Decimal), as_text=False)
+    except RecursionError:
+        raise click.UsageError(f"{file}: nested too deeply") from None
+    except json.JSONDecodeError as error:
+        try:
+            return _parse_yaml(text, file)
+        except click.UsageError:
+            raise click.UsageError(f"{file} is neither YAML nor JSON: {error}") from error
+
+
+def _convert_scalars(value: Any, *, as_text: bool) -> Any:
+    """`value` with floats for decimals. In `_TEXT_FIELDS`, all scalars become text, and numbers keep their spelling."""
+    match value:
+        case dict():
+            return {
+                name: _convert_scalars(item, as_text=as_text or name in _TEXT_FIELDS) for name, item in value.items()
+            }
+        case list():
+            return [_convert_scalars(item, as_text=as_text and not isinstance(item, dict)) for item in value]
+        case bool() | None if as_text:
+            return "" if value is None else json.dumps(value)
+        case int() | Decimal() if as_text:
+            return str(value)
+        case Decimal():
+            return float(value)
+    return value
+
+
+def _make_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    mapping = dict(pairs)
+    if len(mapping) < len(pairs):
+        names = [name for name, _ in pairs]
+        raise click.UsageError(f"duplicate key {next(name for name in mapping if names.count(name) > 1)!r}")
+    return mapping
+
+
+def _parse_yaml(text: str, file: Path) -> Any:
+    import yaml
+
+    from consensus.encoding import bounded_yaml
+    from consensus.model.expansion import TooLarge
+
+    try:
+        with bounded_yaml.open_loader(text, yaml.SafeLoader) as loader:
+            document = loader.get_single_node()
+            if document is None:
+                return None
+            return loader.construct_document(_check_node(document, file, as_text=False, seen=set()))
+    except TooLarge as error:
+        raise click.UsageError(f"{file}: {error}") from None
+    except yaml.YAMLError as error:
+        raise click.UsageError(f"{file} is neither YAML nor JSON: {error}") from error
+
+
+def _check_node(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int, bool]]) -> yaml.Node:
+    """`node` with the scalars in `_TEXT_FIELDS`, and all times, as text. Raises click.UsageError for duplicate keys."""
+    import yaml
+
+    if isinstance(node, yaml.ScalarNode):
+        if not as_text and node.tag != "tag:yaml.org,2002:timestamp":
+            return node
+        # `null` and a missing value become "". The node is replaced, because an alias may use it as a number elsewhere.
+        text = "" if node.tag == "tag:yaml.org,2002:null" else node.value
+        return yaml.ScalarNode("tag:yaml.org,2002:str", text, node.start_mark, node.end_mark)
+    if (id(node), as_text) in seen:
+        return node
+    seen.add((id(node), as_text))
+    if isinstance(node, yaml.SequenceNode):
+        # Items of `ports` may be mappings, whose numbers stay numbers.
+        node.value = [
+            _check_node(item, file, as_text=as_text and isinstance(item, yaml.ScalarNode), seen=seen)
+            for item in node.value
+        ]
+    elif isinstance(node, yaml.MappingNode):
+        names: set[str] = set()
+        for number, (key, value) in enumerate(node.value):
+            name = str(key.value)
+            if name in names and name != "<<":
+                raise click.UsageError(f"{file}, line {key.start_mark.line + 1}: duplicate key {name!r}")
+            names.add(name)
+            if key.tag != "tag:yaml.org,2002:merge":
+                key.tag = "tag:yaml.org,2002:str"  # `on` would be a boolean.
+            is_text = name in _TEXT_FIELDS or (name in _WORD_FIELDS and value.value in ("off", "no"))
+            node.value[number] = key, _check_node(value, file, as_text=as_text or is_text, seen=seen)
+    return node

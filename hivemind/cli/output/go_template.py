@@ -1,0 +1,182 @@
+"""kubectl's ``-o go-template``: templates in Go's language, with the functions of kubectl.
+
+https://pkg.go.dev/text/template. The import takes long: only commands with a template do it.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import functools
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from gotpl import ExecutionBudget, SandboxPolicy, Template
+from gotpl.errors import SandboxViolationError, TemplateExecutionError, TemplateSyntaxError
+from gotpl.runtime.gofmt import sprintf
+from gotpl.runtime.values import UNTYPED_NIL
+
+from hivemind.cli.inputs.data_source import read_file
+from hivemind.cli.inputs.spec_file import decode_text
+from hivemind.cli.output.json_path import ADVICE, add_kubernetes_fields
+
+
+class _Nothing(frozenset[Any]):
+    """A missing field, and all fields in it. The engine's own value for it gets lost in pipes."""
+
+    def __gotemplate_lookup__(self, name: str) -> Any:
+        return self
+
+    def __str__(self) -> str:
+        return "<no value>"
+
+
+class _Object(dict[str, Any]):
+    """An object in the document. Templates also find `others`, its fields with the names that Kubernetes has."""
+
+    def __init__(self, own: Mapping[str, Any], others: Mapping[str, Any]) -> None:
+        super().__init__(own)
+        self.others = others
+
+    def __gotemplate_lookup__(self, name: str) -> Any:
+        if name not in self and name not in self.others and f".{name}" in ADVICE:
+            raise TemplateExecutionError(f"there is no .{name}; {ADVICE[f'.{name}']}")
+        value = self[name] if name in self else self.others.get(name)
+        return _Nothing() if value is None else value
+
+
+class _Text(str):
+    """A text, such as a status, where Kubernetes has an object with the fields `others`."""
+
+    others: Mapping[str, Any]
+
+    def __gotemplate_lookup__(self, name: str) -> Any:
+        return self.others[name]
+
+
+def read(file: Path) -> str:
+    """The template in `file`; `-` is standard input. Raises click.UsageError."""
+    return decode_text(read_file(file), file, fault="is no template").replace("\r\n", "\n")
+
+
+def render_template(template: str, data: Any) -> str:
+    """What `template` makes of `data`, whose fields also have Kubernetes' names.
+
+    Raises ValueError if the template is malformed, or does not fit the data.
+    """
+    prepared = parse_template(template)
+    try:
+        return prepared.render(_make_view(data, add_kubernetes_fields(data)))
+    except TemplateExecutionError as error:
+        # The engine's sandbox keeps templates from the methods that lists and text have in Python.
+        is_leaf = isinstance(error, SandboxViolationError)
+        fault = "only objects have fields; lists need `range`" if is_leaf else error.message
+        raise ValueError(f"line {error.line}, column {error.column}: {fault}") from None
+
+
+@functools.cache
+def parse_template(template: str) -> Template:
+    """Raises ValueError for malformed templates."""
+    policy = SandboxPolicy(allow_functions=_FUNCTIONS, allow_custom_lookup=True, default_budget=ExecutionBudget())
+    try:
+        return Template(template, name="output", functions=_FUNCTIONS, sandbox=policy)
+    except TemplateSyntaxError as error:
+        fault = str(error).partition(": ")[2]
+        raise ValueError(f"line {error.line}, column {error.column}: {fault}") from None
+
+
+def _make_view(own: Any, other: Any) -> Any:
+    """`own` for a template. `other` is the same with the names that Kubernetes has, or None."""
+    if isinstance(own, dict):
+        others = other if isinstance(other, dict) else {}
+        rest = {name: _make_view(value, None) for name, value in others.items() if name not in own}
+        return _Object({name: _make_view(value, others.get(name)) for name, value in own.items()}, rest)
+    if isinstance(own, list):
+        pairs = zip(own, other, strict=True) if isinstance(other, list) else ((each, None) for each in own)
+        return [_make_view(*pair) for pair in pairs]
+    if isinstance(own, str) and isinstance(other, dict):
+        text = _Text(own)
+        text.others = _make_view(other, None)
+        return text
+    return own
+
+
+def _is_nothing(value: Any) -> bool:
+    return value is None or value is UNTYPED_NIL or isinstance(value, _Nothing)
+
+
+def _describe_kind(value: Any) -> str:
+    kinds = {bool: "true or false", int: "a whole number", float: "a decimal number", dict: "an object", list: "a list"}
+    return "nothing" if _is_nothing(value) else next((kinds[each] for each in kinds if isinstance(value, each)), "text")
+
+
+def _is_equal(first: Any, second: Any, *others: Any) -> bool:
+    """Go's ``eq``. Nothing equals only nothing."""
+    return any(_is_same(first, each) for each in (second, *others))
+
+
+def _is_same(left: Any, right: Any) -> bool:
+    if _is_nothing(left) or _is_nothing(right):
+        return _is_nothing(left) and _is_nothing(right)
+    if _describe_kind(left) != _describe_kind(right) or isinstance(left, dict | list):
+        raise ValueError(f"{_describe_kind(left)} cannot be compared with {_describe_kind(right)}")
+    return bool(left == right)
+
+
+def _index(value: Any, *keys: Any) -> Any:
+    """Go's ``index``, such as ``index .labels "tier"``."""
+    for key in keys:
+        if isinstance(value, _Object) and isinstance(key, str):
+            value = value.__gotemplate_lookup__(key)
+        elif isinstance(value, list) and type(key) is int:
+            if not 0 <= key < len(value):
+                raise ValueError(f"there is no item {key} in a list of {len(value)}")
+            value = value[key]
+        else:
+            raise ValueError(f"there is no {key!r} in {_describe_kind(value)}")
+    return value
+
+
+def _exists(value: Any, *keys: Any) -> bool:
+    """Whether ``index`` finds something."""
+    try:
+        return not _is_nothing(_index(value, *keys))
+    except (ValueError, TemplateExecutionError):
+        return False
+
+
+def _measure_length(value: Any) -> int:
+    if not isinstance(value, str | list | dict):
+        raise ValueError(f"{_describe_kind(value)} has no length")
+    return len(value.encode() if isinstance(value, str) else value)
+
+
+def _printf(text: str, *values: Any) -> str:
+    return sprintf(text, *(UNTYPED_NIL if _is_nothing(value) else value for value in values))
+
+
+def _println(*values: Any) -> str:
+    return " ".join(_printf("%v", value) for value in values) + "\n"
+
+
+def _decode_base64(text: Any) -> str:
+    if not isinstance(text, str):
+        raise ValueError(f"expected text, got {_describe_kind(text)}")
+    try:
+        return base64.b64decode(text, validate=True).decode(errors="replace")
+    except binascii.Error:
+        raise ValueError("the text is not base64") from None
+
+
+_FUNCTIONS: Mapping[str, Callable[..., Any]] = {
+    "base64decode": _decode_base64,
+    "eq": _is_equal,
+    "exists": _exists,
+    "index": _index,
+    "len": _measure_length,
+    "ne": lambda left, right: not _is_same(left, right),
+    "printf": _printf,
+    "println": _println,
+}
+"""Those of kubectl, and Go's where the engine's own treat missing fields in another way."""

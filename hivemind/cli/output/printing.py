@@ -1,0 +1,207 @@
+"""Prints answers: tables for people, JSON and YAML for programs."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import click
+
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output.readable import format_age, format_with_unit
+from hivemind.cli.output.table import choose_columns, compute_widths, escape_controls, lay_out_row, measure_width
+
+_ENDLESS = 2**31 - 1
+_GAP = 2
+"""Between the columns of a table."""
+_COMMANDS = ("args", "command", "entrypoint")
+_WORD = re.compile(r"[^\s,]+")
+
+
+def show(
+    output: str, data: Any, columns: Mapping[str, str] | None = None, *, headers: bool = True, wide: bool = False
+) -> None:
+    """Prints `data`, a dict or a list of dicts. `output` is that of `Session`.
+
+    People get sizes with units, and on a terminal times such as ``5m ago``.
+
+    Args:
+        columns: the columns of a list's table: header → field, with dots for nested fields. If the rows are from
+            several namespaces, a column with the namespace is added. A terminal gets only those that fit.
+        headers: whether a table has a line with the headers.
+        wide: print all columns in full on any terminal.
+    """
+    if output == "json":
+        click.echo(json.dumps(data, indent=2))
+    elif output == "yaml":
+        click.echo(format_yaml(data), nl=False)
+    elif output == "name":
+        for row in data if isinstance(data, list) else [data]:
+            _print_chosen("jsonpath={.metadata.name}", row, headers)
+    elif "=" in output:
+        _print_chosen(output, data, headers)
+    elif isinstance(data, list):
+        _print_table(data, columns or {}, headers, wide)
+    else:
+        _print_details(data)
+
+
+def _print_chosen(output: str, data: Any, headers: bool) -> None:
+    """Prints what kubectl's ``jsonpath=…``, ``go-template=…`` or ``custom-columns=…`` chooses."""
+    from hivemind.cli.output.json_path import fill_template, make_cells
+
+    kind, _, chosen = output.partition("=")
+    document = {"items": data} if isinstance(data, list) else data
+    try:
+        if kind == "go-template":
+            from hivemind.cli.output.go_template import render_template
+
+            click.echo(render_template(chosen, document), nl=False)
+        elif kind == "jsonpath":
+            text = fill_template(chosen, document)
+            click.echo(text, nl=not text.endswith("\n"))
+        else:
+            rows = make_cells(chosen, data if isinstance(data, list) else [data])
+            _print_table(rows, {name: name for row in rows[:1] for name in row}, headers, wide=True)
+    except ValueError as error:
+        raise click.UsageError(f"-o {kind}: {error}") from None
+
+
+def print_warnings(output: str, answer: dict[str, Any]) -> dict[str, Any]:
+    """Returns `answer`. For tables, moves its warnings to standard error; JSON and YAML keep them."""
+    if output == "table":
+        for text in answer.pop("warnings", ()):
+            warn(text)
+    return answer
+
+
+def warn(text: str) -> None:
+    """Prints a warning on standard error, once in a command."""
+    context = click.get_current_context(silent=True)
+    printed = set() if context is None else context.meta.setdefault("hivemind.warnings", set())
+    if text not in printed:
+        printed.add(text)
+        print_remark(f"warning: {text}")
+
+
+def format_yaml(data: Any) -> str:
+    import yaml
+
+    def dump(dumper: type[Any]) -> str:
+        text: str = yaml.dump(data, Dumper=dumper, sort_keys=False, allow_unicode=True, width=_ENDLESS)
+        return text
+
+    # libyaml is five times as fast, but escapes characters above U+FFFF, such as emoji. PyYAML itself writes
+    # U+0085 so that it reads back as a space; libyaml escapes it as \N.
+    text = dump(getattr(yaml, "CSafeDumper", yaml.SafeDumper))
+    return dump(yaml.SafeDumper) if "\\U" in text and "\\N" not in text else text
+
+
+def _print_table(rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], headers: bool, wide: bool) -> None:
+    if len({row.get("namespace") for row in rows} - {None}) > 1:
+        columns = {"NAMESPACE": "namespace", **columns}
+    cells = [list(columns), *([format_cell(get_field(row, path)) for path in columns.values()] for row in rows)]
+    width = None if wide else _get_width()
+    if width is not None:
+        now_s = time.time()
+        cells[1:] = [
+            [cell if header == "TIME" else format_age(cell, now_s) for header, cell in zip(columns, row, strict=True)]
+            for row in cells[1:]
+        ]
+    head, *lines = _make_grid(cells, width)
+    # In one piece, because a reader such as `head -1` may be gone after the first.
+    shown = [click.style(line, bold=True) for line in head] if headers else []
+    if shown or lines:
+        _print([*shown, *(line for row in lines for line in row)])
+
+
+def _make_grid(cells: Sequence[Sequence[str]], width: int | None) -> list[list[str]]:
+    """The printed lines of each row. With a `width`, only the columns that fit into it."""
+    if width is not None:
+        kept = choose_columns(cells, width, _GAP)
+        cells = [[row[place] for place in kept] for row in cells]
+    widths = compute_widths(cells, None if width is None else width - _GAP * (len(cells[0]) - 1))
+    return [[(" " * _GAP).join(line).rstrip() for line in lay_out_row(row, widths)] for row in cells]
+
+
+def _print_details(data: Mapping[str, Any]) -> None:
+    """Prints the fields that are set, or all if none is."""
+    data = _set(data) or data
+    first = max(map(measure_width, data), default=0)
+    room = None if (width := _get_width()) is None else width - first - _GAP
+    for key, value in data.items():
+        text = _format_detail(key, value, room)
+        widths = [first, *compute_widths([[text]], room)]
+        _print(["  ".join(line).rstrip() for line in lay_out_row([key, text], widths)])
+
+
+def _set(data: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in data.items() if value is not None and value not in ("", [], {})}
+
+
+def _format_detail(name: str, value: Any, room: int | None) -> str:
+    """A field's value: a table for a list of mappings, lines for a mapping, and YAML for deeper structures."""
+    if isinstance(value, dict):
+        lines = [(key, format_with_unit(key, item)) for key, item in (_set(value) or value).items()]
+        if all(_is_plain(item) for _, item in lines):
+            return "\n".join(f"{escape_controls(key)}: {format_cell(item)}" for key, item in lines)
+        return escape_controls(format_yaml(dict(lines)).strip())
+    if isinstance(value, list) and value:
+        if all(isinstance(row, dict) and all(map(_is_plain, row.values())) for row in value):
+            names = list(dict.fromkeys(key for row in value for key in _set(row)))
+            rows = [[format_cell(format_with_unit(key, row.get(key))) for key in names] for row in value]
+            header = [key.removesuffix("_id").replace("_count", "s").replace("_", " ").upper() for key in names]
+            return "\n".join(line for lines in _make_grid([header, *rows], room) for line in lines)
+        if name in _COMMANDS:
+            return escape_controls(shlex.join(map(str, value)))
+        if not all(isinstance(item, str) and _WORD.fullmatch(item) for item in value):
+            return escape_controls(format_yaml(value).strip())
+    return format_cell(format_with_unit(name, value))
+
+
+def _is_plain(value: Any) -> bool:
+    """Whether `value` is text, a number or a list of such."""
+    return not any(isinstance(item, dict | list) for item in (value if isinstance(value, list) else [value]))
+
+
+def _get_width() -> int | None:
+    """The width of the terminal. None for a pipe, where lines are not folded."""
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+
+
+def _get_encoding() -> str:
+    return sys.stdout.encoding or "utf-8"
+
+
+def _print(lines: Sequence[str]) -> None:
+    """Prints question marks for characters that the terminal's encoding lacks."""
+    click.echo("\n".join(lines).encode(_get_encoding(), "replace").decode(_get_encoding()))
+
+
+def get_field(row: Mapping[str, Any], path: str) -> Any:
+    """The value at `path`, with dots for nested fields. `count` after a list is its length."""
+    value: Any = row
+    for part in path.split("."):
+        if isinstance(value, list) and part == "count":
+            return len(value)
+        value = value.get(part) if isinstance(value, Mapping) else None
+    return value
+
+
+def format_cell(value: Any) -> str:
+    """`value` as a cell of a table."""
+    if value is None or value in ("", [], {}):
+        return "-"
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if isinstance(value, list):
+        return ", ".join(map(format_cell, value))
+    if isinstance(value, dict):
+        return ", ".join(f"{key}={item}" for key, item in value.items())
+    return escape_controls(str(value))

@@ -1,0 +1,48 @@
+"""Progress on standard error: a bar on a terminal, otherwise a line for each change."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from rich.cells import cell_len
+from rich.console import Console
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+
+from hivemind.cli.output.terminal_text import escape_controls, get_unfiltered
+
+
+class Bar:
+    def __init__(self, progress: Progress, description: str) -> None:
+        self._progress = progress
+        self._task = progress.add_task(description, total=None)
+        self._description = description
+        self._last_line = ""
+
+    def update(self, done: int, total: int, description: str | None = None) -> None:
+        description = description and escape_controls(description)
+        self._progress.update(self._task, completed=done, total=total, description=description)
+        is_new = description not in (None, self._description)
+        self._description = description or self._description
+        line = f"{self._description} ({done} of {total})"
+        if not self._progress.disable:
+            if is_new and cell_len(self._description) > self._progress.console.width // 2:
+                # The bar leaves no room for it.
+                self.say(self._description)
+        elif line != self._last_line:
+            self._last_line = line
+            self.say(line)
+
+    def say(self, line: str) -> None:
+        """Prints a line above the bar, or on its own without a terminal."""
+        self._progress.console.print(escape_controls(line), highlight=False, markup=False, soft_wrap=True)
+
+
+@contextmanager
+def show_bar(description: str) -> Iterator[Bar]:
+    """Shows a progress bar while the context is open."""
+    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
+    console = Console(file=get_unfiltered(sys.stderr))
+    with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as progress:
+        yield Bar(progress, description)

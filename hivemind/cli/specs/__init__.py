@@ -1,0 +1,13 @@
+"""Turns flags and files into the specs of apps and jobs.
+
+app_spec.py           the body of ``POST /deploy``, from a file and the flags of ``app deploy``
+container_args.py     arguments of a container's command, which come after ``--``
+container_options.py  flags for the settings of containers, named as those of ``docker run``
+env_options.py        flags for the variables of containers
+mount_forms.py        Docker's short forms for mounts
+route_forms.py        the short form of routes in ``--domain`` and files: ``shop.example.com/api=8080``
+short_forms.py        Docker's short forms for parts of a spec, such as ``8080:80`` for a port, in flags and files
+spec_options.py       the flags for the spec of an app, for ``app deploy``, ``app plan`` and ``app update``
+strategy_options.py   the flags for an update strategy, and their translation to the API's `strategy`
+unset.py              ``--unset``: resets fields of a spec to their defaults
+"""

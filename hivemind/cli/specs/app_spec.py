@@ -1,0 +1,215 @@
+"""The body of ``POST /deploy``, from a file and the flags of ``app deploy``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hivemind.cli.inputs.spec_file import read_body
+from hivemind.cli.specs.container_options import make_mapped_settings, make_plain_settings
+from hivemind.cli.specs.env_options import apply_env_flags
+from hivemind.cli.specs.mount_forms import add_mounts
+from hivemind.cli.specs.route_forms import add_domains
+from hivemind.cli.specs.short_forms import expand_short_forms, parse_pair, parse_ports, restart
+
+_PLAIN = (
+    "name", "image", "resolve_image", "mode", "replicas", "service", "node_affinity", "service_affinity",
+    "priority_class", "spread", "rebalance", "reschedule_after", "keep_lost", "stop_signal", "stop_grace_period",
+    "drain_timeout",
+)  # fmt: skip
+
+
+def deploy_body(
+    file: Path | None,
+    *,
+    base: Mapping[str, Any] | None = None,
+    ports: Sequence[str],
+    domains: Sequence[str],
+    env: Sequence[str],
+    env_files: Sequence[Path],
+    env_rm: Sequence[str],
+    label: Sequence[str],
+    volumes: Sequence[str],
+    tmpfs: Sequence[str],
+    secrets: Sequence[str],
+    configs: Sequence[str],
+    depends_on: Sequence[str],
+    toleration: Sequence[str],
+    args: Sequence[str],
+    **options: Any,
+) -> dict[str, Any]:
+    """The content of `file`, or else `base`, overlaid by the flags.
+
+    Raises click.UsageError for malformed flags, and if the name or the image is missing.
+    """
+    body = dict(base or {}) if file is None else expand_short_forms(_extract_spec(_read_spec(file)))
+    apply_options(body, options, _PLAIN)
+    merge(body, "resources", pick_given(options, ("cpu", "memory", "cpu_limit", "memory_limit")))
+    target = make_health_target(options["health_command"], options["health_http"], options["health_tcp"])
+    if options["no_health_check"]:
+        target = {"disable": True}
+    if target is not None:
+        # A health check has one probe, so a new one replaces the old one.
+        before = {name: value for name, value in get_mapping(body, "health_check").items() if name not in PROBES}
+        body["health_check"] = {**before, **target}
+    merge(
+        body, "health_check", pick_given(options, ("interval", "timeout", "retries", "start_period"), prefix="health_")
+    )
+    _merge_scaling(body, options["autoscale"], options["min_available"])
+    if options["restart"] is not None:
+        merge(body, "restart", restart("--restart", options["restart"]))
+    if env or env_files or env_rm:
+        body["env"] = apply_env_flags(get_mapping(body, "env"), env, env_files, env_rm)
+    merge(body, "labels", dict(parse_pair("--label", text) for text in label))
+    for key, items in (
+        ("ports", [port for text in ports for port in parse_ports("--port", text)]),
+        ("depends_on", [_parse_dependency(t) for t in depends_on]),
+        ("tolerations", [_parse_toleration(t) for t in toleration]),
+    ):
+        if items:
+            body[key] = items
+    add_domains(body, domains)
+    add_mounts(body, volumes=volumes, tmpfs=tmpfs, secrets=secrets, configs=configs)
+    add_settings(body, options)
+    if args:
+        body["args"] = list(args)
+    for required in ("name", "image"):
+        if not body.get(required):
+            raise click.UsageError(f"--{required} is required (or `{required}` in the file)")
+    return body
+
+
+def read_file_spec(file: Path, name: str) -> dict[str, Any]:
+    """The spec in `file`, by default called `name`. Raises click.UsageError."""
+    return {"name": name, **expand_short_forms(_extract_spec(_read_spec(file)))}
+
+
+def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
+    """A valid `spec` without the fields that have their defaults; others are returned unchanged."""
+    import msgspec
+
+    from consensus.model.app_spec import AppSpec
+
+    try:
+        return dict(msgspec.to_builtins(msgspec.convert(spec, AppSpec)))
+    except msgspec.ValidationError:
+        return dict(spec)
+
+
+def _read_spec(file: Path) -> dict[str, Any]:
+    """The mapping in `file`. Raises click.UsageError for files that other commands read."""
+    body = read_body(file)
+    for key, kind, command in (("services", "a compose file", "stack deploy"), ("apiVersion", "a manifest", "apply")):
+        if key in body and "image" not in body:
+            raise click.UsageError(f"{file} is {kind}: use `hivemind {command} -f {file}`")
+    return body
+
+
+def add_settings(body: dict[str, Any], options: Mapping[str, Any]) -> None:
+    """Overlays the spec `body` with the flags of CONTAINER_OPTIONS."""
+    body |= make_plain_settings(options)
+    for field, values in make_mapped_settings(options).items():
+        merge(body, field, values)
+
+
+def _extract_spec(body: dict[str, Any]) -> dict[str, Any]:
+    """The spec in the output of ``app info``. All other bodies are returned unchanged."""
+    if "running_replicas" not in body:
+        return body
+    from consensus.model.app_spec import AppSpec
+
+    spec = {name: body[name] for name in AppSpec.__struct_fields__ if name in body}
+    if spec.get("service") == spec.get("name"):
+        # The default name of the service, which a spec leaves out.
+        del spec["service"]
+    if spec.get("mode") == "global":
+        spec.pop("replicas", None)
+    return {name: _drop_nulls(value) for name, value in spec.items() if value is not None}
+
+
+def _drop_nulls(value: Any) -> Any:
+    """`value` without its null fields, which mean that nothing is set."""
+    match value:
+        case dict():
+            return {name: _drop_nulls(item) for name, item in value.items() if item is not None}
+        case list():
+            return [_drop_nulls(item) for item in value]
+    return value
+
+
+def apply_options(body: dict[str, Any], options: Mapping[str, Any], names: Sequence[str]) -> None:
+    """Sets the fields `names` of the spec `body` to the options of the same names, if they are given."""
+    body |= pick_given(options, names)
+    if options["image"] is not None:
+        # The tag may have moved, so the registry must be asked again.
+        for name in ("image_digest", "image_architectures"):
+            body.pop(name, None)
+
+
+def pick_given(options: Mapping[str, Any], names: Sequence[str], *, prefix: str = "") -> dict[str, Any]:
+    """The options `prefix` + name that are given, by name."""
+    return {name: options[prefix + name] for name in names if options[prefix + name] is not None}
+
+
+PROBES = ("command", "http", "tcp", "disable")
+
+
+def make_health_target(command: str | None, http: str | None, tcp: int | None) -> dict[str, Any] | None:
+    """The probe in `health_check`. None if no flag sets one."""
+    if command is not None:
+        return {"command": command}
+    if http is not None:
+        port, slash, path = http.partition("/")
+        if not slash or (port and not port.isdecimal()):
+            raise click.UsageError(f"--health-http: expected PORT/PATH or /PATH, got {http!r}")
+        return {"http": {"path": f"/{path}", **({"port": int(port)} if port else {})}}
+    return None if tcp is None else {"tcp": {"port": tcp}}
+
+
+def _merge_scaling(body: dict[str, Any], autoscale: str | None, min_available: str | None) -> None:
+    if autoscale == "off":
+        body["autoscale"] = None
+    elif autoscale is not None:
+        merge(body, "autoscale", _parse_autoscale(autoscale))
+    if min_available is not None:
+        body["min_available"] = int(min_available) if min_available.isdecimal() else min_available
+
+
+def _parse_autoscale(text: str) -> dict[str, int]:
+    bounds, _, percent = text.partition("@")
+    low, _, high = bounds.partition("-")
+    if not all(number.isdecimal() for number in (low, high, percent)):
+        raise click.UsageError(f"--autoscale: expected MIN-MAX@PERCENT, such as 2-10@60, or off, got {text!r}")
+    return {"min": int(low), "max": int(high), "cpu_target": int(percent)}
+
+
+def _parse_dependency(text: str) -> dict[str, str]:
+    app, _, condition = text.partition(":")
+    return {"app": app, "condition": condition or "healthy"}
+
+
+def _parse_toleration(text: str) -> dict[str, str]:
+    """Reads the syntax of ``node taint``. Without a value, the toleration matches every value of the taint."""
+    name, colon, effect = text.partition(":")
+    key, equals, value = name.partition("=")
+    if not key or (colon and not effect):
+        raise click.UsageError(f"--toleration: expected KEY[=VALUE][:EFFECT], got {text!r}")
+    how = {"operator": "Equal", "value": value} if equals else {"operator": "Exists"}
+    return {"key": key, **how, **({"effect": effect} if effect else {})}
+
+
+def merge(body: dict[str, Any], key: str, values: dict[str, Any]) -> None:
+    """Overlays the mapping `body[key]` with `values`. Raises click.UsageError if it is not a mapping."""
+    if values:
+        body[key] = {**get_mapping(body, key), **values}
+
+
+def get_mapping(body: Mapping[str, Any], key: str) -> dict[str, Any]:
+    """`body[key]`, by default an empty mapping. Raises click.UsageError if it is not a mapping."""
+    value = body.get(key) or {}
+    if not isinstance(value, dict):
+        raise click.UsageError(f"{key}: expected a mapping in the file, got {value!r:.60}")
+    return value

@@ -1,0 +1,63 @@
+"""Flags for the variables of containers, as ``docker run`` and ``docker service update`` have them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from hivemind.cli.specs.short_forms import parse_pair
+
+ENV_OPTIONS = (
+    click.option(
+        "--env",
+        "-e",
+        multiple=True,
+        metavar="KEY[=VALUE]",
+        help="Set an environment variable; without VALUE, to that of this shell (repeatable).",
+    ),
+    click.option(
+        "--env-file",
+        "env_files",
+        multiple=True,
+        type=click.Path(exists=True, allow_dash=True, path_type=Path),
+        help="Set the variables in a file of KEY=VALUE lines (repeatable).",
+    ),
+    click.option("--env-rm", multiple=True, metavar="KEY", help="Remove an environment variable (repeatable)."),
+)
+
+
+def apply_env_flags(
+    before: dict[str, str], env: Sequence[str], env_files: Sequence[Path], env_rm: Sequence[str]
+) -> dict[str, str]:
+    """The variables `before`, changed by the flags. --env takes precedence over files.
+
+    Raises click.UsageError for malformed variables, and for those that this shell does not have.
+    """
+    variables = {name: value for name, value in before.items() if name not in env_rm}
+    for file in env_files:
+        variables |= _read(file)
+    for text in env:
+        if text and "=" not in text:
+            if text not in os.environ:
+                raise click.UsageError(f"--env: {text} is not set in this shell; expected KEY=VALUE")
+            variables[text] = os.environ[text]
+        else:
+            name, value = parse_pair("--env", text)
+            variables[name] = value
+    return variables
+
+
+def _read(file: Path) -> dict[str, str]:
+    """As with ``docker run``, quotes and dollar signs are part of a value."""
+    from api.formats.compose.loader.env_file import parse_env_variables
+    from api.formats.compose.loader.errors import ComposeError
+    from hivemind.cli.inputs.data_source import read_file
+    from hivemind.cli.inputs.spec_file import decode_text
+
+    try:
+        return parse_env_variables(decode_text(read_file(file), file, fault="cannot be read"), os.environ, raw=True)
+    except ComposeError as error:
+        raise click.UsageError(f"--env-file {file}, {error}") from error

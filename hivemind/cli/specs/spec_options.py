@@ -1,0 +1,117 @@
+"""The flags for the spec of an app, for ``app deploy``, ``app plan`` and ``app update``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+from hivemind.cli.inputs.spec_file import BODY_FILE
+from hivemind.cli.specs.container_options import CONTAINER_OPTIONS, CORES
+from hivemind.cli.specs.env_options import ENV_OPTIONS
+from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS
+from hivemind.cli.specs.route_forms import DOMAIN_OPTION
+
+_OPTIONS = (
+    click.option(
+        "--file",
+        "-f",
+        type=BODY_FILE,
+        help="YAML or JSON file with the body of POST /deploy.",
+    ),
+    click.option("--image", help="Image to run; any name with the process engine."),
+    click.option(
+        "--resolve-image/--no-resolve-image",
+        default=None,
+        help="Pin the tag to the image that the registry has now (default: yes).",
+    ),
+    click.option("--replicas", type=click.IntRange(min=0), help="Number of replicas (default: 1)."),
+    click.option("--global", "mode", flag_value="global", default=None, help="Run one replica on every suitable node."),
+    click.option("--service", help="Name of the service (default: the name of the app)."),
+    click.option(
+        "--port",
+        "--publish",
+        "-p",
+        "ports",
+        multiple=True,
+        metavar="[[ADDRESS:]HOST:]CONTAINER[/PROTO]",
+        help="Expose a port; with HOST, publish it on all nodes, or at one ADDRESS (repeatable).",
+    ),
+    DOMAIN_OPTION,
+    *ENV_OPTIONS,
+    click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable)."),
+    *MOUNT_OPTIONS,
+    *CONTAINER_OPTIONS,
+    click.option(
+        "--cpu", "--reserve-cpu", type=CORES, help="CPU cores to reserve for each replica, such as 0.5 or 500m."
+    ),
+    click.option(
+        "--memory",
+        "--memory-reservation",
+        "--reserve-memory",
+        help="Memory to reserve for each replica, such as 256M.",
+    ),
+    click.option("--cpu-limit", "--cpus", "--limit-cpu", type=CORES, help="CPU limit of each replica, in cores."),
+    click.option("--memory-limit", "--limit-memory", "-m", help="Memory limit of each replica."),
+    click.option("--health-command", "--health-cmd", help="Command to run in the container to check its health."),
+    click.option("--health-http", metavar="[PORT]/PATH", help="HTTP path to check, such as 8080/healthz or /healthz."),
+    click.option("--health-tcp", metavar="PORT", type=click.IntRange(1, 65535), help="TCP port to check."),
+    click.option("--health-interval", help="Time between health checks, such as 30s."),
+    click.option("--health-timeout", help="Maximum time for one health check, such as 5s."),
+    click.option("--health-retries", type=int, help="Consecutive failures that make a replica unhealthy."),
+    click.option("--health-start-period", help="Time after the start in which failures do not count."),
+    click.option(
+        "--no-health-check",
+        "--no-healthcheck",
+        is_flag=True,
+        help="Disable health checks, including the image's HEALTHCHECK.",
+    ),
+    click.option(
+        "--restart", metavar="POLICY[:MAX]", help="always, on-failure or no, and the maximum number of restarts."
+    ),
+    click.option("--node-affinity", metavar="KEY=VALUE", help="Run only on nodes with this label."),
+    click.option("--service-affinity", metavar="KEY=VALUE", help="Prefer nodes that run replicas with this label."),
+    click.option(
+        "--spread", metavar="LABEL", help="Spread replicas over the values of this node label, then over nodes."
+    ),
+    click.option(
+        "--rebalance/--no-rebalance", default=None, help="Allow moving replicas to nodes with less load (default: yes)."
+    ),
+    click.option(
+        "--autoscale",
+        metavar="MIN-MAX@PERCENT|off",
+        help="Scale from MIN to MAX replicas, to use PERCENT of the reserved CPU.",
+    ),
+    click.option(
+        "--depends-on",
+        multiple=True,
+        metavar="APP[:started]",
+        help="Start after this app is healthy, or has only started (repeatable).",
+    ),
+    click.option(
+        "--min-available", metavar="N|PERCENT", help="Replicas that must stay available during drains (default: all)."
+    ),
+    click.option("--reschedule-after", help="Wait this long for a lost node, such as 5m (default: do not wait)."),
+    click.option(
+        "--keep-lost/--no-keep-lost",
+        default=None,
+        help="Do not replace replicas on a lost node, so that none runs twice.",
+    ),
+    click.option(
+        "--toleration", multiple=True, metavar="KEY[=VALUE][:EFFECT]", help="Tolerate a taint of nodes (repeatable)."
+    ),
+    click.option("--stop-signal", help="Signal to stop a replica (default: the image's, else SIGTERM)."),
+    click.option(
+        "--stop-grace-period", "--stop-timeout", help="Time before a stopping replica is killed, such as 30s."
+    ),
+    click.option("--drain-timeout", help="Time without new requests before a replica is stopped."),
+    click.option("--priority-class", help="Priority class, which decides scheduling order and preemption."),
+)
+
+
+def add_spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the flags. `app_spec.deploy_body` turns them into a request body."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command

@@ -1,0 +1,272 @@
+"""Synonyms for commands, and suggestions by meaning. Whole commands of other tools are in habits.py."""
+
+from __future__ import annotations
+
+import re
+import sys
+import textwrap
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from hivemind.cli.command_table import EVERYDAY, FILES, SUMMARIES, CommandTable
+from hivemind.cli.compat.commands import Meaning, translate_habit
+from hivemind.cli.compat.compose import translate_compose
+from hivemind.cli.connection.session import TYPED
+from hivemind.cli.exits import Exit, ExitCodes, report
+
+_VERBS = (("ls", "list"), ("info", "inspect", "show", "describe"), ("delete", "rm", "remove"), ("create", "add"))
+"""Verbs of one meaning. A group has at most one of a line, and the others mean it."""
+_NOUNS = {
+    "cj": "job",
+    "cm": "config-file",
+    "config": "config-file",
+    "configmap": "config-file",
+    "cronjob": "job",
+    "daemonset": "app",
+    "deploy": "app",
+    "deployments": "app",
+    "ds": "app",
+    "endpoint": "service",
+    "ep": "service",
+    "hpa": "app",
+    "ing": "domain",
+    "ingress": "domain",
+    "ingresses": "domain",
+    "netpol": "network-policy",
+    "no": "node",
+    "ns": "namespace",
+    "po": "container",
+    "pod": "container",
+    "pv": "volume",
+    "pvc": "volume",
+    "replicaset": "app",
+    "rs": "app",
+    "statefulset": "app",
+    "sts": "app",
+    "svc": "service",
+}
+"""kubectl's names for resources."""
+_KUBECTL = ("get", "describe", "delete")
+"""Verbs that come before the resource."""
+_TOOLS = {"docker": (), "docker-compose": ("compose",), "k3s": (), "kubectl": (), "nomad": (), "podman": ()}
+"""Names of tools that users type with the rest of the command → the command's first words."""
+_SHARED = ("-n", "--namespace", "--context", "-o", "--output")
+_WITH_SWITCHES = ("apply", "delete", "describe", "drain", "get", "logs", "rollout", "scale", "set", "stack", "wait")
+"""Commands of kubectl and docker whose switches may have values: ``--timestamps=true``."""
+_ON, _OFF = re.compile(r"^(--[a-z-]+|-[a-z])=true$"), re.compile(r"(--[a-z-]+|-[a-z])=false")
+_OF_DELETE = re.compile(r"--(ignore-not-found|now|force|(cascade|grace-period)=\S+)")
+"""Flags of kubectl's ``delete`` and ``drain``: containers have a grace period of their own."""
+_MAY_LACK = "hivemind.may-lack"
+"""The key in click's `meta` of whether it is a success to delete what does not exist."""
+
+
+class Words(ExitCodes):
+    """The root command group: knows synonyms, and suggests commands by their meaning."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        args = _drop_tool(args)
+        if ctx.resilient_parsing:
+            from hivemind.cli.compat.completed_words import find_continuations
+
+            if (group := find_continuations(args)) is not None:
+                return args[0], group, []
+        ctx.meta[TYPED] = tuple(args)
+        if args[0] in _KUBECTL and not ctx.resilient_parsing:
+            # Imported here, as below, because all commands import this module.
+            from hivemind.cli.compat.kubectl import split_by_kind
+
+            commands = split_by_kind(args, lambda kind: _find_kubectl_noun(self, kind) is not None)
+            if len(commands) > 1:
+                return args[0], _Several(commands), []
+            (args,) = commands
+        args = self._translate(ctx, args)
+        named = len(args) > 1 and not args[1].startswith("-") and "-f" not in args
+        if args[0] in _KUBECTL and (named or args[0] not in self.commands) and not ctx.resilient_parsing:
+            raise click.UsageError(self._explain_missing_kind(args), ctx)
+        return super().resolve_command(ctx, args)
+
+    def _translate(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """The words of the command here. Raises click.UsageError with the answer for those that have none."""
+        if args[0] in _WITH_SWITCHES:
+            args = [_ON.sub(r"\1", word) for word in args if not _OFF.fullmatch(word)]
+        if args[0] in ("delete", "drain", "rm"):
+            if "--ignore-not-found" in args:
+                ctx.meta[_MAY_LACK] = True
+            args = [word for word in args if not _OF_DELETE.fullmatch(word)]
+        on_terminal = sys.stdin.isatty() and sys.stdout.isatty()
+        known = translate_compose(args, on_terminal=on_terminal) or _translate_known(args)
+        if known is not None and known.answer and not ctx.resilient_parsing:
+            raise click.UsageError(known.answer, ctx)
+        if known is not None and known.words:
+            args = list(known.words)
+            if known.may_lack:
+                ctx.meta[_MAY_LACK] = True
+        if ctx.resilient_parsing and args[0] == "get" and len(args) > 1:
+            args = ["describe", *args[1:]]  # whose names can be completed
+        return canonicalise(self, args)
+
+    def _explain_missing_kind(self, args: Sequence[str]) -> str:
+        """For a command of kubectl without a kind that exists here."""
+        kinds = "`hivemind --help` lists the kinds of resources"
+        if len(args) < 2 or args[1].startswith("-"):
+            return f"expected a kind after {args[0]!r}, such as `hivemind {args[0]} pods`; {kinds}"
+        return f"There is no kind {args[1]!r} here: {kinds}"
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Without a command, prints the help as `--help` does, so that it can be piped into a pager."""
+        # The flags after `kubectl` are those of this command.
+        return super().parse_args(ctx, _drop_tool(args) if args or ctx.resilient_parsing else ["--help"])
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except SystemExit as end:
+            if end.code != Exit.NOT_FOUND or _MAY_LACK not in ctx.meta:
+                raise
+        except click.exceptions.NoArgsIsHelpError as error:
+            click.echo(error.format_message())
+        except click.exceptions.NoSuchCommand as error:
+            word = error.command_name
+            if error.ctx is None or error.ctx is ctx or word not in self.commands:
+                raise
+            raise click.UsageError(f"No such command {word!r}. Did you mean `hivemind {word}`?", error.ctx) from None
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """The commands come first."""
+        self.format_commands(ctx, formatter)
+        click.Command.format_options(self, ctx, formatter)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """The commands by topic. Those of the first topics have a line each, the others are only named."""
+        assert isinstance(self.commands, CommandTable)
+        for heading, names in self.commands.list_sections():
+            with formatter.section(heading):
+                if heading in (EVERYDAY, FILES):
+                    width = formatter.width - 6 - max(map(len, names))
+                    summaries = ((name, click.Command(name, help=SUMMARIES[name])) for name in names)
+                    formatter.write_dl([(name, command.get_short_help_str(width)) for name, command in summaries])
+                else:
+                    text = textwrap.fill(", ".join(names), formatter.width - 2, break_on_hyphens=False)
+                    formatter.write(textwrap.indent(text, "  ") + "\n")
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        formatter.write_paragraph()
+        formatter.write_text(
+            "`hivemind COMMAND --help` explains a command, and `hivemind help` lists the manual's topics."
+        )
+
+
+def _drop_tool(words: list[str]) -> list[str]:
+    while len(words) > 1 and words[0] in _TOOLS:
+        words = [*_TOOLS[words[0]], *words[1:]]
+    return words
+
+
+class _Several(click.Command):
+    """Commands for several kinds of resources, one after another."""
+
+    def __init__(self, commands: Sequence[list[str]]) -> None:
+        super().__init__(commands[0][0])
+        self._commands = commands
+
+    def invoke(self, ctx: click.Context) -> None:
+        from hivemind.client import ApiError
+
+        assert ctx.parent is not None
+        root = ctx.parent.command
+        assert isinstance(root, Words)
+        # All words are understood before the first command runs.
+        found = [root.resolve_command(ctx.parent, words) for words in self._commands]
+        deletes = self.name == "delete"
+        if deletes:
+            found.sort(key=lambda each: each[0] == "service")
+        errors: list[ApiError] = []
+        for place, (name, command, args) in enumerate(found):
+            assert command is not None
+            if place:
+                click.echo("---" if {"yaml", "-oyaml", "--output=yaml"} & set(args) else "")
+            try:
+                with command.make_context(name, args, parent=ctx.parent) as context:
+                    command.invoke(context)
+            except ApiError as error:
+                if not deletes:
+                    raise
+                # A service may have gone with its app.
+                if not (place and name == "service" and error.status == 404):
+                    errors.append(error)
+        report(errors)
+
+
+def _translate_known(words: Sequence[str]) -> Meaning | None:
+    """The meaning of words of other tools, which may have flags of all commands, such as ``-n shop``, at any place."""
+    known = _translate_flags(words) or translate_habit(words)
+    if known is not None and known.words:
+        return known
+    left, shared = list[str](), list[str]()
+    for place, word in enumerate(words):
+        is_value = place > 0 and words[place - 1] in _SHARED
+        (shared if is_value or word.partition("=")[0] in _SHARED else left).append(word)
+    if not shared or "--" in words or not left:
+        return known
+    found = _translate_flags(left) or translate_habit(left)
+    return known if found is None or not found.words else found._replace(words=[*found.words, *shared])
+
+
+def _translate_flags(words: Sequence[str]) -> Meaning | None:
+    """The meaning of commands whose flags have another form here."""
+    if words[0] == "service":
+        from hivemind.cli.compat.swarm import translate_swarm
+
+        return translate_swarm(words)
+    if words[0] in ("autoscale", "expose", "label", "scale", "set"):
+        from hivemind.cli.compat.kubectl import translate_kubectl
+
+        return translate_kubectl(words)
+    return None
+
+
+def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
+    """`words`, the arguments of the command `root`, with its own names for nouns and verbs.
+
+    ``nodes`` and ``get nodes`` become ``node ls``, and ``app rm web`` becomes ``app delete web``.
+    """
+    words = list(words)
+    if words[0] in _KUBECTL and len(words) > 1 and (noun := _find_kubectl_noun(root, words[1])) is not None:
+        named = len(words) > 2 and not words[2].startswith("-")
+        verb = "info" if named or words[0] == "describe" else "ls"
+        words[:2] = [noun, "delete" if words[0] == "delete" else verb]
+    elif words[0] not in root.commands and (noun := _find_noun(root, words[0])) is not None:
+        plural = words[0].endswith("s") and (len(words) == 1 or words[1] not in ("-h", "--help"))
+        words[:1] = [noun, "ls"] if plural and (len(words) == 1 or words[1].startswith("-")) else [noun]
+    group: click.Command | None = root
+    for place, word in enumerate(words):
+        if not isinstance(group, click.Group):
+            break
+        words[place] = word if word in group.commands else _find_verb(group, word)
+        group = group.commands.get(words[place])
+    return words
+
+
+def _find_kubectl_noun(root: click.Group, word: str) -> str | None:
+    """As `_find_noun`, but a deployment of kubectl is an app."""
+    return "app" if word.removesuffix("s") == "deployment" else _find_noun(root, word)
+
+
+def _find_noun(root: click.Group, word: str) -> str | None:
+    """The command group that `word`, perhaps in the plural, means."""
+    singular = word.removesuffix("s")
+    for name in (word, singular, _NOUNS.get(word), _NOUNS.get(singular)):
+        if name is not None and isinstance(root.commands.get(name), click.Group):
+            return name
+    return None
+
+
+def _find_verb(group: click.Group, word: str) -> str:
+    for verbs in _VERBS:
+        if word in verbs:
+            return next((verb for verb in verbs if verb in group.commands), word)
+    return word

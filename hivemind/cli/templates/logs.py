@@ -1,0 +1,184 @@
+"""The flags of all ``logs`` commands, and their output: stdout to stdout, stderr to stderr."""
+
+from __future__ import annotations
+
+import functools
+import math
+import os
+import sys
+import time
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+from msgspec.structs import replace
+
+from consensus.model.quantity import duration_s
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.output.terminal_text import ByteOutput
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+    from hivemind.client._async.requests import AsyncRequests
+    from hivemind.client.models import Scalar
+
+choose_container = click.option(
+    "--container", "-c", help="The name of an init container or a sidecar (default: the main container)."
+)
+_PRINT_S = 2.0
+_TIME = "RFC 3339, Unix seconds, or a time ago such as 5m"
+
+
+def parse_moment(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    """Unix seconds for a time ago; every other text is for the API."""
+    if value is None or value[-1:] not in "smhd":
+        return value
+    try:
+        return f"{time.time() - duration_s(value):.3f}"
+    except ValueError as error:
+        raise click.BadParameter(f"expected {_TIME}, got {value!r}") from error
+
+
+class _Lines(click.IntRange):
+    """A number of lines; also ``all`` and -1, as docker and kubectl call it."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return None if value in ("all", "-1") else super().convert(value, param, ctx)
+
+
+_OPTIONS = (
+    click.option("--follow", "-f", is_flag=True, help="Follow the log output."),
+    click.option(
+        "--tail",
+        "--lines",
+        type=_Lines(min=0),
+        metavar="N",
+        help="Number of lines to show from the end of each container's logs; also -n N.",
+    ),
+    click.option("--since", callback=parse_moment, help=f"Show logs since this time ({_TIME})."),
+    click.option("--until", callback=parse_moment, help=f"Show logs until this time ({_TIME})."),
+    click.option("--timestamps", "-t", is_flag=True, help="Begin each line with its time."),
+    click.option("--grep", "-g", metavar="TEXT", help="Only lines that contain this text; --tail then counts these."),
+    click.option("--ignore-case", "-i", is_flag=True, help="Search for capital and small letters alike."),
+    # The log of a container that was restarted begins before the restart.
+    click.option(
+        "--previous", "-p", is_flag=True, help="Also the logs of replicas that were removed within the last day."
+    ),
+    choose_container,
+    # Each line names its container anyway, where there are several.
+    click.option("--prefix", is_flag=True, hidden=True, expose_value=False),
+    click.option("--max-log-requests", hidden=True, expose_value=False),
+)
+
+
+def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the flags, which are the parameters of `print_logs`, and those of `pass_session`."""
+
+    @functools.wraps(command)
+    def with_lines(session: Session, /, tail: int | None, **rest: Any) -> Any:
+        # -n is --namespace in all commands, and the number of lines in those of other tools.
+        if tail is None and session.namespace_by_flag and (session.namespace or "").isdecimal():
+            tail = int(session.namespace or 0)
+            session = replace(session, namespace=os.environ.get("HIVEMIND_NAMESPACE"), namespace_by_flag=False)
+        return command(session, tail=tail, **rest)
+
+    decorated = pass_session(with_lines)
+    for option in reversed(_OPTIONS):
+        decorated = option(decorated)
+    return decorated
+
+
+def _compute_left_s(until: Scalar) -> float:
+    """How long a log is followed that ends at `until`: at least long enough to print what there is."""
+    from api.http.times import parse_time
+
+    return math.inf if until is None else max(_PRINT_S, parse_time(str(until)) - time.time())
+
+
+class LogSource(NamedTuple):
+    """What has a log.
+
+    Attributes:
+        owner: the segments of its path, such as "apps", "web".
+        name: what its lines begin with beside those of others; empty where the API names the container of each line.
+        side: the init container or sidecar whose log is meant, instead of that in the query.
+    """
+
+    owner: Sequence[str]
+    name: str = ""
+    side: str = ""
+
+
+def print_logs(session: Session, *owner: str, **options: Any) -> bool:
+    """As `print_all_logs`, for the resource with the path `owner`."""
+    return print_all_logs(session, [LogSource(owner)], **options)
+
+
+def print_all_logs(
+    session: Session,
+    sources: Sequence[LogSource],
+    *,
+    follow: bool,
+    timestamps: bool = False,
+    grep: str | None = None,
+    ignore_case: bool = False,
+    previous: bool = False,
+    **query: Scalar,
+) -> bool:
+    """Prints the logs of resources; with `follow`, until they end. Returns False if Ctrl-C ended it.
+
+    The lines of several are in the order of their times, and with `follow` in that of their arrival.
+    """
+    from hivemind.cli.output.log_lines import LinesByTime, NamedLines
+
+    several = len(sources) > 1
+    by_time = several and not follow
+    switches = {"timestamps": timestamps or by_time, "ignore_case": ignore_case, "previous": previous}
+    query = {**{name: True for name, is_set in switches.items() if is_set}, "grep": grep, **query}
+    streams = {"stdout": ByteOutput(sys.stdout), "stderr": ByteOutput(sys.stderr)}
+    empty = True
+
+    def write(stream: str, data: bytes) -> None:
+        nonlocal empty
+        empty = empty and not data
+        streams[stream].write(data)
+
+    async def copy(client: AsyncRequests, source: LogSource, write: Callable[[str, bytes], None]) -> None:
+        path = "".join(f"/{path_part(part)}" for part in (*source.owner, "logs"))
+        lines = NamedLines(source.name, write) if several else None
+        own = {**query, "container": source.side} if source.side else query
+        async with client.output(path, follow=follow, **own) as output:
+            async for stream, data in output:
+                (write if lines is None else lines.feed)(stream, data)
+        if lines is not None:
+            lines.end()
+
+    async def copy_until_then(client: Client) -> None:
+        import trio
+
+        with trio.move_on_after(_compute_left_s(query.get("until"))):
+            async with trio.open_nursery() as nursery:
+                for source in sources:
+                    nursery.start_soon(copy, client, source, write)
+
+    async def copy_by_time(client: AsyncRequests) -> None:
+        merged = LinesByTime(timestamps=timestamps)
+        for source in sources:
+            await copy(client, source, merged.add)
+        for stream, line in merged.sorted():
+            write(stream, line)
+
+    interrupted = False
+    try:
+        if follow:
+            session.run(copy_until_then)
+        else:
+            session.ask(copy_by_time if by_time else lambda client: copy(client, sources[0], write))
+            if grep and empty and set(grep) & set("|*[]^$\\"):
+                click.echo(f"No line contains {grep!r}: --grep searches for this text, not for a pattern.", err=True)
+    except* KeyboardInterrupt:
+        interrupted = True
+    if interrupted:
+        click.echo()
+    return not interrupted

@@ -1,0 +1,386 @@
+"""The flags of all ``ls`` commands: which rows are printed, and how."""
+
+from __future__ import annotations
+
+import functools
+import json
+import re
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from typing import Any
+
+import click
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.namespace import DEFAULT
+from hivemind.cli.connection.session import OUTPUTS, TEMPLATES, Outputs, Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output.printing import format_cell, get_field, show
+from hivemind.cli.output.table import escape_controls
+from hivemind.cli.output.terminal_text import get_unfiltered
+
+Row = dict[str, Any]
+
+
+_OUTPUTS = Outputs([*OUTPUTS.choices, "wide", "name"])
+_WATCH_S = 2.0
+_CLEAR_SCREEN = "\x1b[2J\x1b[1;1H"
+_DOCKER_FIELDS = {
+    "config.env": "environment",
+    "config.hostname": "hostname",
+    "config.labels": "labels",
+    "state.startedat": "started_at",
+    "state.finishedat": "finished_at",
+    "mountpoint": "path",
+    "spec.availability": "status",
+    "state.status": "status",
+    "status.addr": "address",
+    "status.state": "status",
+    "state.health.status": "health.status",
+    "state.exitcode": "exit_code",
+    "config.image": "image",
+    "networksettings.ipaddress": "ip_address",
+}
+"""Fields of `docker inspect` → those here."""
+_DOCKER_COLUMNS = {
+    "availability": "status",
+    "container": "id",
+    "cpuperc": "cpu",
+    "currentstate": "status",
+    "desiredstate": "status",
+    "error": "message",
+    "hostname": "id",
+    "managerstatus": "role",
+    "memusage": "memory",
+    "name": "id",
+    "netio": "networkin",
+    "runningfor": "startedat",
+    "services": "apps",
+}
+"""Fields of Docker's lists → those here, or columns, where the rows lack them."""
+_ADDRESSES = re.compile(
+    r"\{\{ *range [^}]*\.NetworkSettings\.Networks *\}\}(\{\{ *\.IPAddress *\}\}\s*)\{\{ *end *\}\}"
+)
+"""Docker's template for the addresses of a container."""
+_FIELDS = {
+    "metadata.name": "name",
+    "metadata.namespace": "namespace",
+    "spec.nodeName": "node_id",
+    "status.phase": "status",
+}
+"""Those of kubectl's --field-selector."""
+_DOCKER_STATUSES = {"exited": ("completed", "failed", "stopped"), "dead": ("lost",), "up": ("running",)}
+_WHOLE = re.compile(r"\{\{\s*json\s+\.\s*\}\}")
+_PLACEHOLDER = re.compile(r"\{\{\s*(?P<json>json\s+)?\.(?P<name>[\w.-]*)\s*\}\}")
+_OPTIONS = (
+    click.option("--quiet", "-q", is_flag=True, help="Print only names or IDs."),
+    click.option("--no-headers", is_flag=True, help="Print the table without its header."),
+    click.option(
+        "--filter",
+        "-f",
+        "filters",
+        multiple=True,
+        metavar="FIELD=VALUE",
+        help="Only rows with this value; * matches any text (repeatable).",
+    ),
+    click.option(
+        "--format",
+        "template",
+        metavar="TEMPLATE",
+        help="Print each row so, such as '{{.Name}} {{.Status}}'; `table TEMPLATE` adds a header, `json` prints JSON.",
+    ),
+    click.option("--watch", "-w", is_flag=True, help="Print the list again when it changes, until Ctrl-C."),
+    click.option(
+        "--selector", "-l", "selectors", multiple=True, metavar="KEY=VALUE", help="Only rows with this label."
+    ),
+    click.option("--all-namespaces", "-A", is_flag=True, help="List all namespaces, whatever HIVEMIND_NAMESPACE is."),
+)
+_HABITS = (
+    click.option("--no-trunc", "is_wide", is_flag=True, hidden=True),
+    click.option("--all", "-a", is_flag=True, hidden=True, expose_value=False),
+    click.option("--no-stream", is_flag=True, hidden=True, expose_value=False),
+    click.option("--sort-by", hidden=True),
+    click.option("--show-labels", is_flag=True, hidden=True),
+    click.option("--field-selector", hidden=True),
+    # For completion, which looks for the beginnings of names.
+    click.option("--bare", is_flag=True, hidden=True),
+)
+"""Flags of Docker and kubectl."""
+_TIMES = ("created_at", "started_at", "joined_at", "timestamp")
+"""What kubectl's `creationTimestamp` is here: the first that the rows have."""
+
+
+class View(Struct, frozen=True):
+    """The values of the flags.
+
+    Attributes:
+        columns: those of the table: header → field.
+        readable: makes a row of the table from an item.
+        qualified: whether `quiet` prints names outside of `default` with their namespaces, as commands take them.
+    """
+
+    columns: Mapping[str, str]
+    readable: Callable[[Row], Row]
+    quiet: bool
+    no_headers: bool
+    filters: Sequence[str]
+    template: str | None
+    selectors: Sequence[str] = ()
+    sort_by: str | None = None
+    qualified: bool = False
+
+    @classmethod
+    def from_template(cls, template: str) -> View:
+        """Only the fields that `template` names."""
+        return cls({}, lambda row: row, quiet=False, no_headers=False, filters=(), template=template)
+
+    def print(self, output: str, rows: Sequence[Row]) -> None:
+        """Raises click.UsageError for fields that the rows do not have."""
+        rows = self.filter_rows(rows)
+        if output in ("json", "yaml") or output.startswith(TEMPLATES):
+            show(output, rows, headers=not self.no_headers)
+            return
+        cells = list(map(self.readable, rows))
+        if self.quiet or output == "name":
+            for row in cells:
+                click.echo(self._format_name(row))
+        elif self.template is not None and (self.template == "json" or _WHOLE.fullmatch(self.template)):
+            for item in rows:
+                click.echo(json.dumps(item))
+        elif self.template is not None:
+            self._print_template(self.template, cells)
+        else:
+            show("table", cells, self.columns, headers=not self.no_headers, wide=output == "wide")
+
+    def _format_name(self, row: Row) -> str:
+        path = next(iter(self.columns.values()))
+        outside = self.qualified and path == "name" and row.get("namespace") not in (None, DEFAULT)
+        return f"{row['namespace']}/{row['name']}" if outside else format_cell(get_field(row, path))
+
+    def filter_rows(self, rows: Sequence[Row]) -> list[Row]:
+        wanted = [text.partition("=") for text in self.filters]
+        for name, equals, _ in wanted:
+            if not name or not equals:
+                raise click.UsageError(f"--filter: expected FIELD=VALUE, got {name!r}")
+
+        def chosen(row: Row) -> bool:
+            return all(self._passes(row, name, value) for name, _, value in wanted) and all(
+                self._is_labelled(row, text) for text in self.selectors
+            )
+
+        found = list(filter(chosen, rows))
+        return found if self.sort_by is None else self._sort(found, self.sort_by)
+
+    def _sort(self, rows: list[Row], path: str) -> list[Row]:
+        """`path` is a field, also in kubectl's form such as ``{.metadata.name}``."""
+        name = path.strip("{}").removeprefix(".").removeprefix("metadata.")
+
+        def key(row: Row) -> tuple[bool, Any]:
+            times = [each for each in _TIMES if each in row] if name.lower().endswith("timestamp") else []
+            value = self._get_value("--sort-by", row, times[0] if times else name)
+            return value is None, value if isinstance(value, int | float) else format_cell(value)
+
+        return sorted(rows, key=key)
+
+    def _passes(self, row: Row, name: str, value: str) -> bool:
+        match name, value:
+            # Docker's filters that name no field.
+            case "ancestor", _ if "image" in row:
+                return row["image"] == value or str(row["image"]).startswith(f"{value}:")
+            case "publish" | "expose", _ if "ports" in row:
+                port = "host_port" if name == "publish" else "container_port"
+                return any(value.partition("/")[0] == str(each[port]) for each in row["ports"])
+            case "dangling", "true" | "false" if "used_by" in row:
+                return bool(row["used_by"]) != (value == "true")
+            case "status", _ if value in _DOCKER_STATUSES:
+                return row.get("status") in _DOCKER_STATUSES[value]
+        # As with Docker, the name of an app also finds its containers.
+        is_of_app = name == "name" and "app" in row and _has(row["app"], value)
+        return is_of_app or _has(self._get_value("--filter", row, name), value)
+
+    def _is_labelled(self, row: Row, selector: str) -> bool:
+        """Whether the row has these labels; also ``app=web`` for a container of the app, which has no such label."""
+        from hivemind.cli.inputs.label_selector import selects
+
+        def label(key: str) -> str | None:
+            if "labels" not in row and key not in row:
+                raise click.UsageError("--selector: these rows have no labels")
+            labels = row.get("labels") or {}
+            return labels.get(key, str(row[key]) if key in row else None)
+
+        try:
+            return selects(selector, label)
+        except ValueError as error:
+            raise click.UsageError(f"--selector: {error}") from None
+
+    def _print_template(self, template: str, rows: Sequence[Row]) -> None:
+        """Docker's templates, as far as they only name fields."""
+        table = template.startswith("table ")
+        template = _ADDRESSES.sub(r"\1", template.removeprefix("table "))
+        template = template.replace("\\t", "\t").replace("\\n", "\n")
+        if "{{" in _PLACEHOLDER.sub("", template):
+            advice = "-o go-template knows `range` and `if`"
+            raise click.UsageError(f"--format: expected fields such as {{{{.Name}}}}, got {template!r}; {advice}")
+        if table:
+            names = [match["name"] for match in _PLACEHOLDER.finditer(template)]
+            cells = [{name: self._get_value("--format", row, name) for name in names} for row in rows]
+            show("table", cells, {name.upper(): name for name in names}, headers=not self.no_headers)
+            return
+        for row in rows:
+            click.echo(self._fill(template, row))
+
+    def _fill(self, template: str, row: Row) -> str:
+        template = _WHOLE.sub(lambda match: json.dumps(row), template)
+
+        def text(match: re.Match[str]) -> str:
+            value = self._get_value("--format", row, match["name"])
+            return json.dumps(value) if match["json"] else format_cell(value)
+
+        return _PLACEHOLDER.sub(text, template)
+
+    def _get_value(self, flag: str, row: Row, name: str) -> Any:
+        """The field that `name` means: a field's name as in JSON or in Docker's spelling, or a column's header."""
+        if name.lower() == "state.running":
+            return str(row.get("status") == "running").lower()
+        if name.lower() == "health" and isinstance(row.get("health"), Mapping):
+            return row["health"]["status"]
+        name = _DOCKER_FIELDS.get(name.lower(), name)
+        known = {_normalise(header): path for header, path in self.columns.items()}
+        known |= {_normalise(key).removesuffix("s"): key for key in row} | {_normalise(key): key for key in row}
+        whole, (head, dot, rest) = (
+            known.get(_normalise(name)) or known.get(_normalise(name).removesuffix("s")),
+            name.partition("."),
+        )
+        if whole is None:
+            whole = known.get(_DOCKER_COLUMNS.get(_normalise(name), ""))
+        if whole is not None:
+            return get_field(row, whole)
+        if dot and (first := known.get(_normalise(head))) is not None:
+            return get_field(row, f"{first}.{rest}")
+        raise click.UsageError(f"{flag}: there is no field {name!r}; there are {', '.join(row)}")
+
+
+def _explain_empty(session: Session, rows: Sequence[Row]) -> str:
+    """Why a list is empty."""
+    if rows:
+        return f"none of {len(rows)} has these values"
+    return "none" if session.namespace is None else f"none in namespace {session.namespace!r}"
+
+
+def _normalise(name: str) -> str:
+    return re.sub(r"[^a-z0-9.]", "", name.lower())
+
+
+def _has(value: Any, wanted: str) -> bool:
+    """Whether `value`, or an item of it, is `wanted`. Items of a mapping are ``KEY`` and ``KEY=VALUE``."""
+    return any(fnmatchcase(text, wanted) for text in _list_texts(value))
+
+
+def _list_texts(value: Any) -> Iterator[str]:
+    if isinstance(value, Mapping):
+        yield from value
+        yield from (f"{key}={item}" for key, item in value.items())
+    elif isinstance(value, list):
+        for item in value:
+            yield from _list_texts(item)
+    elif value is None:
+        yield ""
+    else:
+        yield str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def list_options(
+    columns: Mapping[str, str],
+    *,
+    readable: Callable[[Row], Row] = lambda row: row,
+    notes: Callable[[Sequence[Row]], Iterable[str]] = lambda rows: (),
+    qualified: bool = False,
+) -> Callable[[Callable[..., Sequence[Row]]], Callable[..., None]]:
+    """Makes the callback of an ``ls`` command from a function that returns the rows. Adds `pass_session`.
+
+    `columns`, `readable` and `qualified` are as in `View`. `notes` are printed below a table on a terminal. The
+    function gets a session whose output is that of `Session`.
+    """
+
+    def decorate(read: Callable[..., Sequence[Row]]) -> Callable[..., None]:
+        @functools.wraps(read)
+        def ls(
+            session: Session,
+            /,
+            quiet: bool,
+            no_headers: bool,
+            filters: Sequence[str],
+            template: str | None,
+            watch: bool,
+            selectors: Sequence[str],
+            all_namespaces: bool,
+            is_wide: bool,
+            sort_by: str | None,
+            show_labels: bool,
+            field_selector: str | None,
+            bare: bool,
+            **options: Any,
+        ) -> None:
+            filters = [*filters, *_translate_selector(field_selector)]
+            shown = _add_label_column(columns) if show_labels else columns
+            view = View(shown, readable, quiet, no_headers, filters, template, selectors, sort_by)
+            if is_wide and session.output == "table":
+                session = replace(session, output="wide")
+            if all_namespaces:
+                session = replace(session, namespace=None)
+            view = replace(view, qualified=qualified and session.namespace is None and not bare)
+            own = session if session.output not in ("wide", "name") else replace(session, output="table")
+
+            def write(rows: Sequence[Row]) -> None:
+                view.print(session.output, rows)
+                if session.output == "table" and not quiet and template is None and sys.stdout.isatty():
+                    found = view.filter_rows(rows)
+                    for note in (*(() if found else [_explain_empty(session, rows)]), *notes(found)):
+                        print_remark(escape_controls(note))
+
+            if watch:
+                _watch(lambda: read(own, **options), write)
+            else:
+                write(read(own, **options))
+
+        command = pass_session(ls, outputs=_OUTPUTS)
+        for option in reversed((*_OPTIONS, *_HABITS)):
+            command = option(command)
+        return command
+
+    return decorate
+
+
+def _translate_selector(fields: str | None) -> Iterator[str]:
+    """kubectl's ``status.phase=Running,spec.nodeName=node-1`` as filters."""
+    for text in (fields or "").split(",") if fields else ():
+        name, _, value = text.replace("==", "=").partition("=")
+        if name not in _FIELDS:
+            raise click.UsageError(
+                f"--field-selector: expected {', '.join(_FIELDS)}, got {name!r}; --filter knows others"
+            )
+        yield f"{_FIELDS[name]}={value.lower()}"
+
+
+def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
+    """The labels come second, because narrow terminals get the first columns."""
+    (first, *others) = columns.items()
+    return dict([first, ("LABELS", "labels"), *others])
+
+
+def _watch(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], None]) -> None:
+    import trio
+
+    before: Sequence[Row] | None = None
+    try:
+        while True:
+            rows = read()
+            if rows != before:
+                click.echo(_CLEAR_SCREEN if sys.stdout.isatty() else "", get_unfiltered(sys.stdout), nl=False)
+                write(rows)
+            before = rows
+            trio.run(trio.sleep, _WATCH_S)
+    except KeyboardInterrupt:
+        click.echo()

@@ -1,0 +1,156 @@
+"""Commands with a single request, such as ls, info and delete."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.exits import report
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Response
+    from hivemind.client._async.requests import AsyncRequests
+
+SEVERAL: dict[str, Any] = {"nargs": -1, "required": True}
+"""Settings of an argument that takes several names."""
+_OF_SEVERAL = ("info", "delete", "rm", "suspend", "resume", "usage")
+_NAMESPACED = {
+    f"{path}/{{name}}"
+    for path in (
+        "/apps",
+        "/services",
+        "/security/secrets",
+        "/config-files",
+        "/cicd/pipelines",
+        "/backup-schedules",
+        "/certificates",
+    )
+}
+_VERSIONS = {"VERSION": "version", "CREATED": "created_at", "CREATED BY": "created_by", "IN USE": "in_use"}
+
+
+def add_list(
+    group: click.Group,
+    path: str,
+    key: str,
+    columns: Mapping[str, str],
+    text: str,
+    *,
+    row: Callable[[Row], Row] = lambda row: row,
+    qualified: bool = True,
+) -> None:
+    """Adds the command `ls`, which prints the whole list at `path`.
+
+    Args:
+        key: the field of the answer that has the list.
+        text: the help text.
+        row: makes a row of the table from an item.
+        qualified: whether names are unique in their namespaces only.
+    """
+
+    @group.command("ls", help=text)
+    @list_options(columns, readable=row, qualified=qualified)
+    def ls(session: Session) -> Sequence[Row]:
+        return fetch_all_rows(session, path, key)
+
+
+def add_request(
+    group: click.Group,
+    name: str,
+    method: str,
+    path: str,
+    text: str,
+    *,
+    readable: Callable[[Row], Row] = lambda answer: answer,
+) -> None:
+    """Adds the command `name`, which sends a request without a body.
+
+    The variables of `path`, such as ``/groups/{name}``, are its arguments; `text` is its help text. The commands of
+    `_OF_SEVERAL` take several names, if the path has one variable. `readable` makes what people get from an answer.
+    A row that has a namespace is deleted only in the chosen one.
+    """
+    variables = re.findall(r"\{(\w+)\}", path)
+    several = name in _OF_SEVERAL and len(variables) == 1
+
+    def send(session: Session, **arguments: Any) -> None:
+        def request(client: AsyncRequests, values: Mapping[str, str]) -> Coroutine[Any, Any, Response]:
+            return client.request(method, path.format_map({name: path_part(text) for name, text in values.items()}))
+
+        def shown(answer: Any) -> Any:
+            return readable(answer) if session.output == "table" else answer
+
+        async def one(client: AsyncRequests, value: str) -> Any:
+            values = {variables[0]: value}
+            if method != "DELETE" or path not in _NAMESPACED:
+                return shown((await request(client, values)).data)
+            from hivemind.cli.connection.own_namespace import change_own
+
+            answer = await change_own(client, path.format(name=path_part(value)), lambda: request(client, values))
+            return shown(answer.data)
+
+        if several:
+            run_for_each(session, arguments[variables[0]], one)
+        else:
+            show(session.output, shown(session.ask(lambda client: request(client, arguments)).data))
+
+    command = (details_options if name == "info" else pass_session)(send)
+    for argument in reversed(variables):
+        command = click.argument(argument, **SEVERAL if several else {})(command)
+    group.command(name, help=text)(command)
+
+
+def add_versions(group: click.Group, path: str, text: str) -> None:
+    """Adds the command `versions` for resources at `path`, whose versions are kept."""
+
+    @group.command(help=text)
+    @click.argument("name")
+    @pass_session
+    def versions(session: Session, name: str) -> None:
+        rows = session.ask(lambda client: client.get(f"{path}/{path_part(name)}/versions"))["versions"]
+        show(session.output, rows, _VERSIONS)
+
+
+def run_for_each(
+    session: Session,
+    names: Sequence[str],
+    work: Callable[[AsyncRequests, str], Coroutine[Any, Any, Any]],
+    *,
+    before_output: Callable[[], None] = lambda: None,
+) -> None:
+    """Calls `work` for each of `names`, then `before_output`, and prints the answers; of several names, as a list.
+
+    If the API refuses one of several, the others are done, and the exit code is that of the first error.
+    """
+    from hivemind.client import ApiError
+
+    errors: list[ApiError] = []
+
+    async def all_of(client: AsyncRequests) -> list[Any]:
+        answers = []
+        for name in names:
+            try:
+                answers.append(await work(client, name))
+            except ApiError as error:
+                if len(names) == 1 or error.status == 401:
+                    raise
+                errors.append(error)
+        return answers
+
+    answers = session.ask(all_of)
+    before_output()
+    if len(names) == 1 or session.output == "table":
+        for number, answer in enumerate(answers):
+            if number:
+                click.echo()
+            show(session.output, answer)
+    else:
+        show(session.output, answers)
+    report(errors)

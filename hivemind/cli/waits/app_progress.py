@@ -1,0 +1,142 @@
+"""Waits for the replicas of an app."""
+
+from __future__ import annotations
+
+import sys
+import time
+from datetime import datetime
+from typing import Any
+
+import click
+import trio
+from msgspec import Struct
+
+from hivemind.cli.connection.session import Session
+from hivemind.cli.exits import Exit, explain_interrupt
+from hivemind.cli.output.printing import warn
+from hivemind.cli.output.progress import Bar, show_bar
+from hivemind.cli.waits.diagnosis import explain, is_failing
+from hivemind.cli.waits.polling import look_on_events
+from hivemind.cli.waits.rollout_progress import wait_for_rollout
+from hivemind.client import Client
+from hivemind.client.address import path_part
+
+_SERVING = ("healthy", "degraded")
+_MOST_RESTARTS = 8
+"""Then a program has failed for half a minute. Some fail until their database is there."""
+_PROOF_S, _PROOF_AFTER_RESTART_S = 3.0, 10.0
+"""How long a container must run until it counts as started. Programs that fail mostly end at once, of which the cluster
+learns within a second. After a run of ten seconds, the pauses between restarts begin with the shortest one again."""
+
+
+Running = frozenset[tuple[str, int]]
+
+
+class _Result(Struct, frozen=True):
+    """What is still missing.
+
+    Attributes:
+        rollout: the deployment in progress.
+        is_final: whether waiting does not help.
+        look_again_s: when the result may be another one without any event.
+        running: the containers that run, each with the number of its restarts.
+        warnings: about the app, once it runs. Only then may the cluster know the volumes of its images.
+    """
+
+    problem: str | None
+    rollout: str = ""
+    is_final: bool = False
+    look_again_s: float = 0.0
+    running: Running = frozenset()
+    warnings: tuple[str, ...] = ()
+
+
+def wait_for_replicas(session: Session, name: str, timeout_s: float) -> None:
+    """Returns when exactly the wanted number of replicas runs and is healthy, or when the app is completed.
+
+    Exits 1 after `timeout_s`, or when a replica ends again and again, with its last lines.
+    """
+    full = name if session.namespace is None else f"{session.namespace}/{name}"
+    with explain_interrupt(
+        f"{name} goes on starting: `hivemind wait {full}` waits again, `hivemind stop {full}` ends it"
+    ):
+        with show_bar(f"{name}: starting") as progress:
+            result = session.run(lambda client: _wait(client, name, timeout_s, progress))
+        if result.problem is not None and not result.rollout:
+            outcome = "fails" if result.is_final else f"is not ready after {timeout_s:g} s"
+            click.echo(f"hivemind: {name} {outcome}: {result.problem}", err=True)
+            explain(session, name)
+            sys.exit(Exit.GENERAL)
+    for text in result.warnings if session.output == "table" else ():
+        warn(text)
+    if result.rollout:
+        wait_for_rollout(session, result.rollout, timeout_s)
+        wait_for_replicas(session, name, timeout_s)
+
+
+async def _wait(client: Client, name: str, timeout_s: float, progress: Bar) -> _Result:
+    result = _Result("no answer yet")
+
+    async def look() -> bool:
+        nonlocal result
+        result = await _look(client, name, progress)
+        while result.look_again_s:
+            await trio.sleep(result.look_again_s)
+            result = await _look(client, name, progress, proven=result.running)
+        return result.problem is None or result.is_final or bool(result.rollout)
+
+    await look_on_events(client, f"app/{name}", look, timeout_s)
+    return result
+
+
+async def _look(client: Client, name: str, progress: Bar, proven: Running = frozenset()) -> _Result:
+    """`proven`: containers that have run long enough since the last look."""
+    app = await client.get(f"/apps/{path_part(name)}")
+    containers, wanted = [c for c in app["containers"] if not c.get("standby")], app["replicas"]
+    # Nodes of older versions do not report the health of containers, their restarts, and what is outdated.
+    ready = [c for c in containers if c["status"] == "running" and c.get("health", _SERVING[0]) in _SERVING]
+    messages = sorted({c["message"] for c in containers if wanted and is_failing(c)})
+    outdated = app.get("outdated_replicas", 0)
+    done = max(len(ready) - outdated, 0)
+    waits_for = messages[0] if messages else "restarting" if outdated else "starting" if wanted else "stopping"
+    if app["status"] == "completed":
+        progress.update(done, wanted, f"{name}: completed")
+        return _Result(None)
+    if app.get("deployment_id"):
+        return _Result("a rollout is in progress", rollout=app["deployment_id"])
+    unproven = {c["id"]: left_s for c in ready if _run(c) not in proven and (left_s := _compute_unproven_s(app, c)) > 0}
+    unplaced = app.get("mode") == "global" and not wanted
+    is_complete = len(ready) == wanted == len(containers) and not (unplaced or outdated)
+    if is_complete and not unproven:
+        progress.update(done, wanted, f"{name}: {'running' if wanted else 'stopped'}")
+        return _Result(None, warnings=tuple(app.get("warnings", ())) if wanted else ())
+    progress.update(done, wanted, f"{name}: {waits_for}")
+    lost = any(_is_lost(c, app["restart"]) for c in containers)
+    up = max(done - len(unproven), 0)
+    return _Result(
+        problem=f"{up} of {wanted} replicas are ready" + (f" ({'; '.join(messages)})" if messages else ""),
+        is_final=lost,
+        look_again_s=max(unproven.values()) if is_complete and not lost else 0.0,
+        running=frozenset(map(_run, ready)),
+    )
+
+
+def _run(container: dict[str, Any]) -> tuple[str, int]:
+    return container["id"], container.get("restart_count", 0)
+
+
+def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
+    """Whether the container does not start again, or has failed too often."""
+    most = 0 if policy["policy"] == "no" else policy["max_attempts"] or _MOST_RESTARTS
+    return container["status"] == "failed" and bool(container.get("restart_count", 0) >= most)
+
+
+def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any]) -> float:
+    """How long the container must still run until it counts as started. A health check is proof enough at first."""
+    if not container.get("started_at"):
+        return 0.0
+    checks = (app.get(name) for name in ("health_check", "startup_check", "readiness_check"))
+    is_checked = any(check and not check.get("disable") for check in checks)
+    needed_s = _PROOF_AFTER_RESTART_S if container["restart_count"] else 0.0 if is_checked else _PROOF_S
+    # The clocks of this machine and of the node may differ.
+    return min(datetime.fromisoformat(container["started_at"]).timestamp() + needed_s - time.time(), needed_s)

@@ -1,0 +1,47 @@
+"""Waits for a deployment and for the replicas that it started, or undoes it."""
+
+from __future__ import annotations
+
+import math
+
+from consensus.model.namespace import DEFAULT, qualified
+from hivemind.cli.connection.session import Session
+from hivemind.cli.output.progress import show_bar
+from hivemind.cli.waits.app_progress import wait_for_replicas
+from hivemind.cli.waits.rollout_progress import follow, wait_for_rollout
+from hivemind.client import ApiError
+
+_ENDED = ("completed", "failed", "rolled_back")
+
+
+def wait_for_deployment(session: Session, deployment_id: str, timeout_s: float) -> str:
+    """As `wait_for_rollout`. Then waits until the app's replicas have proven that they keep running."""
+    message = wait_for_rollout(session, deployment_id, timeout_s)
+    done = session.ask(lambda client: client.get(f"/deployments/{deployment_id}"))
+    name = done["app_name"] if done["namespace"] == DEFAULT else qualified(done["namespace"], done["app_name"])
+    wait_for_replicas(session, name, timeout_s)
+    return message
+
+
+def undo_deployment(session: Session, deployment_id: str) -> None:
+    """Rolls the deployment back unless it has ended, and waits until that is done: before, the app takes no change."""
+    path = f"/deployments/{deployment_id}"
+
+    def has_ended() -> bool:
+        return session.ask(lambda client: client.get(f"{path}/status"))["status"] in _ENDED
+
+    if has_ended():
+        return
+    try:
+        session.ask(lambda client: client.post(f"{path}/rollback"))
+    except ApiError:
+        if has_ended():  # Its failure has rolled it back meanwhile.
+            return
+        raise
+    wait_for_undo(session, deployment_id, math.inf)
+
+
+def wait_for_undo(session: Session, deployment_id: str, timeout_s: float) -> None:
+    """Waits until the deployment is rolled back."""
+    with show_bar(f"{deployment_id}: rolling back") as progress:
+        session.run(lambda client: follow(client, deployment_id, timeout_s, progress))

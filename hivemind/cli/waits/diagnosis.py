@@ -1,0 +1,111 @@
+"""Why the containers of an app do not serve: the reason, the last lines of their output, and what to do next."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.cli.connection.session import Session
+    from hivemind.client._async.requests import AsyncRequests
+
+_SERVING = ("healthy", "degraded")
+_LEAVING = ("stopping", "stopped", "completed")
+_LOG_LINES = 5
+_MOST = 3
+"""Containers that are explained. The others mostly have the same problem."""
+_STEPS = (
+    ("pull", "check the image's name; `hivemind registry login HOST` gives access to a private registry"),
+    ("no node fits", "`hivemind node ls` shows what is free; `hivemind app update {app}` changes what the app needs"),
+    (
+        "health check",
+        "`hivemind logs {app}` shows its output, `hivemind app update {app} --health-http [PORT]/PATH` changes it",
+    ),
+    ("exited with code", "`hivemind logs {app}` shows the whole output"),
+    ("memory", "`hivemind app update {app} --memory-limit SIZE` gives it more"),
+)
+"""A part of the reason → what to do next."""
+
+
+def suggest_next_step(app: str, reason: str) -> str:
+    """The command that helps with a problem of an app."""
+    return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
+
+
+def _find_remedy(app: str, reason: str) -> str:
+    """The command for this kind of problem; empty if there is none."""
+    return next((step for part, step in _STEPS if part in reason), "").format(app=app)
+
+
+def _format_app(app: str, namespace: str | None) -> str:
+    """The app as an argument of a command."""
+    return app if namespace in (None, "default") or "/" in app else f"{app} -n {namespace}"
+
+
+def is_failing(container: Mapping[str, Any]) -> bool:
+    """Whether a container lacks something for which there is a reason."""
+    health = container.get("health")
+    word = health["status"] if isinstance(health, Mapping) else health
+    return bool(container.get("message")) and not (container["status"] == "running" and word in _SERVING)
+
+
+def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
+    """For a list of containers: a line for each app that has a problem."""
+    seen = set()
+    for container in containers:
+        app, reason = container.get("app"), container.get("message")
+        if app and app not in seen and container["status"] != "completed" and is_failing(container):
+            seen.add(app)
+            yield f"{app}: {reason}; {suggest_next_step(_format_app(app, container.get('namespace')), str(reason))}"
+
+
+def explain(session: Session, app: str) -> None:
+    """Prints to standard error why containers of the app do not serve. Prints nothing if all do."""
+    for text in session.ask(lambda client: explain_containers(client, app)):
+        click.echo(text, err=True)
+
+
+async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
+    """A text for each container that does not serve, up to `_MOST`."""
+    from hivemind.client import ClientError
+
+    containers = (await client.get(f"/apps/{path_part(app)}"))["containers"]
+    texts = []
+    troubled = [each for each in containers if each.get("health") not in _SERVING and each["status"] not in _LEAVING]
+    for container in troubled[:_MOST]:
+        try:
+            reason = container["message"] or await _fetch_failed_check(client, container["id"])
+            output = await _fetch_last_lines(client, container["id"]) if container["node_id"] else ""
+        except ClientError as error:
+            # The node may be lost, which is then the reason.
+            reason, output = container["message"] or str(error), ""
+        if reason:
+            where = f" on {container['node_id']}" if container["node_id"] else ""
+            # `app info` prints these texts, so they do not name it as the next command.
+            remedy = _find_remedy(_format_app(app, client.namespace), reason)
+            step = f"Next: {remedy}" if remedy else ""
+            texts.append(f"\n{container['id']}{where}: {reason}\n{output}{step}".rstrip("\n"))
+    return texts
+
+
+async def _fetch_failed_check(client: AsyncRequests, container_id: str) -> str:
+    """The reason of the last health check, if it failed."""
+    report = await client.get(f"/health/container/{path_part(container_id)}")
+    message = next((check["message"] for check in report["health_history"]), "")
+    return f"the health check fails: {message}" if message else ""
+
+
+async def _fetch_last_lines(client: AsyncRequests, container_id: str) -> str:
+    from hivemind.client import ApiError
+
+    try:
+        logs = (await client.get(f"/containers/{path_part(container_id)}/logs", tail=_LOG_LINES))["logs"]
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return ""  # It has never started.
+    return "".join(f"  {line}\n" for line in str(logs).splitlines()[-_LOG_LINES:])

@@ -1,0 +1,57 @@
+"""Waits until a node is drained, and shows the containers that block the drain."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.session import Session
+from hivemind.cli.exits import Exit
+from hivemind.cli.output.progress import show_bar
+from hivemind.cli.waits.polling import look_until
+from hivemind.client import Client
+
+
+def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None:
+    """Returns when no container is left. Exits 1 after `timeout_s`, or if the drain is cancelled."""
+    with show_bar(f"{node_id}: draining") as progress:
+        reported: set[str] = set()
+
+        def show(drain: dict[str, Any]) -> None:
+            progress.update(drain["done"], drain["total"])
+            for line in _list_blocked(drain):
+                if line not in reported:
+                    reported.add(line)
+                    progress.say(line)
+
+        last = session.run(lambda client: _wait(client, node_id, timeout_s, show))
+    if last is None:
+        click.echo(f"hivemind: the drain of {node_id} was cancelled", err=True)
+        sys.exit(Exit.GENERAL)
+    if last["remaining"]:
+        click.echo(f"hivemind: {len(last['remaining'])} containers are left on {node_id}", err=True)
+        for container in last["remaining"]:
+            click.echo(f"  {container['id']}: {container['message']}", err=True)
+        sys.exit(Exit.GENERAL)
+
+
+def _list_blocked(drain: dict[str, Any]) -> list[str]:
+    blocked = (container for container in drain["remaining"] if container["blocked"])
+    return [f"blocked: {container['id']}: {container['message']}" for container in blocked]
+
+
+async def _wait(client: Client, node_id: str, timeout_s: float, show: Any) -> dict[str, Any] | None:
+    drain: dict[str, Any] | None = {"total": 0, "done": 0, "remaining": [{"id": node_id, "message": "no answer yet"}]}
+
+    async def look() -> bool:
+        nonlocal drain
+        drain = (await client.get(f"/nodes/{node_id}"))["drain"]
+        if drain is None:
+            return True
+        show(drain)
+        return not drain["remaining"]
+
+    await look_until(look, timeout_s)
+    return drain

@@ -1,0 +1,57 @@
+"""Waits for the steps of a deployment, and shows them."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.session import Session
+from hivemind.cli.exits import Exit, explain_interrupt
+from hivemind.cli.output.progress import Bar, show_bar
+from hivemind.cli.waits.polling import look_on_events
+from hivemind.client import Client
+
+_PROBLEMS = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}
+"""Statuses that end the wait without success, in words."""
+_NEXT = {"Waiting for promotion": "", "Waiting for the name of the winner": " --variant NAME"}
+"""How messages begin that ask for a promotion → its flags."""
+
+
+def wait_for_rollout(session: Session, deployment_id: str, timeout_s: float) -> str:
+    """Returns the last message of the deployment when it is completed.
+
+    Exits 1 if it fails, is rolled back or paused, or after `timeout_s`.
+    """
+    status = f"`hivemind deployment status {deployment_id}` shows it, `hivemind deployment rollback` undoes it"
+    with explain_interrupt(f"{deployment_id} goes on: {status}"), show_bar(f"{deployment_id}: starting") as progress:
+        last = session.run(lambda client: follow(client, deployment_id, timeout_s, progress))
+    if last["status"] != "completed":
+        outcome = _PROBLEMS.get(last["status"], f"is not finished after {timeout_s:g} s")
+        click.echo(f"hivemind: {deployment_id} {outcome}: {last['message']}", err=True)
+        # Nodes of older versions do not report the failed replicas.
+        for replica in last.get("failed_replicas", ()):
+            click.echo(f"\n{replica['container_id']} on {replica['node_id']}: {replica['message']}", err=True)
+            click.echo(replica["logs"], nl=False, err=True)
+            click.echo(f"Full logs: hivemind container logs {replica['container_id']}", err=True)
+        sys.exit(Exit.GENERAL)
+    return str(last["message"])
+
+
+async def follow(client: Client, deployment_id: str, timeout_s: float, progress: Bar) -> dict[str, Any]:
+    status: dict[str, Any] = {"status": "unknown", "message": "no answer yet"}
+
+    async def look() -> bool:
+        nonlocal status
+        status = await client.get(f"/deployments/{deployment_id}/status")
+        step = f"step {status['current_step']}/{status['total_steps']}"
+        description = f"{step}: {status['message'] or status['status']}"
+        for beginning, flags in _NEXT.items():
+            if status["message"].startswith(beginning):
+                description += f"; `hivemind deployment promote {deployment_id}{flags}` continues"
+        progress.update(status["current_replicas"], status["target_replicas"], description)
+        return status["status"] == "completed" or status["status"] in _PROBLEMS
+
+    await look_on_events(client, f"deployment/{deployment_id}", look, timeout_s)
+    return status

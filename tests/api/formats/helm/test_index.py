@@ -1,0 +1,117 @@
+"""Charts are found in large indexes without parsing them."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Any
+
+import pytest
+
+from api.formats.helm.charts.index import choose_version, find_entries, parse_entry, search, split_json_lines
+from api.formats.helm.charts.model import ChartError, ChartSearch
+
+INDEX = b"""apiVersion: v1
+entries:
+  # comment
+  "quoted": [{version: 1.0.0, description: flow}]
+  web:
+  - version: 2.0.0-rc.1
+    description: a web server
+  - dependencies:
+    - name: db
+      version: 9.0.0
+    description: "a web server"
+    keywords: [http]
+    appVersion: 1.10
+    version: "1.2.0"
+  - {version: 1.0.0, description: old}
+  web-extra:
+    - apiVersion: v2
+      version: 3.0.0
+      deprecated: true
+generated: now
+"""
+
+
+@pytest.mark.parametrize(
+    ("wanted", "found"),
+    [
+        ({}, ["quoted 1.0.0", "web 1.2.0", "web-extra 3.0.0"]),
+        ({"keyword": "WEB"}, ["web 1.2.0", "web-extra 3.0.0"]),
+        ({"keyword": "http"}, ["web 1.2.0"]),
+        ({"keyword": "db"}, []),
+        ({"keyword": "web", "devel": True}, ["web 2.0.0-rc.1", "web-extra 3.0.0"]),
+        ({"keyword": "web", "all_versions": True}, ["web 1.2.0", "web 1.0.0", "web-extra 3.0.0"]),
+        ({"version": "<1.1"}, ["quoted 1.0.0", "web 1.0.0"]),
+    ],
+)
+def test_search(wanted: dict[str, Any], found: list[str]) -> None:
+    assert [f"{each.name} {each.version}" for each in search(INDEX, ChartSearch(**wanted))] == found
+
+
+def test_an_index_in_json() -> None:
+    """As `helm repo index --json` writes it, in one line."""
+    items: list[dict[str, Any]] = [{"name": "web", "version": "1.2.0", "urls": ["a"]}, {"version": "1.1.0"}]
+    index = split_json_lines(json.dumps({"apiVersion": "v1", "entries": {"web": items, "other": []}}).encode())
+    assert [each.version for each in search(index, ChartSearch(all_versions=True))] == ["1.2.0", "1.1.0"]
+    assert choose_version(index, "web", "") == ("1.2.0", items[0])
+    assert split_json_lines(INDEX) == INDEX
+    with pytest.raises(ChartError, match=r"index.yaml: Expected `object`, got `array` - at `\$.entries`"):
+        split_json_lines(b'{"entries": []}')
+
+
+def test_the_entry_of_a_version() -> None:
+    version, item = choose_version(INDEX, "web", "") or ("", {})
+    assert (version, item["dependencies"], item["appVersion"]) == ("1.2.0", [{"name": "db", "version": "9.0.0"}], 1.1)
+    assert parse_entry(find_entries(INDEX, "web-extra")["3.0.0"])["deprecated"] is True
+    assert choose_version(INDEX, "none", "") is None
+    with pytest.raises(ChartError, match=r"chart 'web' has no version 9; there are: 2.0.0-rc.1, 1.2.0, 1.0.0"):
+        choose_version(INDEX, "web", "9")
+    assert list(search(b"entries: {}\n", ChartSearch())) == []
+
+
+def large_index(charts: int, versions: int) -> bytes:
+    item = """  - apiVersion: v2
+    annotations:
+      images: |
+        - name: web
+          image: docker.io/example/web:1
+    created: "2026-01-01T00:00:00Z"
+    description: {text}
+    keywords:
+    - http
+    urls:
+    - https://charts.test/{name}-{version}.tgz
+    version: {version}
+"""
+    blocks = ["apiVersion: v1\nentries:\n"]
+    for chart in range(charts):
+        blocks.append(f"  chart{chart:03}:\n")
+        blocks += [
+            item.format(name=f"chart{chart:03}", version=f"{version}.0.0", text=f"number {chart} " + "x" * 300)
+            for version in range(versions, 0, -1)
+        ]
+    return "".join([*blocks, "generated: now\n"]).encode()
+
+
+def test_the_time_for_a_large_index_grows_with_what_is_asked_for() -> None:
+    """Parsing this index takes more than ten times as long."""
+    small, large = large_index(10, 200), large_index(120, 200)
+    assert len(large) > 13_000_000
+
+    def seconds(work: Any) -> float:
+        """The CPU time of the fastest of three runs: a run can contain a garbage collection of the whole process."""
+        times = []
+        for _ in range(3):
+            started = time.process_time()
+            work()
+            times.append(time.process_time() - started)
+        return min(times)
+
+    wanted = ChartSearch(keyword="number 7 ")
+    assert [each.name for each in search(large, wanted)] == ["chart007"]
+    whole = seconds(lambda: list(search(large, ChartSearch(all_versions=True, keyword="number 11"))))
+    assert seconds(lambda: choose_version(large, "chart119", "^3")) < whole
+    assert seconds(lambda: list(search(large, wanted))) < whole
+    assert [each.version for each in search(small, ChartSearch(keyword="chart003"))] == ["200.0.0"]
