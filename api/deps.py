@@ -24,7 +24,7 @@ from consensus.model.registry import AnswerRegistry
 from consensus.model.secret import DataKey, SealedValue
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import UserProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.builds.gateway import BuildGateway
 from runtime.engine.registry_login import RegistryLogins
@@ -314,7 +314,7 @@ class Deps(Struct, frozen=True, kw_only=True):
         now_s: returns unix time.
     """
 
-    replica: Machine
+    replica: StateMachine
     proposer: UserProposer
     cluster: ClusterView
     containers: ContainerGateway

@@ -25,7 +25,7 @@ from consensus.model.service import Service, ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.writers import find_contested_volume, follows_when_ready
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine, Written
+from consensus.replica.state_machine import StateMachine, Written
 from consensus.store.state import State
 from runtime import labels
 from runtime.agent_config import AgentConfig
@@ -54,7 +54,7 @@ from runtime.volumes.turns import VolumeTurns
 log = structlog.get_logger()
 
 _FEEDS_PER_STEP = 100
-"""Task machines to feed before other trio tasks get their turn. One takes 10 µs if its input changes nothing."""
+"""Task lifecycles to feed before other trio tasks get their turn. One takes 10 µs if its input changes nothing."""
 
 
 class Agent:
@@ -80,7 +80,7 @@ class Agent:
         *,
         node_id: str,
         cluster_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         engine: Engine,
         caught_up: Callable[[], Awaitable[None]],
@@ -100,7 +100,7 @@ class Agent:
         self._config = config or AgentConfig()
         self._config.validate()
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._engine = engine
         self._caught_up = caught_up
         self._own = labels.own_labels(cluster_id, node_id)
@@ -108,7 +108,7 @@ class Agent:
         self._prober = Prober(engine, now_s=now_s)
         self._reporter = StatusReporter(
             node_id,
-            machine,
+            fsm,
             proposer,
             batch_s=self._config.report_batch_s,
             progress_batch_s=self._config.progress_batch_s,
@@ -118,14 +118,14 @@ class Agent:
             engine,
             cluster_id=cluster_id,
             node_id=node_id,
-            state=lambda: machine.state,
+            state=lambda: fsm.state,
             proposer=proposer,
             mounts=self._mounts,
             unseal=unseal,
             urls=urls,
         )
         self._anonymous = AnonymousVolumes(
-            engine, self.volumes, machine, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers
+            engine, self.volumes, fsm, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers
         )
         self.scratch = ScratchKeeper(
             engine, cluster_id=cluster_id, node_id=node_id, is_here=self._is_here, is_adopted=self._anonymous.is_adopted
@@ -159,23 +159,23 @@ class Agent:
         self._followed = Units("container")
 
     def _mounts(self, task_id: str) -> list[str]:
-        state = self._machine.state
+        state = self._fsm.state
         task = state.tasks.get(labels.replica_of(task_id))
         return [] if task is None else [mount.name for mount in state.resolve_spec(task).all_volumes]
 
     def _containers(self) -> list[ContainerState]:
-        return [machine.container for machine in self._tasks or () if machine.container is not None]
+        return [lifecycle.container for lifecycle in self._tasks or () if lifecycle.container is not None]
 
     def _is_here(self, task_id: str) -> bool:
         """Whether the task is assigned to this node, or has a container here."""
-        task = self._machine.state.tasks.get(task_id)
+        task = self._fsm.state.tasks.get(task_id)
         return (task is not None and task.node_id == self._node_id) or (
             self._tasks is not None and task_id in self._tasks
         )
 
     def _may_write_together(self, task_id: str, other_id: str) -> bool:
         """Whether the task's container may start to write to its volumes while the other's may still write to them."""
-        state, task_id, other_id = self._machine.state, labels.replica_of(task_id), labels.replica_of(other_id)
+        state, task_id, other_id = self._fsm.state, labels.replica_of(task_id), labels.replica_of(other_id)
         if task_id == other_id:
             return True
         task, other = state.tasks.get(task_id), state.tasks.get(other_id)
@@ -187,8 +187,8 @@ class Agent:
 
     def container(self, task_id: str) -> ContainerState | None:
         """The last known state of the task's container on this node; None if there is none."""
-        machine = None if self._tasks is None else self._tasks.get(task_id)
-        return None if machine is None else machine.container
+        lifecycle = None if self._tasks is None else self._tasks.get(task_id)
+        return None if lifecycle is None else lifecycle.container
 
     def health(self, task_id: str) -> HealthReport | None:
         """The probe results of a task on this node; None if it has not run since the daemon's start."""
@@ -208,9 +208,9 @@ class Agent:
     def running(self) -> dict[str, ContainerState]:
         """The running containers of this node by id, also init containers and sidecars."""
         return {
-            machine.task_id: machine.container
-            for machine in self._tasks or ()
-            if machine.container is not None and machine.container.status == "running"
+            lifecycle.task_id: lifecycle.container
+            for lifecycle in self._tasks or ()
+            if lifecycle.container is not None and lifecycle.container.status == "running"
         }
 
     @property
@@ -219,7 +219,7 @@ class Agent:
         if self._tasks is None:
             return 0
         running = (m for m in self._tasks if m.container is not None and m.container.status == "running")
-        return sum(not labels.is_beside(machine.task_id) for machine in running)
+        return sum(not labels.is_beside(lifecycle.task_id) for lifecycle in running)
 
     # -- running
 
@@ -231,7 +231,7 @@ class Agent:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled; the containers keep running. Reports `started` after the first attempt to list them."""
-        self._machine.on_write(self._note_written)
+        self._fsm.on_write(self._note_written)
         try:
             async with trio.open_nursery() as nursery:
                 tasks = self._tasks = TaskDriver(
@@ -254,17 +254,17 @@ class Agent:
                 nursery.start_soon(keep_running, "adoption of volumes", self._adopt_volumes)
                 task_status.started()
         finally:
-            self._machine.off_write(self._note_written)
+            self._fsm.off_write(self._note_written)
 
     async def _follow_replica(self, tasks: TaskDriver) -> None:
-        secrets = self._machine.state.secrets
+        secrets = self._fsm.state.secrets
         while True:
-            index = self._machine.watch.index
+            index = self._fsm.watch.index
             self._reconcile(tasks)
-            if self._machine.state.secrets is not secrets:
-                secrets = self._machine.state.secrets
+            if self._fsm.state.secrets is not secrets:
+                secrets = self._fsm.state.secrets
                 tasks.retry_pulls()
-            await self._machine.watch.wait_past(index)
+            await self._fsm.watch.wait_past(index)
 
     def _note_written(self, rows: Written | None) -> None:
         if rows is None:
@@ -273,8 +273,8 @@ class Agent:
             self._changed.update((key, None) for table, key in rows if table == "tasks")
 
     def _reconcile(self, tasks: TaskDriver) -> None:
-        """Feed the changes of the cluster's state to the machines of the tasks concerned."""
-        state = self._machine.state
+        """Feed the changes of the cluster's state to the lifecycles of the tasks concerned."""
+        state = self._fsm.state
         checks_changed = self._note_service_checks(state)
         changed, self._changed = self._changed, {}
         if changed is None or checks_changed:
@@ -338,14 +338,14 @@ class Agent:
     async def _resync(self, tasks: TaskDriver) -> None:
         while True:
             await trio.sleep(self._config.resync_s)
-            seen = [machine.container for machine in tasks if machine.container is not None]
+            seen = [lifecycle.container for lifecycle in tasks if lifecycle.container is not None]
             try:
                 await self._list(tasks, seen)
             except EngineError as error:
                 log.info("resync_failed", reason=str(error))
 
     async def _list(self, tasks: TaskDriver, seen: Sequence[ContainerState] = ()) -> None:
-        before = {machine.task_id: machine.operations for machine in tasks if machine.idle}
+        before = {lifecycle.task_id: lifecycle.operations for lifecycle in tasks if lifecycle.idle}
         listed = await self._engine.list(self._own, seen=seen)
         containers = {state.labels[labels.TASK]: state for state in listed if labels.TASK in state.labels}
         self._reconcile(tasks)
@@ -355,27 +355,27 @@ class Agent:
             # A machine that has not been told of its task would remove the container.
             if task_id not in tasks and task_id not in before and labels.replica_of(task_id) not in unread:
                 tasks.feed(task_id, Seen(container))
-        for number, machine in enumerate(tasks, 1):
+        for number, lifecycle in enumerate(tasks, 1):
             if number % _FEEDS_PER_STEP == 0:
                 await trio.lowlevel.checkpoint()
-            # Skip machines that began an operation since the listing began: the listing may be older than its result.
-            if machine.idle and machine.operations == before.get(machine.task_id, 0):
-                tasks.feed_known(machine, Seen(containers.get(machine.task_id)))
+            # Skip lifecycles that began an operation since the listing began: the listing may be older than its result.
+            if lifecycle.idle and lifecycle.operations == before.get(lifecycle.task_id, 0):
+                tasks.feed_known(lifecycle, Seen(containers.get(lifecycle.task_id)))
         tasks.listed()
 
     async def _clean_volumes(self) -> None:
         await self._caught_up()
-        index = self._machine.watch.index
+        index = self._fsm.watch.index
         while True:
-            records, pause_s = records_of(self._machine.state), self._config.resync_s
+            records, pause_s = records_of(self._fsm.state), self._config.resync_s
             try:
                 await self.volume_cleaner.clean()
             except EngineError as error:
                 log.info("volumes_not_cleaned", reason=str(error))
                 pause_s = self._config.engine_retry_last_s
             with trio.move_on_after(pause_s):
-                while all(map(operator.is_, records_of(self._machine.state), records)):
-                    index = await self._machine.watch.wait_past(index)
+                while all(map(operator.is_, records_of(self._fsm.state), records)):
+                    index = await self._fsm.watch.wait_past(index)
 
     async def _adopt_volumes(self) -> None:
         await self._caught_up()

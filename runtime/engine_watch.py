@@ -21,7 +21,7 @@ log = structlog.get_logger()
 
 
 class EngineWatch:
-    """Tells the task machines of the engine's events, and whether it answers.
+    """Tells the task lifecycles of the engine's events, and whether it answers.
 
     Args:
         own: the labels of this node's containers.
@@ -80,7 +80,7 @@ class EngineWatch:
             await trio.sleep(backoff.next_s())
 
     async def _follow_events(self, tasks: TaskDriver, events: AsyncIterator[EngineEvent]) -> None:
-        """Feed the engine's events to the machines until the event stream ends or the engine stops answering.
+        """Feed the engine's events to the lifecycles until the event stream ends or the engine stops answering.
 
         An engine that hangs keeps its event stream open, so it is pinged regularly, and at once after a doubt.
 
@@ -142,10 +142,10 @@ class EngineWatch:
 
 def _feed_exits(tasks: TaskDriver, engine: Engine) -> None:
     """Find containers that exited while the engine does not answer, so that they get no more requests."""
-    for machine in tasks:
-        container = machine.container
+    for lifecycle in tasks:
+        container = lifecycle.container
         if container is not None and container.status == "running" and engine.has_ended(container):
-            tasks.feed_known(machine, ProcessExited())
+            tasks.feed_known(lifecycle, ProcessExited())
 
 
 def _feed_event(tasks: TaskDriver, event: EngineEvent) -> None:

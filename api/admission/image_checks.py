@@ -30,7 +30,7 @@ AGAIN_S = 5.0
 async def check(
     deps: Deps, state: State, reach: Sequence[Reach | None], command: AnyCommand, *, may_wait: bool = True
 ) -> list[str]:
-    """The warnings of the policies. With `may_wait`, missing results are waited for.
+    """Return the warnings of the policies. With `may_wait`, missing results are waited for.
 
     `reach`: the namespaces whose logins and policies serve the command, or each command of a batch; None: all. The
     cluster refuses commands for others.
@@ -57,7 +57,7 @@ async def check(
 
 
 async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[Brought]) -> dict[str, ImageScan]:
-    """Scans the images without a result where a policy is enforced. Returns the results by `scan_key`."""
+    """Scan the images without a result where a policy is enforced. Returns the results by `scan_key`."""
     scans: dict[str, ImageScan] = {}
     problems: dict[str, GatewayError] = {}
     wanted: dict[tuple[str, str], SecurityPolicy | None] = {}

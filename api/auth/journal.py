@@ -45,7 +45,7 @@ class Journal:
         message: str = "",
         key_id: str | None = None,
     ) -> None:
-        """Adds a note. `key_id`: the API key of the request, if it had one."""
+        """Add a note. `key_id`: the API key of the request, if it had one."""
         state = self._deps.replica.state
         key_id = key_id if key_id is not None and state.feature_level >= BOUND_CREDENTIALS else ""
         key = state.api_keys.get(key_id)
@@ -80,7 +80,7 @@ class Journal:
             await self.flush()
 
     async def flush(self) -> None:
-        """Proposes the waiting notes. If the cluster cannot commit them now, they wait for the next call."""
+        """Propose the waiting notes. If the cluster cannot commit them now, they wait for the next call."""
         batch = MAX_BATCH
         while self._notes or self._key_uses:
             notes, uses = self._notes[:batch], dict(self._key_uses)

@@ -31,7 +31,7 @@ class RateLimits:
         return None if self._per_ip is None else self._per_ip.spend(address, now_s, cost=cost)
 
     def charge_identity(self, identity: Identity, now_s: float, *, cost: int = 1) -> Budget | None:
-        """Counts a request against the budget of its API key or, without one, against the budget of its user."""
+        """Count a request against the budget of its API key or, without one, against the budget of its user."""
         if self._per_user is None or self._per_key is None or self._per_key_owner is None:
             return None
         if identity.key_id is None:
@@ -47,7 +47,7 @@ class RateLimits:
 
 
 def pick_tighter(one: Budget | None, other: Budget | None) -> Budget | None:
-    """The budget that refuses the request, or has less left."""
+    """Return the budget that refuses the request, or has less left."""
     if one is None or other is None:
         return one or other
     return min(one, other, key=lambda budget: (budget.allowed, budget.remaining))

@@ -11,13 +11,13 @@ from types import TracebackType
 from api.auth.identity import Identity
 from api.http.errors import AuthenticationFailed
 from api.http.responses import StreamedBody
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 
 class RevocablePieces(AsyncIterator[bytes]):
     """Passes on `pieces`. Raises AuthenticationFailed in place of the first one after the revocation."""
 
-    def __init__(self, pieces: AsyncIterator[bytes], identity: Identity, replica: Machine) -> None:
+    def __init__(self, pieces: AsyncIterator[bytes], identity: Identity, replica: StateMachine) -> None:
         self._pieces = pieces
         self._identity = identity
         self._replica = replica
@@ -32,7 +32,7 @@ class RevocablePieces(AsyncIterator[bytes]):
 class RevocableBody:
     """The body of a response, as `RevocablePieces`."""
 
-    def __init__(self, body: StreamedBody, identity: Identity, replica: Machine) -> None:
+    def __init__(self, body: StreamedBody, identity: Identity, replica: StateMachine) -> None:
         self._body = body
         self._identity = identity
         self._replica = replica

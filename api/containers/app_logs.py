@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consensus.model.container_access import ContainerGone, GatewayError, LogLine, LogSearch
 from consensus.model.run import Run
 from consensus.model.task import Task, TaskState
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.gateway.client import ContainerGateway
 
@@ -46,7 +46,7 @@ class LogSource(Struct, frozen=True):
     over: Callable[[State], bool]
 
     def list_readable(self, state: State) -> list[Task]:
-        """The tasks that have a log, because a node has started them."""
+        """Return the tasks that have a log, because a node has started them."""
         return [
             task for task in self.tasks(state) if task.node_id is not None and task.status.state >= TaskState.STARTING
         ]
@@ -66,7 +66,7 @@ def make_run_source(run: Run) -> LogSource:
 
 @asynccontextmanager
 async def merge_logs(
-    machine: Machine,
+    fsm: StateMachine,
     containers: ContainerGateway,
     source: LogSource,
     query: LogQuery,
@@ -83,7 +83,7 @@ async def merge_logs(
     `notices`: lines that come first.
     """
     send, receive = trio.open_memory_channel[list[LogLine]](0)
-    reader = _Reader(machine, containers, source, query, now_s, former)
+    reader = _Reader(fsm, containers, source, query, now_s, former)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reader.run, send, list(notices))
         async with receive:
@@ -94,14 +94,14 @@ async def merge_logs(
 class _Reader:
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         containers: ContainerGateway,
         source: LogSource,
         query: LogQuery,
         now_s: float,
         former: Sequence[Task],
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._containers = containers
         self._source = source
         self._query = query
@@ -117,11 +117,9 @@ class _Reader:
             for task in self._former.values():
                 nursery.start_soon(self._read, task, replace(self._query, follow=False), send)
             while True:
-                index = self._machine.watch.index
-                readable = [
-                    task for task in self._source.list_readable(self._machine.state) if self._has_container(task)
-                ]
-                over = self._source.over(self._machine.state)
+                index = self._fsm.watch.index
+                readable = [task for task in self._source.list_readable(self._fsm.state) if self._has_container(task)]
+                over = self._source.over(self._fsm.state)
                 for task in readable:
                     if task.id not in known:
                         # `tail` limits only the history: a container that starts later is read from its first line.
@@ -130,14 +128,14 @@ class _Reader:
                 known |= {task.id for task in readable}
                 if not self._query.follow or over:
                     break
-                await self._machine.watch.wait_past(index)
+                await self._fsm.watch.wait_past(index)
 
     def _has_container(self, task: Task) -> bool:
-        name, spec = self._query.container, self._machine.state.resolve_spec(task)
+        name, spec = self._query.container, self._fsm.state.resolve_spec(task)
         return not name or any(side.name == name for side in spec.side_containers)
 
     async def _read(self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]]) -> None:
-        """Reads the log of `task`. With `follow`, continues when the container starts for the first time or again."""
+        """Read the log of `task`. With `follow`, continues when the container starts for the first time or again."""
         async with self._limiter:
             with suppress(trio.BrokenResourceError):  # The reader has gone.
                 last_s = await self._read_once(task, query, send)
@@ -146,20 +144,20 @@ class _Reader:
                     last_s = await self._read_once(task, query, send, after_s=last_s)
 
     async def _wait_for_change(self, seen: Task) -> Task | None:
-        """Waits until the row of the task differs from `seen`, and returns it; None if no more lines can follow."""
+        """Wait until the row of the task differs from `seen`, and returns it; None if no more lines can follow."""
         while True:
-            index, state = self._machine.watch.index, self._machine.state
+            index, state = self._fsm.watch.index, self._fsm.state
             task = state.tasks.get(seen.id)
             if task is None or task.status.final or self._source.over(state):
                 return None
             if task is not seen:
                 return task
-            await self._machine.watch.wait_past(index)
+            await self._fsm.watch.wait_past(index)
 
     async def _read_once(
         self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]], *, after_s: float | None = None
     ) -> float | None:
-        """Reads until the container's log ends. Returns the time of the last line, or `after_s` if there was none."""
+        """Read until the container's log ends. Returns the time of the last line, or `after_s` if there was none."""
         if after_s is not None:
             query = replace(query, tail=None, since_s=after_s)
         last_s = after_s

@@ -58,7 +58,7 @@ def wants_scraping(spec: AppSpec) -> bool:
 
 
 def locate_metrics(spec: AppSpec) -> tuple[int, str]:
-    """The port and path of the metrics in a replica. Raises ValueError if its labels do not say them."""
+    """Return the port and path of the metrics in a replica. Raises ValueError if its labels do not say them."""
     ports = [port.container_port for port in spec.ports]
     text = spec.labels.get(PORT) or (str(ports[0]) if ports else "")
     if not is_count(text) or not 0 < int(text) < 65536:

@@ -35,7 +35,7 @@ async def call_nodes(
 async def ask_nodes(
     state: State, node_id: str | None, ask: Callable[[str], Awaitable[T]]
 ) -> tuple[dict[str, T], list[NodeProblem]]:
-    """The answers of one node or of all, and the reasons of those without one. Raises InvalidRequest."""
+    """Return the answers of one node or of all, and the reasons of those without one. Raises InvalidRequest."""
     nodes = state.nodes
     if node_id is not None and node_id not in nodes:
         raise InvalidRequest(f"node: there is no node {node_id!r}")

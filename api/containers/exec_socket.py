@@ -53,7 +53,7 @@ _control = msgspec.json.Decoder(_Control)
 
 
 def parse_command(text: str | None) -> tuple[str, ...]:
-    """The words of a command: `text` is a JSON list, or is split as a shell does it. Raises InvalidRequest."""
+    """Return the words of a command: `text` is a JSON list, or is split as a shell does it. Raises InvalidRequest."""
     if text is None:
         return DEFAULT_COMMAND
     try:

@@ -14,7 +14,8 @@ from runtime.gateway.local import FORMER, FormerRequest
 
 
 async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:
-    """The removed containers of `apps`, pairs of a namespace and a bare name, and lines about nodes that are silent."""
+    """Return the removed containers of `apps`, pairs of a namespace and a bare name, and lines about nodes that are
+    silent."""
     tasks: list[Task] = []
     silent: dict[str, str] = {}
     for namespace, app in apps:
@@ -33,7 +34,7 @@ async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[lis
 
 
 async def find_by_id(call: Call, container_id: str) -> Task | None:
-    """The removed container; None if no node has its log any more, or the client may not read it."""
+    """Return the removed container; None if no node has its log any more, or the client may not read it."""
 
     async def ask(node_id: str) -> list[FormerContainer]:
         return await call.deps.nodes.call(node_id, FORMER, FormerRequest(container_id=container_id))

@@ -30,18 +30,18 @@ class _LogEvent(Struct, frozen=True, omit_defaults=True):
 
 
 def format_text(lines: Iterable[LogLine]) -> str:
-    """The lines, each with its source as a prefix if it has one. Bytes that are not UTF-8 become U+FFFD."""
+    """Return the lines, each with its source as a prefix if it has one. Bytes that are not UTF-8 become U+FFFD."""
     rows = [b"%b | %b\n" % (line.source.encode(), line.text) if line.source else line.text + b"\n" for line in lines]
     return b"".join(rows).decode(errors="replace")
 
 
 def prefix_times(lines: Iterable[LogLine]) -> list[LogLine]:
-    """The lines with their times as prefixes of their texts."""
+    """Return the lines with their times as prefixes of their texts."""
     return [replace(line, text=b"%b %b" % (format_utc(line.timestamp_s).encode(), line.text)) for line in lines]
 
 
 def add_times(form: LogForm) -> LogForm:
-    """The format with the time of each line, which Server-Sent Events have anyway."""
+    """Return the format with the time of each line, which Server-Sent Events have anyway."""
     if form is EVENTS:
         return form
     return replace(form, render=lambda lines: form.render(prefix_times(lines)))
@@ -60,7 +60,7 @@ def encode_sse(lines: Iterable[LogLine]) -> bytes:
 
 
 def encode_frames(lines: Iterable[LogLine]) -> bytes:
-    """One frame for each sequence of lines from the same stream."""
+    """Return one frame for each sequence of lines from the same stream."""
     return b"".join(
         itertools.starmap(
             _encode_frame, ((stream, _encode_plain(run)) for stream, run in itertools.groupby(lines, _STREAM))

@@ -11,7 +11,7 @@ CONTAINER = Parameter("container", description="the name of an init container or
 
 
 def choose_container(spec: WorkloadSpec, name: str | None) -> str:
-    """The init container or sidecar that `name` means, or "" for the main container. Raises InvalidRequest.
+    """Return the init container or sidecar that `name` means, or "" for the main container. Raises InvalidRequest.
 
     The main container has the name of its app or job.
     """

@@ -16,7 +16,7 @@ TIMEOUT_S = 30.0
 
 
 async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: str, accept: str) -> Raw:
-    """The successful answer to a GET request. Raises Unavailable, GatewayErrors.
+    """Return the successful answer to a GET request. Raises Unavailable, GatewayErrors.
 
     Args:
         accept: the media types that the client takes.

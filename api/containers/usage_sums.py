@@ -47,7 +47,7 @@ class UsageSum(Struct, frozen=True, kw_only=True):
 
 
 def sum_usage(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
-    """The series of all nodes, added up where they have the same name. `answers`: node → its series.
+    """Return the series of all nodes, added up where they have the same name. `answers`: node → its series.
 
     Nodes also have the requests that they led to containers on others. If those did not answer, they are left out.
     """
@@ -65,7 +65,7 @@ def sum_usage(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
 
 
 def _has_memory(row: UsageSeries) -> bool:
-    """Whether the node or container was measured itself."""
+    """Return whether the node or container was measured itself."""
     return any(value is not None for value in row.usage.memory)
 
 

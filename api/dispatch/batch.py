@@ -67,7 +67,7 @@ def make_failure(error: ApiError) -> Result:
 
 
 async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
-    """Runs the operations in order; a failed one does not stop the ones after it.
+    """Run the operations in order; a failed one does not stop the ones after it.
 
     Once the results exceed the limit of an answer, the remaining operations fail without being run.
     """
@@ -88,7 +88,7 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
 
 
 async def run_atomically(batch: Call, operations: Sequence[Operation], *, titles: Sequence[str] = ()) -> list[Result]:
-    """Runs all operations as one change. In errors, they have the names in `titles`, by default ``operation 0``.
+    """Run all operations as one change. In errors, they have the names in `titles`, by default ``operation 0``.
 
     Raises:
         ApiError: an operation failed, and nothing was changed.
@@ -136,7 +136,7 @@ async def rehearse(batch: Call, operations: Sequence[Operation], titles: Sequenc
 async def _prepare_all(
     batch: Call, operations: Sequence[Operation], titles: Sequence[str], nursery: trio.Nursery
 ) -> list[_Prepared]:
-    """Runs each handler in `nursery` up to its command. Raises ApiError."""
+    """Run each handler in `nursery` up to its command. Raises ApiError."""
     prepared, after = [], batch.state
     for number, operation in enumerate(operations):
         one = _Prepared(batch, operation, number, after, titles[number])
@@ -152,8 +152,10 @@ def _make_batch_error(error: ApiError, title: str) -> ApiError:
 
 
 def _preview_command(state: State, command: AnyCommand, number: int, now_s: float) -> State:
-    """`state` after `command`, which is number `number` of a batch. If it is refused, `state` itself: the whole batch
-    will be refused."""
+    """Return `state` after `command`, which is number `number` of a batch.
+
+    If it is refused, `state` itself: the whole batch will be refused.
+    """
     draft = Draft(state, index=0, time_s=now_s, command_id=CommandId("batch", number))
     return state if isinstance(apply_command(draft, command), Refusal) else draft.state
 
@@ -208,7 +210,7 @@ class _Prepared:
         return self._outcome
 
     def require_command(self) -> AnyCommand:
-        """The command that the handler proposed. Raises ApiError if the handler ended without proposing one."""
+        """Return the command that the handler proposed. Raises ApiError if the handler ended without proposing one."""
         if self._error is not None:
             raise _make_batch_error(self._error, self._title)
         if self.command is None:

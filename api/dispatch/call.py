@@ -182,7 +182,7 @@ class Call:
         return self.deps.now_s()
 
     async def decode_body(self, kind: type[T], *, answer: type[Struct] | None = None) -> T:
-        """The JSON body. Fields that only `answer` has are ignored: see `api.http.body.decode`.
+        """Return the JSON body. Fields that only `answer` has are ignored: see `api.http.body.decode`.
 
         Raises InvalidRequest, UnsupportedMediaType, PayloadTooLarge.
         """
@@ -238,21 +238,21 @@ class Call:
         return cast("N", replace(cast("Any", body), name=key, namespace=namespace))
 
     def resolve_key(self, table: str, name: str) -> str:
-        """The key of the row of `table` that the client means by `name`. Raises InvalidRequest, NotFound."""
+        """Return the key of the row of `table` that the client means by `name`. Raises InvalidRequest, NotFound."""
         if self._names is None:
             raise RuntimeError(f"{self.route.name} is public, so it cannot resolve names")
         return self._names.key(self.deps.replica.state, table, name)
 
     async def read_raw_body(self) -> bytes:
-        """The body as it was sent, for signatures."""
+        """Return the body as it was sent, for signatures."""
         return await self._read_body()
 
     async def has_body(self) -> bool:
-        """Whether the request has a body, for routes where it is optional."""
+        """Return whether the request has a body, for routes where it is optional."""
         return bool((await self._read_body()).strip())
 
     async def propose(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
-        """Proposes `command` and returns its outcome when this node has applied it.
+        """Propose `command` and returns its outcome when this node has applied it.
 
         `about`: table and key of the row that If-Match refers to; by default the route's subject.
         Raises the ApiError of a Refusal, and consensus.errors.Unavailable and OutcomeUnknown.
@@ -263,8 +263,10 @@ class Call:
         return outcome
 
     def add_guard(self, guard: Guard, *, is_first: bool = False) -> Call:
-        """The same request for a command that is refused unless `guard` holds. `is_first`: whether it is the first one,
-        which the Idempotency-Key is for."""
+        """Return the same request for a command that is refused unless `guard` holds.
+
+        `is_first`: whether it is the first one, which the Idempotency-Key is for.
+        """
         call = copy.copy(self)
         call._own_guard = guard
         if not is_first:
@@ -272,7 +274,7 @@ class Call:
         return call
 
     def follow_up(self) -> Call:
-        """The same request for a further command, to which its Idempotency-Key and If-Match do not apply."""
+        """Return the same request for a further command, to which its Idempotency-Key and If-Match do not apply."""
         call = copy.copy(self)
         call.headers = {
             name: text for name, text in self.headers.items() if name not in ("idempotency-key", "if-match")
@@ -356,20 +358,20 @@ class Call:
         return etags.parse_if_match(if_match, *about)
 
     def require_row(self, rows: Mapping[str, T], variable: str, noun: str) -> T:
-        """The row of `rows` that the path's `variable` names. Raises NotFound."""
+        """Return the row of `rows` that the path's `variable` names. Raises NotFound."""
         row = rows.get(self.path[variable])
         if row is None:
             raise NotFound(f"there is no {noun} {self.path[variable]!r}")
         return row
 
     async def list_rows(self, noun: Noun) -> Answer:
-        """The page of the noun's list that the query selects."""
+        """Return the page of the noun's list that the query selects."""
         context = self.read_context
         keys = [key for key in noun.keys(context.state) if noun.shows(context, key)]
         return await self.paginate(keys, partial(noun.item, context))
 
     def show_details(self, noun: Noun) -> Answer:
-        """The details of the row that the path names. Raises NotFound."""
+        """Return the details of the row that the path names. Raises NotFound."""
         context, subject = self.read_context, self.route.subject
         if subject is None:
             raise RuntimeError(f"{self.route.name} is not declared as being about one row")
@@ -383,12 +385,12 @@ class Call:
         return ReadContext(self.deps, self.identity)
 
     def require(self, namespace: str) -> None:
-        """Checks the permission for an action in `namespace` that proposes no command. Raises PermissionDenied."""
+        """Check the permission for an action in `namespace` that proposes no command. Raises PermissionDenied."""
         if not self.reach.holds(namespace):
             self.identity.authorise_in(self.route.need, namespace)
 
     def note(self, message: str = "") -> None:
-        """Adds an action that proposes no command to the audit log."""
+        """Add an action that proposes no command to the audit log."""
         self.services.journal.note(
             user_id=self.identity.user_id,
             key_id=self.identity.key_id,
@@ -403,7 +405,7 @@ class Call:
         return self.reach.holds(item.namespace)
 
     async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Answer:
-        """Converts `sources` with `show`, and returns the page that the query selects.
+        """Convert `sources` with `show`, and returns the page that the query selects.
 
         The conversion runs in slices, so that other requests are not delayed. Without filters and sorting, only the
         requested page is converted. `sources` must not change meanwhile, so they come from a single State.

@@ -59,7 +59,7 @@ class Dispatcher(Struct, frozen=True):
     services: Services
 
     def admit(self, caller: Caller, *, cost: int = 1) -> None:
-        """Counts a request against the address's rate limit, before any other check. Raises RateLimited."""
+        """Count a request against the address's rate limit, before any other check. Raises RateLimited."""
         caller.budget = self.services.limits.charge_address(caller.address, self.services.deps.now_s(), cost=cost)
         enforce(caller.budget)
 
@@ -70,7 +70,7 @@ class Dispatcher(Struct, frozen=True):
             raise Unavailable(reason)
 
     def charge(self, caller: Caller, identity: Identity, *, cost: int = 1) -> None:
-        """Counts a request against the rate limit of its user or API key. Raises RateLimited."""
+        """Count a request against the rate limit of its user or API key. Raises RateLimited."""
         budget = self.services.limits.charge_identity(identity, self.services.deps.now_s(), cost=cost)
         caller.budget = pick_tighter(caller.budget, budget)
         enforce(budget)
@@ -168,7 +168,10 @@ class Dispatcher(Struct, frozen=True):
                 return reply
 
     async def _run_read(self, call: Call) -> Answer | Raw | Stream:
-        """The result of a read. If it depends on the State alone (`Route.of_state`), it is cached for that State."""
+        """Return the result of a read.
+
+        If it depends on the State alone (`Route.of_state`), it is cached for that State.
+        """
         if not call.route.of_state:
             return await call.route.handler(call)
         answers, state = self.services.answers, call.state
@@ -183,7 +186,7 @@ class Dispatcher(Struct, frozen=True):
         return known
 
     async def _confirm(self) -> None:
-        """Waits until the replica is up to date. Raises Unavailable if no leader confirms that in `leader_wait_s`."""
+        """Wait until the replica is up to date. Raises Unavailable if no leader confirms that in `leader_wait_s`."""
         deps = self.services.deps
         deadline_s = trio.current_time() + deps.settings.leader_wait_s
         while True:
@@ -196,7 +199,8 @@ class Dispatcher(Struct, frozen=True):
             await trio.sleep(BARRIER_PAUSE_S)
 
     def make_headers(self, caller: Caller | None) -> dict[str, str]:
-        """The headers of every reply: the leader, this node's log index, and the rest of the caller's rate limit."""
+        """Return the headers of every reply: the leader, this node's log index, and the rest of the caller's rate
+        limit."""
         deps = self.services.deps
         cluster = deps.cluster
         common = {"X-Hivemind-Leader": cluster.leader_id or "", INDEX: str(deps.replica.index)}
@@ -222,7 +226,7 @@ class _Operation(Protocol):
 
 
 def take_namespace(route: Route[Call], query: Query) -> str | None:
-    """Removes the namespace for the names in a request from `query` and returns it.
+    """Remove the namespace for the names in a request from `query` and returns it.
 
     None for routes that take none, such as lists: there the parameter stays in `query` as a filter.
     Raises InvalidRequest.
@@ -236,7 +240,8 @@ def take_namespace(route: Route[Call], query: Query) -> str | None:
 
 
 def format_target(path: str, namespace: str | None) -> str:
-    """The target of a request in the audit log: the `path` below ``/api`` and the namespace that the client gave."""
+    """Return the target of a request in the audit log: the `path` below ``/api`` and the namespace that the client
+    gave."""
     return path if namespace is None else f"{path}?{NAMESPACE.name}={namespace}"
 
 
@@ -247,7 +252,7 @@ def _lacks(state: State, place: Subject | None, path: Mapping[str, str]) -> bool
 def authorise(
     services: Services, names: Names, route: _Operation, *, path: Mapping[str, str], target: str, address: str
 ) -> tuple[Mapping[str, str], Reach]:
-    """Resolves the names in `path` to keys, and checks the client's permission.
+    """Resolve the names in `path` to keys, and checks the client's permission.
 
     Returns the variables with keys, and the namespaces in which the client may perform the operation.
 
@@ -265,7 +270,7 @@ def authorise(
 def _check_permission(
     state: State, names: Names, route: _Operation, path: Mapping[str, str]
 ) -> tuple[Mapping[str, str], Reach]:
-    """`authorise` without the audit log."""
+    """Return `authorise` without the audit log."""
     place, identity = route.place, names.identity
     reach = identity.authorise(route.need)
     keys = names.keys(state, route.path, path, place)
@@ -306,7 +311,7 @@ def _audit_refusals(
 
 
 def read_query(route: Route[Call], query: Query) -> Query:
-    """`query`, without changes. Raises InvalidRequest if it has parameters that `route` does not take."""
+    """Return `query`, without changes. Raises InvalidRequest if it has parameters that `route` does not take."""
     if route.listing is None:
         known = (*route.parameters, NAMESPACE) if route.takes_namespace else route.parameters
         query.refuse_unknown((*known, *COMMON) if route.reads else known)
@@ -314,7 +319,7 @@ def read_query(route: Route[Call], query: Query) -> Query:
 
 
 async def render(answer: Answer | Raw | Stream, call: Call) -> Reply:
-    """The reply for `answer`, the result of the handler of `call`: with an ETag, and compressed if that pays."""
+    """Return the reply for `answer`, the result of the handler of `call`: with an ETag, and compressed if that pays."""
     if isinstance(answer, Stream):
         headers = {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
         stream = answer.body

@@ -85,7 +85,7 @@ class SocketRoute(Struct, frozen=True, kw_only=True):
 
 
 def make_view(dispatcher: Dispatcher, route: SocketRoute) -> Callable[..., Awaitable[None]]:
-    """The function that Quart calls for a WebSocket on `route`."""
+    """Return the function that Quart calls for a WebSocket on `route`."""
 
     async def run(**path: str) -> None:
         services = dispatcher.services

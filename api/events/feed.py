@@ -16,7 +16,7 @@ from consensus.model.namespace import short
 from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS
 from consensus.replica.events import Gap
 from consensus.replica.follow import format_event_id, resume_position
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import TABLES
 
@@ -129,11 +129,11 @@ class Feed:
         InvalidRequest: `since` is not an event id.
     """
 
-    def __init__(self, machine: Machine, *, since: str | None, wanted: Filter, remembered: bool = False) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, *, since: str | None, wanted: Filter, remembered: bool = False) -> None:
+        self._fsm = fsm
         self._wanted = wanted
         try:
-            self._position = machine.events.before_oldest if remembered else resume_position(machine, since)
+            self._position = fsm.events.before_oldest if remembered else resume_position(fsm, since)
         except ValueError as error:
             raise InvalidRequest(f"parameter 'since': {error}") from None
         self.live = False
@@ -141,7 +141,7 @@ class Feed:
     @property
     def last_id(self) -> str:
         """The id of the newest event that was sent to this client or filtered out."""
-        return format_event_id(self._machine, self._position)
+        return format_event_id(self._fsm, self._position)
 
     def ready(self) -> list[EventItem]:
         """The next events that have happened already, in order; empty if the client has all.
@@ -154,7 +154,7 @@ class Feed:
     def take(self) -> list[Event] | EventItem:
         """As `ready`, but events are not converted yet; a gap is."""
         while True:
-            news = self._machine.events.read_after(self._position)
+            news = self._fsm.events.read_after(self._position)
             if isinstance(news, Gap):
                 return self._gap(news)
             if not news:
@@ -168,33 +168,33 @@ class Feed:
     async def more(self) -> None:
         """Waits until the replica applies another entry. Call it after `ready` was empty. May be cancelled."""
         # There is no checkpoint between `ready` and this line, so no entry can be applied unnoticed.
-        await self._machine.watch.wait_past(self._machine.watch.index)
+        await self._fsm.watch.wait_past(self._fsm.watch.index)
 
     def item(self, event: Event) -> EventItem:
-        return EventItem(event.type.value, event.data, format_event_id(self._machine, event.position))
+        return EventItem(event.type.value, event.data, format_event_id(self._fsm, event.position))
 
     def _gap(self, gap: Gap) -> EventItem:
         self._position = gap.until
         return EventItem(
             GAP,
             {
-                "after": format_event_id(self._machine, gap.after),
-                "until": format_event_id(self._machine, gap.until),
+                "after": format_event_id(self._fsm, gap.after),
+                "until": format_event_id(self._fsm, gap.until),
                 "message": "the events between are no longer stored; read the resources again",
             },
-            format_event_id(self._machine, gap.until),
+            format_event_id(self._fsm, gap.until),
         )
 
 
-async def remembered(machine: Machine, wanted: Filter, *, since: str | None, limit: int) -> list[EventItem]:
+async def remembered(fsm: StateMachine, wanted: Filter, *, since: str | None, limit: int) -> list[EventItem]:
     """The newest `limit` events that the node still has, or the first ones after `since`. Raises InvalidRequest."""
-    events = await all_remembered(machine, wanted, since=since)
+    events = await all_remembered(fsm, wanted, since=since)
     return events[:limit] if since is not None else events[-limit:]
 
 
-async def all_remembered(machine: Machine, wanted: Filter, *, since: str | None) -> list[EventItem]:
+async def all_remembered(fsm: StateMachine, wanted: Filter, *, since: str | None) -> list[EventItem]:
     """All events that the node still has, oldest first. Raises InvalidRequest."""
-    feed = Feed(machine, since=since, wanted=wanted, remembered=since is None)
+    feed = Feed(fsm, since=since, wanted=wanted, remembered=since is None)
     events: list[EventItem] = []
     while ready := feed.ready():
         events += ready

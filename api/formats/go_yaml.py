@@ -73,12 +73,12 @@ _Dumper.add_representer(str, _Dumper.represent_text)
 
 
 def load(text: str | bytes, allowance: Allowance | None = None) -> Any:
-    """The only document in `text`. Raises yaml.YAMLError and TooLarge."""
+    """Return the only document in `text`. Raises yaml.YAMLError and TooLarge."""
     return bounded_yaml.load(text, Loader, allowance)
 
 
 def load_all(text: str | bytes) -> Iterator[Any]:
-    """All documents in `text`. Raises yaml.YAMLError and TooLarge while they are read."""
+    """Return all documents in `text`. Raises yaml.YAMLError and TooLarge while they are read."""
     return bounded_yaml.load_all(text, Loader)
 
 

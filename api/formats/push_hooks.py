@@ -73,7 +73,7 @@ class _Payload(Struct, frozen=True):
     forced: bool = False
 
     def list_changed_paths(self) -> list[str] | None:
-        """The files that the pushed commits change; None if the payload does not have them all."""
+        """Return the files that the pushed commits change; None if the payload does not have them all."""
         commits = self.commits or []
         total = self.total_commits or self.total_commits_count or len(commits)
         if not commits or total > len(commits) or len(commits) >= _MOST_COMMITS or self.forced:
@@ -96,7 +96,7 @@ class Push(Struct, frozen=True):
     paths: list[str] | None = None
 
     def find_obstacle(self, spec: PipelineSpec) -> str:
-        """Why it begins no run; "" if it does. It may take long for thousands of files."""
+        """Return why it begins no run; "" if it does. It may take long for thousands of files."""
         triggers, tag = spec.trigger_config, self.commit.tag
         if triggers.tags:
             return "" if tag and triggers.takes_tag(tag) else f"no new tag that matches {', '.join(triggers.tags)}"
@@ -113,7 +113,7 @@ def make_signing_token(secret: str) -> str:
 
 
 def is_genuine(headers: Mapping[str, str], body: bytes, secret: str, now_s: float) -> bool:
-    """Whether the sender knows `secret`. The first header that proves it decides. `now_s` is Unix time."""
+    """Return whether the sender knows `secret`. The first header that proves it decides. `now_s` is Unix time."""
     if "webhook-signature" in headers:
         return _has_standard_signature(headers, body, bytes.fromhex(secret), now_s)
     digest = sign_hex(secret, body)
@@ -139,12 +139,12 @@ def _is_same(given: str, expected: str) -> bool:
 
 
 def get_delivery_id(headers: Mapping[str, str]) -> str:
-    """The id that repetitions of a delivery have, too; "" if the sender gives none."""
+    """Return the id that repetitions of a delivery have, too; "" if the sender gives none."""
     return next((headers[name][:_LONGEST_ID] for name in _DELIVERIES if name in headers), "")
 
 
 def parse_push(headers: Mapping[str, str], body: bytes) -> Push | None:
-    """The push of a commit or a tag; None for any other event, and for what was deleted. Raises ValueError."""
+    """Return the push of a commit or a tag; None for any other event, and for what was deleted. Raises ValueError."""
     if headers.get("content-type", "").startswith("application/x-www-form-urlencoded"):
         body = parse_qs(body.decode(errors="replace")).get("payload", [""])[0].encode()
     payload = msgspec.json.decode(body, type=_Payload)

@@ -8,7 +8,10 @@ _BOMS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codec
 
 
 def decode_file(data: bytes) -> str:
-    """The text in `data`, which is UTF-8, or UTF-16 with a byte-order mark. Raises ValueError, with the position."""
+    """Return the text in `data`, which is UTF-8, or UTF-16 with a byte-order mark.
+
+    Raises ValueError, with the position.
+    """
     encoding = next((name for bom, name in _BOMS if data.startswith(bom)), "utf-8")
     try:
         text = data.decode(encoding)

@@ -27,7 +27,7 @@ _FIELD = re.compile(r"Object (missing required|contains unknown) field `(?P<fiel
 
 
 def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) -> T:
-    """`data` as a `kind`.
+    """Return `data` as a `kind`.
 
     `answer` is the type that the API returns for the same resource. Fields that only `answer` has are ignored, so that
     a client can get a resource, change it and send it back.
@@ -62,7 +62,7 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
 
 @cache
 def _has_any(kind: Any) -> bool:
-    """Whether a `kind` has a field that takes any JSON, and so any depth."""
+    """Return whether a `kind` has a field that takes any JSON, and so any depth."""
     seen: set[int] = set()
     todo = [inspect.type_info(kind)]
     while todo:
@@ -82,7 +82,7 @@ def _describe_first(problems: Problems) -> str:
 
 
 def _drop_response_fields(data: bytes, kind: Any, answer: type[Struct]) -> bytes | None:
-    """`data` without the fields that `answer` has and `kind` lacks; None if `data` has no such field."""
+    """Return `data` without the fields that `answer` has and `kind` lacks; None if `data` has no such field."""
     try:
         fields = msgspec.json.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -126,13 +126,14 @@ def explain(complaint: str, kind: Any) -> str:
 
 
 def list_fields_at(kind: Any, path: str) -> list[str]:
-    """The field names of the Struct at a path such as ``ports[0]``; empty if the path allows several Structs."""
+    """Return the field names of the Struct at a path such as ``ports[0]``; empty if the path allows several Structs."""
     structs = [each for each in _find_types_at(kind, path) if isinstance(each, inspect.StructType)]
     return sorted(field.encode_name for field in structs[0].fields) if len(structs) == 1 else []
 
 
 def list_values_at(kind: Any, path: str) -> list[Any]:
-    """The values of the enum, literal or tag at a path; empty if the types at that path allow different values."""
+    """Return the values of the enum, literal or tag at a path; empty if the types at that path allow different
+    values."""
     around, _, name = path.rpartition(".")
     tags = [
         each.tag

@@ -36,7 +36,7 @@ _WHOLE_NUMBERS = range(-(1 << 63), 1 << 63)
 
 
 def find_value_problems(data: bytes, body: Any, kind: Any) -> Problems:
-    """The problems of `body`, which is the JSON `data` as a `kind`, as pairs of field path and message.
+    """Yield the problems of `body`, which is the JSON `data` as a `kind`, as pairs of field path and message.
 
     Fields of any type, such as the values of a chart, are left out: they are checked in the objects made of them.
     """
@@ -90,7 +90,7 @@ def _find_field_problems(value: Struct, kind: inspect.StructType, path: str) -> 
 
 
 def find_near_json_problems(data: bytes) -> Problems:
-    """The fields by which `data` is no JSON, although many libraries write it. Empty if it has other errors."""
+    """Yield the fields by which `data` is no JSON, although many libraries write it. Empty if it has other errors."""
     try:
         yield from find_unencodable(json.loads(data), "")
     except (ValueError, RecursionError):
@@ -98,7 +98,7 @@ def find_near_json_problems(data: bytes) -> Problems:
 
 
 def find_unencodable(value: Any, path: str) -> Problems:
-    """The values in a document of lists and dicts that JSON cannot have: NaN, infinity, and lone surrogates."""
+    """Yield the values in a document of lists and dicts that JSON cannot have: NaN, infinity, and lone surrogates."""
     if isinstance(value, dict):
         for key, item in value.items():
             yield from find_unencodable(key, path)

@@ -14,7 +14,7 @@ _PREFERRED = ("zstd", "gzip")
 
 
 def choose(accept_encoding: str | None) -> str | None:
-    """The client's preferred coding, zstd if it accepts both equally, or None."""
+    """Return the client's preferred coding, zstd if it accepts both equally, or None."""
     if not accept_encoding:
         return None
     weights: dict[str, float] = {}

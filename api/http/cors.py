@@ -23,7 +23,7 @@ _REMEMBER_S = 7200
 
 
 def list_member_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
-    """The origins of all nodes' APIs, where the dashboard comes from.
+    """Return the origins of all nodes' APIs, where the dashboard comes from.
 
     They have the scheme of the request in the ASGI `scope`, so that a page that came by TLS never goes on without it.
     A page from the API's domain gets none: its browser does not trust their certificates, and DNS finds another node.
@@ -41,7 +41,7 @@ def _format_host(address: str) -> str:
 
 
 def handle_preflight(method: str, headers: Mapping[str, str], origins: Set[str]) -> Reply | None:
-    """The answer to a preflight request; None if the request is not one. `headers` are by lowercase name."""
+    """Return the answer to a preflight request; None if the request is not one. `headers` are by lowercase name."""
     if method != "OPTIONS" or headers.get("origin") not in origins or "access-control-request-method" not in headers:
         return None
     allowed = {
@@ -53,7 +53,7 @@ def handle_preflight(method: str, headers: Mapping[str, str], origins: Set[str])
 
 
 def allow(answer: dict[str, str], origin: str | None, origins: Set[str]) -> None:
-    """Adds the CORS headers for a page of `origin` to the headers in `answer`; none if `origins` is empty."""
+    """Add the CORS headers for a page of `origin` to the headers in `answer`; none if `origins` is empty."""
     if not origins:
         return
     answer["Vary"] = ", ".join(filter(None, (answer.get("Vary"), "Origin")))
@@ -64,5 +64,5 @@ def allow(answer: dict[str, str], origin: str | None, origins: Set[str]) -> None
 
 
 def may_connect(origin: str | None, host: str | None, origins: Set[str]) -> bool:
-    """Whether a page of `origin` may open a WebSocket at `host`. Clients other than browsers send no origin."""
+    """Return whether a page of `origin` may open a WebSocket at `host`. Clients other than browsers send no origin."""
     return not origins or origin is None or origin in origins or urlsplit(origin).netloc == host

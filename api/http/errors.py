@@ -72,7 +72,7 @@ class ApiError(Exception):
 
     @classmethod
     def from_message(cls, message: str, headers: Mapping[str, str]) -> ApiError:
-        """An error of this class with exactly this message and these headers, whatever its constructor takes."""
+        """Return an error of this class with exactly this message and these headers, whatever its constructor takes."""
         error = cls.__new__(cls)
         ApiError.__init__(error, message, headers=headers)
         return error
@@ -174,7 +174,7 @@ _BY_REFUSAL = {
 
 
 def translate_refusal(refusal: Refusal) -> ApiError:
-    """The error for a command that the cluster refused."""
+    """Return the error for a command that the cluster refused."""
     return _BY_REFUSAL[refusal.code](refusal.message)
 
 
@@ -225,13 +225,16 @@ _HTTP_MESSAGES: dict[int, tuple[type[ApiError], str]] = {
 
 
 def translate_status(status: int) -> ApiError:
-    """The error for a status code that the HTTP server or werkzeug chose."""
+    """Return the error for a status code that the HTTP server or werkzeug chose."""
     kind, message = _HTTP_MESSAGES.get(status, (InvalidRequest, "the request was refused"))
     return kind(message)
 
 
 def translate(error: BaseException) -> ApiError:
-    """The error that the client gets. An unexpected one is logged under an id, and the client gets only the id."""
+    """Return the error that the client gets.
+
+    An unexpected one is logged under an id, and the client gets only the id.
+    """
     if isinstance(error, ApiError):
         return error
     if isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:

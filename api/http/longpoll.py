@@ -12,7 +12,7 @@ from api.http.closing import Closing
 from api.http.errors import InvalidRequest
 from api.http.query import Query
 from consensus.model.quantity import duration_s
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 DEFAULT_S = 30.0
 LONGEST_S = 600.0
@@ -27,11 +27,11 @@ class LongPoll:
         index: the log index before the answer was made. Of later entries, it may lack some.
     """
 
-    def __init__(self, query: Query, machine: Machine, closing: Closing) -> None:
+    def __init__(self, query: Query, fsm: StateMachine, closing: Closing) -> None:
         self._after = query.integer("wait")
-        self._machine = machine
+        self._fsm = fsm
         self._closing = closing
-        self.index = machine.index
+        self.index = fsm.index
         self._deadline_s = trio.current_time() + _parse_timeout_s(query)
 
     @property
@@ -40,24 +40,24 @@ class LongPoll:
         return self._after is not None
 
     async def wait_for_index(self) -> None:
-        """Returns when the replica is past the requested index, or the time is up."""
+        """Return when the replica is past the requested index, or the time is up."""
         if self._after is not None:
             await self._wait_past(self._after)
-        self.index = self._machine.index
+        self.index = self._fsm.index
 
     async def wait_for_change(self) -> bool:
-        """Whether the answer may have changed; False if the time is up, or the client did not ask to wait."""
+        """Return whether the answer may have changed; False if the time is up, or the client did not ask to wait."""
         if self._after is None or not await self._wait_past(self.index):
             return False
         with self._closing.wait_scope(SETTLE_S):
             await trio.sleep_forever()
-        self.index = self._machine.index
+        self.index = self._fsm.index
         return True
 
     async def _wait_past(self, index: int) -> bool:
         with self._closing.wait_scope(self._deadline_s - trio.current_time()):
-            await self._machine.watch.wait_past(index)
-        return self._machine.index > index and not self._closing.closed
+            await self._fsm.watch.wait_past(index)
+        return self._fsm.index > index and not self._closing.closed
 
 
 def _parse_timeout_s(query: Query) -> float:

@@ -52,7 +52,7 @@ def came_by_domain(scope: Mapping[str, Any]) -> bool:
 
 
 def find_client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
-    """The client's IP address for the request or WebSocket of the ASGI `scope`.
+    """Return the client's IP address for the request or WebSocket of the ASGI `scope`.
 
     The address of the connection is used unless it belongs to a trusted proxy. If the two headers name different
     clients, the client has forged one of them and the proxy has passed it on; then the proxy's address is used.
@@ -80,7 +80,7 @@ def find_client_scheme(scope: Mapping[str, Any], trusted: Sequence[Network]) -> 
 
 
 def travels_in_clear(scope: Mapping[str, Any], trusted: Sequence[Network]) -> bool:
-    """Whether the request has crossed a network without TLS: to this node, or to a trusted proxy before it."""
+    """Return whether the request has crossed a network without TLS: to this node, or to a trusted proxy before it."""
     if not scope.get("client"):
         return False
     if scope["scheme"] not in _SECURE and not _is_this_machine(str(scope["client"][0]), scope):
@@ -91,13 +91,16 @@ def travels_in_clear(scope: Mapping[str, Any], trusted: Sequence[Network]) -> bo
 
 
 def _is_this_machine(text: str, scope: Mapping[str, Any]) -> bool:
-    """A program that connects to an address of its own machine has that address as its source."""
+    """Return a program that connects to an address of its own machine has that address as its source."""
     address, own = _read(text), _read(str(scope["server"][0])) if scope.get("server") else None
     return address is not None and (address.is_loopback or address == own)
 
 
 def _find_client(peer: Address, hops: Sequence[str], trusted: Sequence[Network]) -> Address:
-    """The last untrusted address in `hops`. If a hop is hidden or malformed, the address of the proxy that wrote it."""
+    """Return the last untrusted address in `hops`.
+
+    If a hop is hidden or malformed, the address of the proxy that wrote it.
+    """
     for hop in reversed(hops):
         if not _is_trusted(peer, trusted) or (before := _read(hop)) is None:
             break
@@ -110,7 +113,7 @@ def _is_trusted(address: Address, trusted: Sequence[Network]) -> bool:
 
 
 def _read(text: str) -> Address | None:
-    """Parses an address with or without port and brackets; None for other text, such as ``unknown`` or ``_hidden``."""
+    """Parse an address with or without port and brackets; None for other text, such as ``unknown`` or ``_hidden``."""
     if text.count(":") == 1 or text.startswith("["):
         text = _PORT.sub("", text)
     try:
@@ -136,5 +139,5 @@ def _parse_forwarded(headers: Iterable[tuple[bytes, bytes]], parameter: str) -> 
 
 
 def _read_header(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:
-    """The values of all headers called `name`, because a list may be split over several headers."""
+    """Return the values of all headers called `name`, because a list may be split over several headers."""
     return (value.decode("latin1") for key, value in headers if key.lower() == name)

@@ -35,7 +35,7 @@ class Query:
                 raise InvalidRequest(f"unknown parameter {name!r}; there are: {expected}")
 
     def take(self, name: str) -> str | None:
-        """Removes the parameter `name` and returns its text."""
+        """Remove the parameter `name` and returns its text."""
         return self.values.pop(name, None)
 
     def text(self, name: str) -> str | None:
@@ -74,6 +74,6 @@ class Query:
             raise InvalidRequest(f"parameter {name!r}: {error}") from None
 
     def words(self, name: str) -> tuple[str, ...]:
-        """The words of a comma-separated list; empty if the parameter is missing."""
+        """Return the words of a comma-separated list; empty if the parameter is missing."""
         value = self.values.get(name)
         return tuple(word.strip() for word in value.split(",") if word.strip()) if value else ()

@@ -68,7 +68,7 @@ class IncomingBody:
         raise StopAsyncIteration
 
     async def read_all(self, most_bytes: int) -> bytes:
-        """The complete body, which is kept for further calls. Raises PayloadTooLarge, RequestTimeout."""
+        """Return the complete body, which is kept for further calls. Raises PayloadTooLarge, RequestTimeout."""
         if self._whole is None:
             too_large = PayloadTooLarge(f"the request's body is too large: expected at most {most_bytes} bytes")
             if self._content_length is not None and int(self._content_length) > most_bytes:

@@ -82,5 +82,5 @@ def make_error_reply(error: ApiError) -> Reply:
 
 
 def encode(value: Any) -> bytes:
-    """`value` as JSON, without an envelope."""
+    """Return `value` as JSON, without an envelope."""
     return _encoder.encode(value)

@@ -50,7 +50,7 @@ class SlidingWindow:
         self._counters: OrderedDict[str, _Counter] = OrderedDict()
 
     def spend(self, key: str, now_s: float, *, cost: int = 1) -> Budget:
-        """Counts a request of `key` as `cost` requests. A refused one is not counted; `cost` 0 is always allowed."""
+        """Count a request of `key` as `cost` requests. A refused one is not counted; `cost` 0 is always allowed."""
         counter = self._get_counter(key, now_s)
         passed = now_s / self._window_s - counter.window
         used = counter.count + counter.before * (1 - passed)
@@ -61,7 +61,7 @@ class SlidingWindow:
         return Budget(self.limit, max(0, math.floor(self.limit - used - cost)), reset_s, 0.0)
 
     def refund(self, key: str, cost: int) -> None:
-        """Takes back the request of `key` that `spend` has just counted."""
+        """Take back the request of `key` that `spend` has just counted."""
         self._counters[key].count -= cost
 
     def _get_counter(self, key: str, now_s: float) -> _Counter:

@@ -15,15 +15,15 @@ class CloudGateway(Protocol):
     """`provider` is the name of a configured provider. All methods raise CloudError and GatewayError."""
 
     async def check(self, provider: CloudProvider) -> None:
-        """Returns if the provider accepts the credentials and the region."""
+        """Return if the provider accepts the credentials and the region."""
         ...
 
     async def instances(self, provider: str = "") -> FoundInstances:
-        """Those of one provider, or of all."""
+        """Return those of one provider, or of all."""
         ...
 
     async def rehearse(self, name: str, spec: MachineSpec) -> None:
-        """Returns if the provider would create the machine, as far as it tells."""
+        """Return if the provider would create the machine, as far as it tells."""
         ...
 
     async def change_power(self, provider: str, instance_id: str, change: PowerChange) -> None: ...

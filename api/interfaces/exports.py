@@ -10,15 +10,15 @@ from consensus.model.export import ExportName, ExportStatus
 
 class ExportGateway(Protocol):
     async def status(self, node_id: str) -> list[ExportStatus]:
-        """The exports of a node. Raises GatewayErrors."""
+        """Return the exports of a node. Raises GatewayErrors."""
         ...
 
     async def test(self, name: ExportName) -> str:
-        """Sends an item from this node. Returns why the target did not take it; "" if it did."""
+        """Send an item from this node. Returns why the target did not take it; "" if it did."""
         ...
 
     async def test_receiver(self, receiver: AlertReceiver) -> str:
-        """Sends a test message from the leader. Returns why the receiver did not take it; "" if it did.
+        """Send a test message from the leader. Returns why the receiver did not take it; "" if it did.
 
         Raises GatewayErrors.
         """

@@ -23,7 +23,7 @@ class Program(Struct, frozen=True):
 
 class Installer(Protocol):
     def script(self, scheme: str, host: str) -> bytes:
-        """The install script for a machine that reaches this node as `host`, which may have a port."""
+        """Return the install script for a machine that reaches this node as `host`, which may have a port."""
         ...
 
     def script_for_own_address(self) -> bytes:

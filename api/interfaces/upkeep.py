@@ -19,7 +19,7 @@ class ClusterUpkeep(Protocol):
     """Maintenance of the whole cluster, by the leader or by this node."""
 
     async def transfer_leadership(self, to: str | None) -> str:
-        """Transfers the leadership to the node `to`, or to the most up-to-date voter. Returns the new leader's id.
+        """Transfer the leadership to the node `to`, or to the most up-to-date voter. Returns the new leader's id.
 
         Raises:
             LeadershipKept: the node cannot lead, or leads already.

@@ -13,7 +13,7 @@ _NUMBERED = re.compile(r"(?P<name>.+)[.-](?P<slot>[0-9]{1,9})")
 
 
 def resolve_container_id(state: State, reference: str, find: Callable[[str, str], str | None]) -> str:
-    """The id of the container that `reference` means; `reference` itself where there is none.
+    """Return the id of the container that `reference` means; `reference` itself where there is none.
 
     The name of an app or a job means its first container, and NAME.N or NAME-N the one in slot N. Running containers
     come before others, and newer before older ones. Ids and names come before numbers: ``web-1`` is the app of that

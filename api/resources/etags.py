@@ -27,12 +27,12 @@ def digest_body(body: bytes) -> str:
 
 
 def make_etag(content: str, row: str) -> str:
-    """The ETag of a response. `content`: the digest of the body; `row`: the version of the row, or ""."""
+    """Return the ETag of a response. `content`: the digest of the body; `row`: the version of the row, or ""."""
     return f'"{row}.{content}"' if row else f'"{content}"'
 
 
 def digest_subject(route: Route[Any], path: Mapping[str, str], state: State) -> str:
-    """The version of the row that `route` is about; "" if there is none."""
+    """Return the version of the row that `route` is about; "" if there is none."""
     if route.subject is None:
         return ""
     row = getattr(state, route.subject.table).get(path[route.subject.variable])
@@ -40,14 +40,14 @@ def digest_subject(route: Route[Any], path: Mapping[str, str], state: State) -> 
 
 
 def matches(if_none_match: str | None, tag: str) -> bool:
-    """Whether the client already has the response with this `tag` (weak comparison)."""
+    """Return whether the client already has the response with this `tag` (weak comparison)."""
     if not if_none_match:
         return False
     return if_none_match.strip() == "*" or tag.strip('"') in _TAG.findall(if_none_match)
 
 
 def parse_if_match(if_match: str | None, table: str, key: str) -> Guard | None:
-    """The condition of an If-Match header, which is checked when the command is applied.
+    """Return the condition of an If-Match header, which is checked when the command is applied.
 
     Raises:
         InvalidRequest: the header is neither ``*`` nor a single ETag of a resource.

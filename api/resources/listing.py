@@ -68,7 +68,7 @@ def _unwrap(annotation: Any) -> Any:
 
 @cache
 def map_fields(item: type[Struct]) -> Mapping[str, _Field]:
-    """The scalar fields of `item` by dotted name."""
+    """Return the scalar fields of `item` by dotted name."""
 
     def walk(struct: type[Struct], prefix: tuple[str, ...]) -> Iterator[tuple[str, _Field]]:
         for info in msgspec.structs.fields(struct):
@@ -139,7 +139,7 @@ class Request(Struct, frozen=True):
 
 
 def read(query: Query, listing: Listing, selector: Selector | None = None) -> Request:
-    """What `query` asks of `listing`.
+    """Return what `query` asks of `listing`.
 
     `selector` finds the rows that filters name, as in ``?app=web``. Without it, a name matches in every namespace.
 
@@ -166,7 +166,7 @@ def read(query: Query, listing: Listing, selector: Selector | None = None) -> Re
 
 
 def make_page(page: list[Any], total: int, request: Request, listing: Listing) -> dict[str, Any]:
-    """The response data for `page`, the items from `request.offset` on, of `total` items."""
+    """Return the response data for `page`, the items from `request.offset` on, of `total` items."""
     limit, offset = request.limit, request.offset
     if request.fields is not None:
         page = _select_fields(page, request.fields, listing.item)
@@ -184,7 +184,7 @@ def make_page(page: list[Any], total: int, request: Request, listing: Listing) -
 
 
 def sort_items(items: list[Any], request: Request) -> list[Any]:
-    """The items in the requested order. Items without the field come last."""
+    """Return the items in the requested order. Items without the field come last."""
     path = request.sort_path
     if path is None:
         return items[::-1] if request.descending else items
@@ -210,7 +210,7 @@ def _parse_filters(query: Query, listing: Listing, selector: Selector | None) ->
 
 
 def _split_namespace(path: tuple[str, ...], text: str, selector: Selector | None) -> tuple[str | None, str]:
-    """The namespace that a filter's `text` chooses, None where it chooses none, and the value of the field."""
+    """Return the namespace that a filter's `text` chooses, None where it chooses none, and the value of the field."""
     if path == ("name",):
         return split(text)
     tables = REFERENCES.get(path[0]) if len(path) == 1 else None

@@ -49,7 +49,7 @@ REFERENCES: Mapping[str, tuple[str, ...]] = {
 
 
 def get_read_need(table: str) -> Need:
-    """The permission to read the rows of `table`, one of NAMESPACED_TABLES."""
+    """Return the permission to read the rows of `table`, one of NAMESPACED_TABLES."""
     return Need(Access.VIEW, f"{_RESOURCES.get(table, table)}:read")
 
 
@@ -77,11 +77,11 @@ class Names(Struct, frozen=True):
     after: State | None = None
 
     def sees(self, table: str) -> Reach:
-        """The namespaces where the client may read the rows of `table`, or perform the operation."""
+        """Return the namespaces where the client may read the rows of `table`, or perform the operation."""
         return self.identity.reach(self.need) | self.identity.reach(get_read_need(table))
 
     def find(self, state: State, table: str, reference: str) -> str | None:
-        """The key of the row that `reference` names; None if there is none that the client may see.
+        """Return the key of the row that `reference` names; None if there is none that the client may see.
 
         Raises:
             InvalidRequest: the name exists in several namespaces.
@@ -90,7 +90,9 @@ class Names(Struct, frozen=True):
         return key if self._exists(state, table, key) and not self._hides(state, table, key) else None
 
     def key(self, state: State, table: str, reference: str) -> str:
-        """The key of the row that `reference` names. If the client sees no such row, a key that is not in `table`.
+        """Return the key of the row that `reference` names.
+
+        If the client sees no such row, a key that is not in `table`.
 
         Raises:
             InvalidRequest: the name exists in several namespaces.
@@ -106,7 +108,7 @@ class Names(Struct, frozen=True):
         return qualified(namespace or self._usual, name)
 
     def keys(self, state: State, path: str, variables: Mapping[str, str], place: Subject | None) -> dict[str, str]:
-        """The `variables` of a request to the route `path`, with names replaced by keys.
+        """Return the `variables` of a request to the route `path`, with names replaced by keys.
 
         Raises:
             InvalidRequest, NotFound: as `key`. NotFound also if the client sees no row with the id of `place`.
@@ -133,7 +135,7 @@ class Names(Struct, frozen=True):
             raise _make_not_found(table, row_id)
 
     def _resolve_any(self, state: State, table: str, reference: str) -> str:
-        """The key that `reference` means, also if the client may not see the row. Raises InvalidRequest."""
+        """Return the key that `reference` means, also if the client may not see the row. Raises InvalidRequest."""
         # Search also the namespaces that the client may only read. Otherwise `delete web` could delete another `web`
         # than the one that the client sees.
         visible = self.sees(table)
@@ -151,7 +153,7 @@ class Names(Struct, frozen=True):
         return key in getattr(state, table) or (self.after is not None and key in getattr(self.after, table))
 
     def _hides(self, state: State, table: str, key: str) -> bool:
-        """Whether the row exists, but not for the client. Rows that its batch creates are none of these."""
+        """Return whether the row exists, but not for the client. Rows that its batch creates are none of these."""
         visible = self.sees(table)
         return (
             not visible.everywhere
@@ -167,7 +169,7 @@ class Names(Struct, frozen=True):
 
 
 def _make_not_found(table: str, name: str) -> NotFound:
-    """The answer of the handlers, too."""
+    """Return the answer of the handlers, too."""
     return NotFound(f"there is no {TABLES[table].kind.replace('-', ' ')} {name!r}")
 
 
@@ -184,7 +186,7 @@ class Selector(Struct, frozen=True):
     namespace: str | None = None
 
     def select(self, tables: tuple[str, ...], reference: str) -> tuple[str | None, str]:
-        """The namespace and the bare name of the row of `tables` that `reference` means.
+        """Return the namespace and the bare name of the row of `tables` that `reference` means.
 
         The namespace is None where there is no such row: then the name matches in every namespace.
 

@@ -133,11 +133,11 @@ class Noun(Struct, frozen=True, kw_only=True):
         return self.type or self.listing.item
 
     def keys(self, state: State) -> Iterable[str]:
-        """The keys of all rows, in the order of lists."""
+        """Return the keys of all rows, in the order of lists."""
         return sorted(getattr(state, self.table)) if self.order is None else self.order(state)
 
     def details(self, context: ReadContext, key: str) -> Any:
-        """The details of a row, without what the client may not see."""
+        """Return the details of a row, without what the client may not see."""
         return self.hide_values(context, key, (self.detail or self.item)(context, key))
 
     def hide_values(self, context: ReadContext, key: str, details: T) -> T:
@@ -151,7 +151,10 @@ class Noun(Struct, frozen=True, kw_only=True):
         return self.has(state, key) if self.has is not None else key in getattr(state, self.table)
 
     def filter_visible(self, context: ReadContext, keys: Iterable[str]) -> list[str]:
-        """Those of `keys` that the client may see. Raises PermissionDenied if it may not see any row of this noun."""
+        """Return those of `keys` that the client may see.
+
+        Raises PermissionDenied if it may not see any row of this noun.
+        """
         reach = context.identity.authorise(self.need)
         if reach.everywhere:
             return [key for key in keys if self.shows(context, key)]

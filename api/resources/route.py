@@ -119,7 +119,10 @@ class RouteTable(Generic[C]):
         ]
 
     def find(self, method: str, path: str) -> tuple[Route[C], dict[str, str]] | None:
-        """The route and the variables of `path`, which is below ``/api`` and without a query. Nothing is decoded."""
+        """Return the route and the variables of `path`, which is below ``/api`` and without a query.
+
+        Nothing is decoded.
+        """
         for route, pattern in self._patterns:
             if route.method == method and (match := pattern.fullmatch(path)):
                 return route, match.groupdict()
@@ -132,7 +135,7 @@ def _names_permission(text: str) -> bool:
 
 
 def _heeds_scopes(route: Route[C]) -> bool:
-    """Whether the route enforces permissions that are limited to namespaces."""
+    """Return whether the route enforces permissions that are limited to namespaces."""
     if route.place is not None or route.sifted:
         return True
     if "{" in route.path:
@@ -144,7 +147,7 @@ def _heeds_scopes(route: Route[C]) -> bool:
 
 
 def check(routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
-    """The routes, after a check that each declares its access and occurs once.
+    """Return the routes, after a check that each declares its access and occurs once.
 
     Raises:
         RouteTableError: a declaration is incomplete, or two routes are the same.

@@ -31,7 +31,6 @@ from api.formats.helm.releases import (
     read_progress,
     read_status,
 )
-from api.formats.helm.secrets import HELM_KIND
 from api.formats.helm.sources import ChartSource, render_chart
 from api.http.errors import Conflict, InvalidRequest, NotFound, Timeout
 from api.http.parameter import Kind, Parameter

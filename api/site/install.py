@@ -23,7 +23,7 @@ _NONCE = re.compile(r"[0-9a-f]{32,64}")
 
 
 async def respond(installer: Installer, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
-    """The reply to a request for one of the two paths.
+    """Return the reply to a request for one of the two paths.
 
     Raises:
         InvalidRequest, MethodNotAllowed, consensus.errors.Unavailable.

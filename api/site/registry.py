@@ -33,7 +33,7 @@ def is_registry(path: str) -> bool:
 
 
 async def respond(dispatcher: Dispatcher, request: Request, caller: Caller) -> Reply:
-    """The reply to an HTTP request of a registry's client, also for errors."""
+    """Return the reply to an HTTP request of a registry's client, also for errors."""
     try:
         query = request.parse_query().values
     except ApiError as error:
@@ -59,7 +59,7 @@ class _Body(AsyncIterator[bytes]):
 
 
 async def serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
-    """The answer to a user's request, also for errors."""
+    """Return the answer to a user's request, also for errors."""
     try:
         return await _authenticate_and_serve(dispatcher, request, caller)
     except (ApiError, Exception) as error:
@@ -84,7 +84,7 @@ async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryReque
 
 
 def _convert_token_login(authorization: str | None) -> str | None:
-    """The header with a token that was sent as a password. Raises AuthenticationFailed."""
+    """Return the header with a token that was sent as a password. Raises AuthenticationFailed."""
     given = basic(authorization)
     return f"Bearer {given[1]}" if given is not None and given[0] == TOKEN_USER else authorization
 

@@ -39,7 +39,7 @@ def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
 
 
 def _find(files: Mapping[str, StaticFile], path: str) -> StaticFile | None:
-    """The file at `path`, or the app whose pages are below its first part."""
+    """Return the file at `path`, or the app whose pages are below its first part."""
     file = files.get(path)
     if file is None:
         first = files.get(path[: path.find("/", 1)] if path.count("/") > 1 else path)
@@ -50,7 +50,7 @@ def _find(files: Mapping[str, StaticFile], path: str) -> StaticFile | None:
 def respond(
     files: Mapping[str, StaticFile], request: Request, members: Callable[[], Iterable[str]] = tuple
 ) -> Reply | None:
-    """The reply with the file that `request` names; None if there is no such file.
+    """Return the reply with the file that `request` names; None if there is no such file.
 
     Args:
         members: returns the origins of all nodes.

@@ -24,7 +24,7 @@ from consensus.store.state import State
 
 
 async def warn_of_loss(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
-    """A warning for each app that will have anonymous volumes, as far as that is known before it runs.
+    """Return a warning for each app that will have anonymous volumes, as far as that is known before it runs.
 
     The `VOLUME` paths of an image are known if this node has the image, or from the app's present replicas.
     """
@@ -62,7 +62,8 @@ async def _find_image_volumes(
 
 
 def warn_of_strategy(state: State, requested: Strategy, deployment: Deployment) -> list[str]:
-    """A warning if the deployment is or will be a rolling update, because the replicas pass on anonymous volumes."""
+    """Return a warning if the deployment is or will be a rolling update, because the replicas pass on anonymous
+    volumes."""
     app = state.apps.get(deployment.app)
     if app is None or deployment.in_place or not must_roll(state, app, target_spec(app, deployment), requested):
         return []

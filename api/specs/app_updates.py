@@ -28,7 +28,7 @@ class Update(Struct, frozen=True):
 
 
 async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None) -> Update:
-    """Replaces the spec of the app with the key `name`. Raises ApiError."""
+    """Replace the spec of the app with the key `name`. Raises ApiError."""
     authorise_data_access(call, spec)
     spec = image_pins.drop_stale_digests(replace(spec, name=name), before)
     pins = await image_pins.resolve(

@@ -11,7 +11,7 @@ from consensus.queries import data_uses
 
 
 def authorise_data_access(call: Call, spec: WorkloadSpec) -> None:
-    """Checks the permission to deploy or change `spec`. Raises PermissionDenied if it uses a secret or a config file
+    """Check the permission to deploy or change `spec`. Raises PermissionDenied if it uses a secret or a config file
     that the user may not read."""
     if call.identity.access >= Access.VIEW:
         return

@@ -11,7 +11,9 @@ from consensus.model.versions import MAX_BYTES, Encoding
 
 
 async def read(field: str, text: str, encoding: Encoding) -> bytes:
-    """The bytes that `text` stands for. Raises InvalidRequest, whose message names `field` and never has the text.
+    """Return the bytes that `text` stands for.
+
+    Raises InvalidRequest, whose message names `field` and never has the text.
 
     Each step with a large value takes some milliseconds, so that other tasks of the event loop run between them.
     """

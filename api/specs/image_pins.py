@@ -40,7 +40,7 @@ class Pins(Struct, frozen=True):
     warnings: list[str]
 
     def pin_spec(self, spec: W) -> W:
-        """`spec` with the digests of the images of all its containers."""
+        """Return `spec` with the digests of the images of all its containers."""
         return with_digest(spec, self.resolved).with_sides(lambda side: with_digest(side, self.resolved))
 
     def pin_strategy(self, given: Strategy | None, default: Strategy | None = None) -> Strategy | None:
@@ -52,7 +52,7 @@ class Pins(Struct, frozen=True):
 
 
 def drop_stale_digests(spec: W, before: WorkloadSpec | None) -> W:
-    """`spec` without the digests of previous images, which stay in the spec if a client edits only `image`."""
+    """Return `spec` without the digests of previous images, which stay in the spec if a client edits only `image`."""
     if before is None:
         return spec
     sides = {side.name: side for side in before.side_containers}
@@ -65,7 +65,7 @@ def _drop_stale_digest(one: C, before: WorkloadSpec | SideContainer | None) -> C
 
 
 def list_unresolved_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
-    """The images to resolve before `spec` is deployed with `strategy`.
+    """Return the images to resolve before `spec` is deployed with `strategy`.
 
     With `pull_policy: never`, the name means the image on each node, whatever the registry has.
     """
@@ -77,7 +77,7 @@ def list_unresolved_images(spec: WorkloadSpec, strategy: Strategy | None = None)
 
 
 def pin_held_images(state: State, specs: Iterable[WorkloadSpec], namespace: str) -> Pins:
-    """The images of `specs` that the cluster itself holds."""
+    """Return the images of `specs` that the cluster itself holds."""
     resolved = {}
     for image in {image for spec in specs for image in list_unresolved_images(spec)} if state.cluster_images else ():
         version = state.find_held_image(image, namespace)
@@ -87,7 +87,7 @@ def pin_held_images(state: State, specs: Iterable[WorkloadSpec], namespace: str)
 
 
 async def resolve(call: Call, images: Iterable[str], namespace: str, before: WorkloadSpec | None = None) -> Pins:
-    """Resolves `images` concurrently, with the logins of `namespace`.
+    """Resolve `images` concurrently, with the logins of `namespace`.
 
     `before`: the spec that is replaced; its digests serve if a registry fails.
     """

@@ -7,7 +7,7 @@ from consensus.model.secret import Secret, SecretUnavailable
 
 
 def has_value(call: Call, row: Secret, value: bytes) -> bool:
-    """Whether `value` is that of the newest version. False if this node cannot open it."""
+    """Return whether `value` is that of the newest version. False if this node cannot open it."""
     try:
         return call.deps.secret_values.open(call.state, row.name, row.version) == value
     except SecretUnavailable:

@@ -93,11 +93,11 @@ class Draft:
         self._timestamp = format_utc(time_s)
 
     def start_over(self) -> Draft:
-        """A new draft from where this one began."""
+        """Return a new draft from where this one began."""
         return Draft(self.before, index=self.index, time_s=self.time_s, command_id=self._command_id)
 
     def may_reveal(self, namespace: str) -> bool:
-        """Whether the client may hear of rows in `namespace`."""
+        """Return whether the client may hear of rows in `namespace`."""
         return self.reach is None or namespace in self.reach
 
     def mint(self) -> str:
@@ -139,12 +139,12 @@ class Draft:
         self.state = msgspec.structs.replace(self.state, **changes)
 
     def put(self, row: Struct) -> None:
-        """Writes `row` to the table of its type. Raises TypeError if the table has a method of its own here."""
+        """Write `row` to the table of its type. Raises TypeError if the table has a method of its own here."""
         table = _require_unindexed(type(row))
         self._put(table.name, getattr(row, table.key), row)
 
     def delete(self, kind: type[Struct], key: Any) -> None:
-        """Deletes a row of type `kind`. Raises KeyError if it does not exist, and TypeError as `put` does."""
+        """Delete a row of type `kind`. Raises KeyError if it does not exist, and TypeError as `put` does."""
         self._delete(_require_unindexed(kind).name, key)
 
     def put_cluster(self, cluster: Cluster) -> None:
@@ -182,7 +182,7 @@ class Draft:
         self._put("tasks", task.id, task, **changes)
 
     def _unindex_place(self, task: Task) -> dict[str, Any]:
-        """The index in which it is found by its place, without it."""
+        """Return the index in which it is found by its place, without it."""
         index = _choose_index(task)
         known = getattr(self.state, index)
         if task.node_id is None:
@@ -204,7 +204,7 @@ class Draft:
         self._forget_unused_spec(task.app, task.revision)
 
     def put_app(self, app: App) -> None:
-        """Stores `app` and what it publishes."""
+        """Store `app` and what it publishes."""
         self.touched_apps.add(app.name)
         old = self.state.apps.get(app.name)
         changing = self.state.changing_apps
@@ -224,7 +224,7 @@ class Draft:
         self._put("apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed)
 
     def _index_ports(self, app: str, before: AppSpec | None, after: AppSpec | None) -> dict[str, Any]:
-        """The indexes of published ports, in which `app` has those of `after` instead of `before`."""
+        """Return the indexes of published ports, in which `app` has those of `after` instead of `before`."""
         if ([] if before is None else before.ports) == ([] if after is None else after.ports):
             return {}
         old, new = ({} if spec is None else spec.published_addresses for spec in (before, after))
@@ -246,7 +246,7 @@ class Draft:
         return {"app_by_host_port": everywhere.finish(), "apps_by_host_address": at_address}
 
     def _index_domains(self, app: str, before: frozenset[str], after: frozenset[str] = frozenset()) -> dict[str, Any]:
-        """The index of domains, in which `app` has those of `after` instead of `before`."""
+        """Return the index of domains, in which `app` has those of `after` instead of `before`."""
         if before == after:
             return {}
         by_domain = self.state.apps_by_domain
@@ -257,7 +257,7 @@ class Draft:
         return {"apps_by_domain": by_domain}
 
     def put_spec(self, spec: AppSpec) -> int:
-        """Stores `spec` for tasks to refer to; returns its revision: the log index.
+        """Store `spec` for tasks to refer to; returns its revision: the log index.
 
         An entry that stores several specs of one app has the others counted below zero, where no log index is.
         """
@@ -269,7 +269,7 @@ class Draft:
         return revision
 
     def change_spec(self, revision: int, spec: AppSpec) -> None:
-        """Stores `spec` in the place of the one at `revision`, that differs in nothing that replicas are made of."""
+        """Store `spec` in the place of the one at `revision`, that differs in nothing that replicas are made of."""
         self._put("specs", (spec.name, revision), spec)
 
     def forget_unused_specs(self, app: str, revisions: Iterable[int]) -> None:
@@ -402,7 +402,7 @@ class Draft:
         self._put("revoked_tokens", token.id, token)
 
     def add_audit_note(self, note: AuditNote) -> None:
-        """Keeps the newest records."""
+        """Keep the newest records."""
         number = self.state.next_audit_number
         fields = {name: getattr(note, name) for name in AuditNote.__struct_fields__}
         record = AuditRecord(number=number, index=self.index, **fields)

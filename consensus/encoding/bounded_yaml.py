@@ -106,20 +106,20 @@ def open_loader(text: str | bytes, loader_class: Any, allowance: Allowance | Non
 
 
 def load(text: str | bytes, loader_class: Any, allowance: Allowance | None = None) -> Any:
-    """The only document in `text`."""
+    """Return the only document in `text`."""
     with open_loader(text, loader_class, allowance) as loader:
         return loader.get_single_data()
 
 
 def load_all(text: str | bytes, loader_class: Any) -> Iterator[Any]:
-    """All documents in `text`, which share the limits."""
+    """Yield all documents in `text`, which share the limits."""
     with open_loader(text, loader_class) as loader:
         while loader.check_data():
             yield loader.get_data()
 
 
 def compose_all(text: str, allowance: Allowance) -> Iterator[yaml.Node]:
-    """The nodes of all documents in `text`."""
+    """Yield the nodes of all documents in `text`."""
     with open_loader(text, FastLoader, allowance) as loader:
         while loader.check_node():
             yield loader.get_node()

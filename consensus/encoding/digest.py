@@ -9,7 +9,7 @@ from msgspec import Struct
 
 
 def digest_row(row: Struct) -> str:
-    """The digest of a row: twelve hexadecimal digits."""
+    """Return the digest of a row: twelve hexadecimal digits."""
     # Sorting needs text as keys, and some rows have mappings by port.
     sorted_row = msgspec.to_builtins(row, str_keys=True, order="sorted")
     return hashlib.blake2b(msgspec.msgpack.encode(sorted_row), digest_size=6).hexdigest()

@@ -69,7 +69,7 @@ _part_decoder = msgspec.msgpack.Decoder(Part)
 
 
 def encode(entry: Entry) -> list[bytes]:
-    """The log entries for `entry`, which must be proposed in this order."""
+    """Return the log entries for `entry`, which must be proposed in this order."""
     return _split(entry, _encoder.encode(entry))
 
 

@@ -343,7 +343,10 @@ _Newer = frozenset[type[Struct] | tuple[type[Struct], str]]
 
 
 def compute_level(command: Struct, origin: Origin | None = None) -> int:
-    """The level that a cluster needs to apply `command`. Founding a cluster needs none, because it sets the level."""
+    """Return the level that a cluster needs to apply `command`.
+
+    Founding a cluster needs none, because it sets the level.
+    """
     if isinstance(command, FoundCluster):
         return 1
     newer = _intern(frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE)))
@@ -352,12 +355,12 @@ def compute_level(command: Struct, origin: Origin | None = None) -> int:
 
 @cache
 def _intern(newer: _Newer) -> _Newer:
-    """The same object for equal sets. Otherwise the cache below would compare their items for each struct."""
+    """Return the same object for equal sets. Otherwise the cache below would compare their items for each struct."""
     return newer
 
 
 def get_first_level(kind: type[Struct]) -> int:
-    """The level in which a command, or a struct inside a command, was added."""
+    """Return the level in which a command, or a struct inside a command, was added."""
     if issubclass(kind, CreateRow | UpdateRow | DeleteRow):
         return find_command_table(kind).level
     return COMMANDS_SINCE.get(kind) or ROWS_SINCE.get(kind, 1)
@@ -389,8 +392,8 @@ def _list_levels(value: Any, newer: _Newer) -> Iterator[int]:
 
 @cache
 def _list_relevant_fields(kind: type[Struct], newer: _Newer) -> list[tuple[str, Any, bool]]:
-    """The fields of `kind`, with their defaults, that are new, are references to rows, or whose values can contain new
-    structs, fields or references. The last item says whether the field is a reference.
+    """Return the fields of `kind`, with their defaults, that are new, are references to rows, or whose values can
+    contain new structs, fields or references. The last item says whether the field is a reference.
 
     Other fields are skipped, because batches have hundreds of reports or placements.
     """
@@ -403,7 +406,7 @@ def _list_relevant_fields(kind: type[Struct], newer: _Newer) -> list[tuple[str, 
 
 
 def _may_contain(structs: Iterable[type[Struct]], kinds: frozenset[type[Struct]]) -> bool:
-    """Whether a value with these structs may contain one of `kinds`, or a reference.
+    """Return whether a value with these structs may contain one of `kinds`, or a reference.
 
     It stops at the first one: a batch may contain the structs of all commands, which take long to examine.
     """
@@ -463,5 +466,5 @@ def _find_structs(annotation: Any) -> Iterator[type[Struct]]:
 
 
 def describe_unknown_level(level: int, what: str) -> str:
-    """The message for `what`, if it needs a higher level than this version supports."""
+    """Return the message for `what`, if it needs a higher level than this version supports."""
     return f"{what} needs feature level {level}, and this version knows {LEVEL}: upgrade this node"

@@ -44,7 +44,7 @@ class CertificateChoice:
                 self._covering[row.namespace, domain] = key
 
     def find_uploaded(self, namespace: str, domain: str, tls: str) -> str | None:
-        """The key of the uploaded certificate that a route of an app in `namespace` uses.
+        """Return the key of the uploaded certificate that a route of an app in `namespace` uses.
 
         None if there is none, or if `tls` is `off`.
 
@@ -63,7 +63,7 @@ class CertificateChoice:
         )
 
     def find_key(self, namespace: str, domain: str, tls: str) -> str | None:
-        """The key of the certificate that a route uses. It may not be issued yet. The arguments are as above."""
+        """Return the key of the certificate that a route uses. It may not be issued yet. The arguments are as above."""
         return self.find_uploaded(namespace, domain, tls) or (self.find_obtained(domain) if tls == AUTO else None)
 
     def find_api_key(self, domain: str) -> str | None:
@@ -71,7 +71,7 @@ class CertificateChoice:
         return self._named.get((DEFAULT, domain)) or self.find_obtained(domain)
 
     def find_obtained(self, domain: str) -> str | None:
-        """The key of the certificate that the leader obtains for `domain`."""
+        """Return the key of the certificate that the leader obtains for `domain`."""
         return self._obtained.get(domain)
 
 
@@ -80,14 +80,15 @@ def _get_expiry_s(row: Certificate) -> float:
 
 
 def exists(state: State, namespace: str, tls: str) -> bool:
-    """Whether `tls`, which is neither `auto` nor `off`, names an uploaded certificate of `namespace`."""
+    """Return whether `tls`, which is neither `auto` nor `off`, names an uploaded certificate of `namespace`."""
     given, name = split(tls)
     key = find_key(map_homes(state, "certificates"), namespace, name) if given in (None, namespace) else None
     return key is not None and state.certificates[key].source == "uploaded"
 
 
 def map_wanted_domains(state: State, choice: CertificateChoice) -> Mapping[str, str]:
-    """The domains for which the leader obtains certificates, with the namespace of the first app that has them."""
+    """Return the domains for which the leader obtains certificates, with the namespace of the first app that has
+    them."""
     domains: dict[str, str] = {}
     for domain, apps in state.apps_by_domain.items():
         for app in sorted(apps):
@@ -101,7 +102,7 @@ def map_wanted_domains(state: State, choice: CertificateChoice) -> Mapping[str, 
 
 
 def list_used_keys(state: State, choice: CertificateChoice) -> frozenset[str]:
-    """The keys of the certificates that routes and the API's domain use."""
+    """Return the keys of the certificates that routes and the API's domain use."""
     keys = [
         choice.find_key(state.apps[app].spec.namespace, domain, route.tls)
         for domain, apps in state.apps_by_domain.items()
@@ -114,7 +115,7 @@ def list_used_keys(state: State, choice: CertificateChoice) -> frozenset[str]:
 
 
 def list_dependents(state: State, row: Certificate) -> list[str]:
-    """The apps whose routes need the certificate, and would have none without it; also the API, if it does.
+    """Return the apps whose routes need the certificate, and would have none without it; also the API, if it does.
 
     Routes with `tls: auto` do not need an uploaded one, because the leader obtains another.
     """

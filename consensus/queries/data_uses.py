@@ -25,27 +25,31 @@ FIELDS: Mapping[str, str] = {"secrets": "secrets", "config_files": "configs"}
 
 
 def list_data_mounts(spec: WorkloadSpec, table: str) -> Iterator[DataMount]:
-    """What all containers of a replica use of `table`: ``secrets`` or ``config_files``."""
+    """Yield what all containers of a replica use of `table`: ``secrets`` or ``config_files``."""
     for container in (spec, *spec.side_containers):
         yield from getattr(container, FIELDS[table])
 
 
 def list_route_logins(spec: WorkloadSpec) -> Iterator[str]:
-    """The secrets with the users and passwords of its routes. No container has them, and the newest version counts."""
+    """Yield the secrets with the users and passwords of its routes.
+
+    No container has them, and the newest version counts.
+    """
     for route in spec.routes if isinstance(spec, AppSpec) else ():
         if route.basic_auth is not None:
             yield route.basic_auth
 
 
 def is_used_by(spec: WorkloadSpec) -> bool:
-    """Whether the spec uses any secret or config file."""
+    """Return whether the spec uses any secret or config file."""
     if spec.secrets or spec.configs:
         return True
     return any(container.secrets or container.configs for container in spec.side_containers)
 
 
 def map_data_mounts(spec: W, change: Callable[[str, DataMount], DataMount]) -> W:
-    """`spec` with the result of `change(table, mount)` for each secret and config file that its containers use."""
+    """Return `spec` with the result of `change(table, mount)` for each secret and config file that its containers
+    use."""
     return _map_containers(spec, lambda table, mount, _: change(table, mount))
 
 
@@ -54,7 +58,7 @@ Renamed = Callable[[str, str, str], str]
 
 
 def rename_data(spec: W, change: Renamed) -> W:
-    """`spec` with other names for the secrets and config files that its containers use."""
+    """Return `spec` with other names for the secrets and config files that its containers use."""
     return _map_containers(
         spec, lambda table, mount, path: replace(mount, name=change(table, mount.name, f"{path}.name"))
     )
@@ -88,12 +92,15 @@ def _uses(state: State, table: str, key: str) -> Iterator[tuple[str, int, AppSpe
 
 
 def list_used_versions(state: State, table: str, key: str) -> frozenset[int]:
-    """The versions that stored specs use, including those that an app can be rolled back to."""
+    """Return the versions that stored specs use, including those that an app can be rolled back to."""
     return frozenset(mount.used_version for *_, mount in _uses(state, table, key) if mount.used_version)
 
 
 def list_users(state: State, table: str, key: str) -> list[str]:
-    """The apps and jobs that need the row now. A revision to which an app could be rolled back does not count."""
+    """Return the apps and jobs that need the row now.
+
+    A revision to which an app could be rolled back does not count.
+    """
     uses = {(owner, revision) for owner, revision, *_ in _uses(state, table, key)}
     if table == "secrets":
         uses |= {row for row, spec in state.specs.items() if spec.routes and key in list_route_logins(spec)}
@@ -101,7 +108,7 @@ def list_users(state: State, table: str, key: str) -> list[str]:
 
 
 def list_further_users(state: State, secret: str) -> list[str]:
-    """What else uses the secret with this key, such as ``pipeline web``."""
+    """Return what else uses the secret with this key, such as ``pipeline web``."""
     home = map_homes(state, "secrets")
     pipelines = [
         f"pipeline {short(name)}"
@@ -120,7 +127,8 @@ def list_further_users(state: State, secret: str) -> list[str]:
 
 
 def resolve_secret(state: State, reference: str) -> str | None:
-    """The key of the secret that `reference` means outside of specs: ``name`` in `default`, or ``namespace/name``.
+    """Return the key of the secret that `reference` means outside of specs: ``name`` in `default`, or
+    ``namespace/name``.
 
     None if there is no such secret.
     """

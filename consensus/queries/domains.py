@@ -31,13 +31,16 @@ def has_domains(state: State) -> bool:
 
 
 def get_domain_ports(state: State) -> tuple[int, int]:
-    """The ports of every node at which clients find domains: for HTTP and for HTTPS."""
+    """Return the ports of every node at which clients find domains: for HTTP and for HTTPS."""
     settings = section_of(state.settings, DomainSettings)
     return settings.http_port, settings.https_port
 
 
 def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[tuple[str, AppSpec]]:
-    """The apps that have `domain`, with their specs. During a deployment, those of its old and new revisions count."""
+    """Yield the apps that have `domain`, with their specs.
+
+    During a deployment, those of its old and new revisions count.
+    """
     for name in sorted(state.apps_by_domain.get(domain, Map())):
         if name != but:
             yield name, state.apps[name].spec
@@ -54,13 +57,13 @@ def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[t
 
 
 def find_route_owner(state: State, route: HttpRoute, *, but: str = "") -> str | None:
-    """The app, other than `but`, that has the domain and the path of `route`."""
+    """Return the app, other than `but`, that has the domain and the path of `route`."""
     owners = (name for name, spec in list_domain_specs(state, route.domain, but=but) if route.key in spec.route_keys)
     return next(owners, None)
 
 
 def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
-    """Whether `domain` belongs to another tenant than that of `namespace`."""
+    """Return whether `domain` belongs to another tenant than that of `namespace`."""
     if not state.tenants:
         return False
     own = state.tenant_by_namespace.get(namespace)
@@ -72,7 +75,7 @@ def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
 
 
 def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
-    """Whether `route` would claim a domain or a path of a namespace that is not among the `own` ones.
+    """Return whether `route` would claim a domain or a path of a namespace that is not among the `own` ones.
 
     On a domain that namespaces share, each has the paths below its routes.
     """
@@ -103,7 +106,7 @@ def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
 
 
 def find_domain_problem(state: State, node: Node, domain: str) -> str:
-    """Why `node` does not answer `domain`; "" if it does.
+    """Return why `node` does not answer `domain`; "" if it does.
 
     Its daemon reports all problems as one condition. Those of a single domain begin with its name.
     """

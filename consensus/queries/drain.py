@@ -29,7 +29,7 @@ class DrainProgress(Struct, frozen=True):
 
 
 def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
-    """The progress of the node's drain; None if the node is not being drained."""
+    """Return the progress of the node's drain; None if the node is not being drained."""
     if not node.draining:
         return None
     # Ended attempts are kept for their logs, and do not run.
@@ -40,13 +40,13 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
 
 
 def count_available(state: State, app: App) -> int:
-    """How many of the app's wanted replicas serve."""
+    """Return how many of the app's wanted replicas serve."""
     serving = (task for task in state.list_app_tasks(app.name) if task.wanted and state.serves(task))
     return len({task.slot for task in serving if not state.is_on_standby(task)})
 
 
 def is_held(state: State, app: App, task: Task, available: int) -> bool:
-    """Whether a drain must leave the task on its node, to keep enough replicas of its app available.
+    """Return whether a drain must leave the task on its node, to keep enough replicas of its app available.
 
     This concerns tasks that must stop before their successor starts: those that must not run twice, or that write to a
     volume with a single writer. `available` is how many replicas of the app serve now. A restart or a rollout of the

@@ -11,12 +11,12 @@ from consensus.store.state import State
 
 
 def list_followed(spec: AppSpec) -> list[str]:
-    """The apps after which the replicas of `spec` restart."""
+    """Return the apps after which the replicas of `spec` restart."""
     return [dependency.app for dependency in spec.depends_on if dependency.restart]
 
 
 def record_followed(state: State, app: App, spec: AppSpec | None = None, *, starts: bool = True) -> App:
-    """`app` with the versions of the apps that it follows.
+    """Return `app` with the versions of the apps that it follows.
 
     An app that is still changing keeps its earlier version, so that the replicas restart when it is done.
 
@@ -39,12 +39,12 @@ def record_followed(state: State, app: App, spec: AppSpec | None = None, *, star
 
 
 def awaits_restart(state: State, app: App) -> bool:
-    """Whether `app` will restart, because an app that it follows was updated or restarted."""
+    """Return whether `app` will restart, because an app that it follows was updated or restarted."""
     return any(app.followed.get(name) != _compute_version(state, name) for name in list_followed(app.spec))
 
 
 def must_restart(state: State, app: App) -> bool:
-    """Whether an app that `app` follows was updated or restarted, and is up again."""
+    """Return whether an app that `app` follows was updated or restarted, and is up again."""
     changed = [name for name in list_followed(app.spec) if app.followed.get(name) != _compute_version(state, name)]
     return bool(changed) and not app.rollout and all(_is_done(state, name) for name in changed)
 
@@ -57,7 +57,7 @@ def _compute_version(state: State, name: str) -> str:
 
 
 def _is_done(state: State, name: str) -> bool:
-    """Whether all replicas of an app are of its present version, and enough of them are up."""
+    """Return whether all replicas of an app are of its present version, and enough of them are up."""
     app = state.apps.get(name)
     if app is None or app.rollout:
         return False

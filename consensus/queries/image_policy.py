@@ -37,7 +37,7 @@ class Objection(Struct, frozen=True):
 
 
 def list_policies(state: State, namespace: str) -> list[SecurityPolicy]:
-    """The policies that hold in `namespace`, by id. `default` holds only where no other one does."""
+    """Return the policies that hold in `namespace`, by id. `default` holds only where no other one does."""
     own = [
         policy
         for _, policy in sorted(state.image_policies.items())
@@ -50,14 +50,15 @@ def list_policies(state: State, namespace: str) -> list[SecurityPolicy]:
 
 
 def list_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
-    """The images of all containers of `spec`, its hooks and variants, with their digests where these are known."""
+    """Return the images of all containers of `spec`, its hooks and variants, with their digests where these are
+    known."""
     images = [spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers)]
     own = spec.update_strategy if isinstance(spec, AppSpec) else None
     return list(dict.fromkeys([*images, *named_images(strategy or own)]))
 
 
 def filter_findings(policy: SecurityPolicy, findings: Iterable[Finding], now_s: float) -> list[Finding]:
-    """The findings that the policy does not ignore."""
+    """Return the findings that the policy does not ignore."""
     accepted = {exception.id.upper() for exception in policy.exceptions if exception.holds(now_s)}
     return [
         finding
@@ -67,7 +68,7 @@ def filter_findings(policy: SecurityPolicy, findings: Iterable[Finding], now_s: 
 
 
 def find_objections(policy: SecurityPolicy, registry: str, scan: ImageScan | None, now_s: float) -> Iterator[Objection]:
-    """What the policy has against an image of `registry`. `scan`: its latest result."""
+    """Yield what the policy has against an image of `registry`. `scan`: its latest result."""
     allowed = [host.lower() for host in policy.allowed_registries]
     if allowed and registry not in allowed:
         text = f"its registry, {registry}, is not one of {', '.join(policy.allowed_registries)}"
@@ -96,7 +97,7 @@ def describe_findings(findings: Sequence[Finding]) -> str:
 def judge_images(
     state: State, images: Iterable[str], namespace: str, now_s: float, *, scans: Mapping[str, ImageScan] = {}
 ) -> Iterator[tuple[str, Objection]]:
-    """The images to which the policies of `namespace` object, with the objections.
+    """Yield the images to which the policies of `namespace` object, with the objections.
 
     `scans`: results that `state` may not have yet, by `scan_key`.
     """
@@ -111,7 +112,7 @@ def judge_images(
 
 
 def describe_objection(image: str, objection: Objection) -> str:
-    """The objection as a message."""
+    """Return the objection as a message."""
     name, at, _ = image.partition("@")
     verb = "refuses" if objection.blocks else "warns of"
     return f"security policy {objection.policy!r} {verb} image {name if at else image}: {objection.text}"
@@ -125,7 +126,7 @@ class Brought(Struct, frozen=True):
 
 
 def list_brought_images(state: State, command: AnyCommand) -> Iterator[Brought]:
-    """The images on which the policies decide when `command` is applied."""
+    """Yield the images on which the policies decide when `command` is applied."""
     match command:
         case Batch():
             for part in command.commands:
@@ -154,7 +155,7 @@ def _list_changed_images(state: State, name: str, change: Change, strategy: Stra
 
 
 def find_new_images(state: State, name: str, images: Iterable[str]) -> list[str]:
-    """Those of `images` that neither the job `name` nor a kept revision of the app `name` has."""
+    """Return those of `images` that neither the job `name` nor a kept revision of the app `name` has."""
     app, job = state.apps.get(name), state.jobs.get(name)
     specs: list[WorkloadSpec | None] = [] if job is None else [job.spec]
     specs += [] if app is None else [state.specs.get((app.name, entry.revision)) for entry in app.history]

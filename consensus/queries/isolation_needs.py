@@ -21,13 +21,13 @@ _TENANT = "its tenant's isolation"
 
 
 def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
-    """Whether networks, the tenant or a network policy restrict the replicas of `app` that have `spec`."""
+    """Return whether networks, the tenant or a network policy restrict the replicas of `app` that have `spec`."""
     isolation = state.find_isolation(spec)
     return isolation is not None and (isolation.restricts or _is_selected(state, app, spec))
 
 
 def name_guard(state: State, owner: str, spec: AppSpec) -> str:
-    """One guard of the tasks of `owner` that have `spec`, in words for messages; "" if they have none."""
+    """Return one guard of the tasks of `owner` that have `spec`, in words for messages; "" if they have none."""
     if state.is_isolated(spec.namespace):
         return _TENANT
     if spec.isolation is None:
@@ -38,19 +38,19 @@ def name_guard(state: State, owner: str, spec: AppSpec) -> str:
 
 
 def name_required_guard(state: State, owner: str, spec: AppSpec) -> str:
-    """The same, but "" also if the tasks may run without the guard because an older version ran them so."""
+    """Return the same, but "" also if the tasks may run without the guard because an older version ran them so."""
     guard = name_guard(state, owner, spec)
     return "" if guard not in ("", _TENANT) and _is_exempt(state, owner) else guard
 
 
 def accepts_unguarded(node: Node, namespace: str) -> bool:
-    """Whether an admin lets the workloads of `namespace` run on the node even if it cannot guard them."""
+    """Return whether an admin lets the workloads of `namespace` run on the node even if it cannot guard them."""
     namespaces = node.all_labels.get(UNGUARDED_LABEL, "").replace(",", "+").split("+")
     return namespace in namespaces or "*" in namespaces
 
 
 def may_run_on(state: State, owner: str, spec: AppSpec, node: Node) -> bool:
-    """Whether their guards let the tasks of `owner` that have `spec` be placed on the node."""
+    """Return whether their guards let the tasks of `owner` that have `spec` be placed on the node."""
     if node.filters_packets or not name_required_guard(state, owner, spec):
         return True
     return state.feature_level >= GUARDED_PLACEMENT and accepts_unguarded(node, spec.namespace)

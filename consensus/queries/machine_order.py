@@ -79,7 +79,7 @@ def derive_token_secret(key: bytes, operation: str) -> str:
 
 
 def list_reachable_nodes(state: State) -> list[Node]:
-    """The nodes at which a new machine joins. Raises UnreachableCluster."""
+    """Return the nodes at which a new machine joins. Raises UnreachableCluster."""
     ready = sorted((node for node in state.nodes.values() if node.status is NodeStatus.READY), key=lambda node: node.id)
     nodes = [node for node in ready if not node.draining and not _is_loopback(node.facts.address)]
     if not nodes:

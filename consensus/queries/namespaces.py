@@ -24,7 +24,7 @@ WORKLOADS = ("apps", "jobs")
 
 
 def map_homes(state: State, *tables: str) -> Home:
-    """The namespaces of the rows of `tables`, for `consensus.store.names`."""
+    """Return the namespaces of the rows of `tables`, for `consensus.store.names`."""
 
     def home(key: str) -> str | None:
         return next((found for table in tables if (found := find_namespace(state, table, key)) is not None), None)
@@ -33,7 +33,7 @@ def map_homes(state: State, *tables: str) -> Home:
 
 
 def resolve_scope(state: State, scope: str) -> frozenset[str] | None:
-    """The namespaces that a permission's scope covers; None for the whole cluster. Unknown scopes match no
+    """Return the namespaces that a permission's scope covers; None for the whole cluster. Unknown scopes match no
     namespace."""
     kind, _, name = scope.partition("/")
     if scope == ANY:
@@ -44,7 +44,7 @@ def resolve_scope(state: State, scope: str) -> frozenset[str] | None:
 
 
 def check_reach(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
-    """The refusal of a command that touches anything outside the user's `reach`, or None if it is allowed."""
+    """Return the refusal of a command that touches anything outside the user's `reach`, or None if it is allowed."""
     if reach is None:
         return None
     for namespace in list_touched(state, command):
@@ -55,7 +55,7 @@ def check_reach(state: State, command: commands.AnyCommand, reach: Reach | None)
 
 
 def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | None]:
-    """The namespaces in which `command` creates, changes or ends something; None for the whole cluster.
+    """Yield the namespaces in which `command` creates, changes or ends something; None for the whole cluster.
 
     Missing rows are in no namespace. Applying the command reports them.
     """
@@ -136,7 +136,7 @@ _ROWS: dict[type[commands.Command], tuple[str, str]] = {
 def _list_row_namespaces(
     state: State, command: CreateRow[Any] | UpdateRow[Any] | DeleteRow[Any]
 ) -> Iterator[str | None]:
-    """The namespaces of the written row, and of the row that is replaced or deleted."""
+    """Yield the namespaces of the written row, and of the row that is replaced or deleted."""
     table = find_command_table(type(command))
     if not table.namespaced:
         yield None

@@ -19,7 +19,7 @@ _ODD_ADDRESS = re.compile(r"(.*\.)?([0-9]+|0x[0-9a-f]*)")
 
 
 def is_of_node(state: State, host: str, *, at_port_of_apps: bool = False) -> bool:
-    """Whether `host`, an address or a name, is known to mean a node or its link. Names are not resolved.
+    """Return whether `host`, an address or a name, is known to mean a node or its link. Names are not resolved.
 
     `at_port_of_apps`: the port is one that nodes have opened for apps, so their public addresses do not count.
     """

@@ -39,7 +39,10 @@ class Progress(Struct, frozen=True, kw_only=True):
 
 
 def list_new_tasks(state: State, app: App, deployment: Deployment) -> list[Task]:
-    """The wanted replicas of the new revisions. If the deployment changes an app in place, only those that it added."""
+    """Return the wanted replicas of the new revisions.
+
+    If the deployment changes an app in place, only those that it added.
+    """
     return [task for task in _list_wanted(state, app, deployment) if not _was_before(task, deployment)]
 
 
@@ -61,17 +64,17 @@ def _find_serving_since_s(task: Task, wall_s: float) -> float:
 
 
 def tolerates(deployment: Deployment) -> bool:
-    """Whether the deployment continues although replicas fail. An A/B test only loses the failing variant."""
+    """Return whether the deployment continues although replicas fail. An A/B test only loses the failing variant."""
     return deployment.strategy.failure_action == "continue" or is_still_testing(deployment)
 
 
 def is_still_testing(deployment: Deployment) -> bool:
-    """Whether the deployment is an A/B test with several variants left."""
+    """Return whether the deployment is an A/B test with several variants left."""
     return isinstance(deployment.strategy, ABTesting) and len(deployment.new_revisions) > 1
 
 
 def measure_progress(state: State, app: App, deployment: Deployment, wall_s: float) -> Progress:
-    """The progress of a deployment that has begun. `wall_s` is the current Unix time."""
+    """Return the progress of a deployment that has begun. `wall_s` is the current Unix time."""
     strategy = deployment.strategy
     current = [task for task in _list_wanted(state, app, deployment) if not state.is_outdated(task)]
     # A deployment that changes an app in place is judged by the replicas that it adds, not by the older ones.
@@ -103,7 +106,7 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
 
 
 def is_within_ratio(state: State, app: App, deployment: Deployment) -> bool:
-    """Whether `max_failure_ratio` allows as many failing new replicas as there are."""
+    """Return whether `max_failure_ratio` allows as many failing new replicas as there are."""
     if not deployment.strategy.max_failure_ratio or is_still_testing(deployment):
         return False
     failing = sum(task.failing for task in list_new_tasks(state, app, deployment) if not state.is_outdated(task))
@@ -111,7 +114,7 @@ def is_within_ratio(state: State, app: App, deployment: Deployment) -> bool:
 
 
 def _may_fail(deployment: Deployment, wanted: int) -> int:
-    """How many of the `wanted` replicas `max_failure_ratio` allows to fail."""
+    """Return how many of the `wanted` replicas `max_failure_ratio` allows to fail."""
     return int((deployment.strategy.max_failure_ratio or 0.0) * wanted + _ROUNDING)
 
 
@@ -123,7 +126,10 @@ def _count_new_wanted(app: App, deployment: Deployment) -> int:
 
 
 def describe_failures(state: State, app: App, deployment: Deployment) -> str:
-    """The messages of the failing new replicas, at most three. If none fails, those of replicas that are not ready."""
+    """Return the messages of the failing new replicas, at most three.
+
+    If none fails, those of replicas that are not ready.
+    """
     tasks = list_new_tasks(state, app, deployment)
     messages = {task.message or task.health.value for task in tasks if task.failing}
     if not messages:
@@ -133,7 +139,7 @@ def describe_failures(state: State, app: App, deployment: Deployment) -> str:
 
 
 def describe_hindrance(app: App, deployment: Deployment, seen: Progress) -> str:
-    """Why a new replica of the current step has no node, and what follows from that; "" if all have one."""
+    """Return why a new replica of the current step has no node, and what follows from that; "" if all have one."""
     unplaced = seen.unplaced
     if unplaced is None:
         return ""

@@ -17,7 +17,7 @@ _LOOKED_AT = 500
 
 
 def find_foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
-    """A volume that the replica in `slot` would get, and that was not made for the app; "" if there is none."""
+    """Return a volume that the replica in `slot` would get, and that was not made for the app; "" if there is none."""
     for mount in spec.all_volumes:
         name = mount.of_slot(slot).name if mount.per_replica else ""
         # Volumes that were stored while names were unique in the whole cluster have no namespace in their key.
@@ -31,7 +31,8 @@ def find_foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
 
 
 def make_owner_labels(state: State, name: str) -> dict[str, str]:
-    """The label that gives the volume `name` to the app whose replica would mount it; none if there is no such app."""
+    """Return the label that gives the volume `name` to the app whose replica would mount it; none if there is no
+    such app."""
     for key, app in sorted(state.apps.items()):
         if any(mount.per_replica and mount.may_mean(name) for mount in app.spec.all_volumes):
             return {OWNER: short(key)}
@@ -39,7 +40,8 @@ def make_owner_labels(state: State, name: str) -> dict[str, str]:
 
 
 def explain_taken_volume(state: State, spec: AppSpec, replicas: int) -> str:
-    """Why the app cannot have `replicas`, if one of them would get a volume that was not made for the app; or ""."""
+    """Return why the app cannot have `replicas`, if one of them would get a volume that was not made for the app; or
+    ""."""
     for slot in range(1, min(replicas, _LOOKED_AT) + 1) if spec.has_own_volumes else ():
         if name := short(find_foreign_volume(state, spec, slot)):
             app = short(spec.name)

@@ -16,7 +16,7 @@ TABLES = ("backup_schedules", "data_keys", "volumes")
 
 
 def list_rows(state: State) -> Iterator[Struct]:
-    """The rows that have such fields."""
+    """Yield the rows that have such fields."""
     if state.cluster is not None:
         yield state.cluster
     for table in TABLES:
@@ -24,7 +24,7 @@ def list_rows(state: State) -> Iterator[Struct]:
 
 
 def list_values(row: Struct) -> Iterator[bytes]:
-    """The sealed values in `row`, at any depth."""
+    """Yield the sealed values in `row`, at any depth."""
     for name in row.__struct_fields__:
         value = getattr(row, name)
         if isinstance(value, Struct):
@@ -34,7 +34,7 @@ def list_values(row: Struct) -> Iterator[bytes]:
 
 
 def reseal(row: S, successors: Mapping[bytes, bytes]) -> S:
-    """`row` with the successors of its sealed values. Values without one stay."""
+    """Return `row` with the successors of its sealed values. Values without one stay."""
     changes: dict[str, object] = {}
     for name in row.__struct_fields__:
         value = getattr(row, name)

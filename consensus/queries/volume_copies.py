@@ -14,7 +14,7 @@ _MOST_HINTS = 3
 
 
 def records_copies(state: State) -> bool:
-    """Whether the cluster has records of copies, which it has once all nodes are upgraded."""
+    """Return whether the cluster has records of copies, which it has once all nodes are upgraded."""
     return state.feature_level >= VOLUME_COPIES
 
 
@@ -23,12 +23,12 @@ def find_live_copy(state: State, volume: str, node_id: str | None) -> LiveCopy |
 
 
 def list_live_copies(state: State, volume: str) -> list[LiveCopy]:
-    """The live copies of a volume on all nodes, by node."""
+    """Return the live copies of a volume on all nodes, by node."""
     return sorted((copy for copy in state.live_copies.values() if copy.volume == volume), key=lambda copy: copy.id)
 
 
 def list_kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
-    """The kept copies of a volume, and of earlier volumes with its name, the most recently kept first."""
+    """Return the kept copies of a volume, and of earlier volumes with its name, the most recently kept first."""
     name = volume.namespace, short(volume.name)
     copies = (copy for copy in state.kept_copies.values() if (copy.namespace, short(copy.volume)) == name)
     return sorted(copies, key=lambda copy: (-copy.kept_at_s, copy.id))
@@ -40,12 +40,12 @@ def is_member(state: State, node_id: str) -> bool:
 
 
 def is_away(state: State, node_id: str) -> bool:
-    """Whether the node is lost, or no longer a member."""
+    """Return whether the node is lost, or no longer a member."""
     return not is_member(state, node_id) or state.nodes[node_id].status is NodeStatus.LOST
 
 
 def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> list[Task]:
-    """The tasks that must be stopped before the volume gets other data on `node_id`.
+    """Return the tasks that must be stopped before the volume gets other data on `node_id`.
 
     Tasks that only wait for data which is missing, or whose node was removed, need not be stopped.
     """
@@ -90,7 +90,8 @@ def describe_kept(copy: KeptCopy) -> str:
 
 
 def describe_absent(state: State, volume: Volume) -> str:
-    """What a restore, a reset or a deletion does to the volume's data on a node that is away; "" if it is not."""
+    """Return what a restore, a reset or a deletion does to the volume's data on a node that is away; "" if it is
+    not."""
     home, copy = volume.node_id, find_live_copy(state, volume.name, volume.node_id)
     if volume.type != "local" or home is None or not is_away(state, home):
         return ""

@@ -23,7 +23,7 @@ from consensus.store.state import State
 
 
 def find_contested_volume(state: State, task: Task, other: Task) -> str:
-    """The volume that keeps `task` from starting, because `other` may still write to it; "" if there is none.
+    """Return the volume that keeps `task` from starting, because `other` may still write to it; "" if there is none.
 
     Wanted tasks of different apps, jobs or runs may write together, because users have configured them so.
     """
@@ -48,7 +48,7 @@ def find_contested_volume(state: State, task: Task, other: Task) -> str:
 
 
 def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
-    """Those of `tasks` that must not start yet, by id, each with a task whose end it waits for.
+    """Return those of `tasks` that must not start yet, by id, each with a task whose end it waits for.
 
     If there are several such tasks, one that is about to end is chosen.
     """
@@ -80,27 +80,27 @@ def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
 
 
 def _mounts_any(spec: AppSpec, names: set[str]) -> bool:
-    """Whether a replica may mount one of these volumes or paths."""
+    """Return whether a replica may mount one of these volumes or paths."""
     return not names.isdisjoint(spec.host_paths) or any(
         mount.name in names or (mount.per_replica and any(map(mount.may_mean, names))) for mount in spec.all_volumes
     )
 
 
 def _find_volume(state: State, name: str) -> Volume | None:
-    """The volume. A path of the node counts as one of type hostpath."""
+    """Return the volume. A path of the node counts as one of type hostpath."""
     if name.startswith("/"):
         return Volume(name=name, type="hostpath", path=name, created_at_s=0.0)
     return state.volumes.get(name)
 
 
 def awaits_end_of(task: Task, other: Task) -> bool:
-    """Whether `task` only waits for the end of `other` before it starts or gets a node."""
+    """Return whether `task` only waits for the end of `other` before it starts or gets a node."""
     wait = task.wait
     return isinstance(wait, AwaitsWriter | AwaitsPort) and wait.task_id == other.id
 
 
 def follows_when_ready(state: State) -> bool:
-    """Whether a successor is placed on the node of its predecessor before that has ended.
+    """Return whether a successor is placed on the node of its predecessor before that has ended.
 
     Its image is then pulled in time, and if that fails, the predecessor keeps running. Older agents would start the
     successor at once, so the cluster's feature level decides.
@@ -109,7 +109,7 @@ def follows_when_ready(state: State) -> bool:
 
 
 def list_single_writer_volumes(state: State, app: App | None, spec: AppSpec) -> list[Volume]:
-    """The volumes in `spec` to which only one replica may write at a time. `app` is None for a job.
+    """Return the volumes in `spec` to which only one replica may write at a time. `app` is None for a job.
 
     If each replica has a volume of its own, that of the first stands for all of them.
     """
@@ -124,8 +124,8 @@ def list_single_writer_volumes(state: State, app: App | None, spec: AppSpec) -> 
 
 
 def describe_broken_limit(state: State, app: App, strategy: Strategy) -> str:
-    """A warning if a rolling update must exceed one of its limits, because only one replica may write to a volume; ""
-    if not."""
+    """Return a warning if a rolling update must exceed one of its limits, because only one replica may write to a
+    volume; "" if not."""
     alone = list_single_writer_volumes(state, app, app.spec)
     if not alone or not app.spec.replicas or not isinstance(strategy, RollingUpdate):
         return ""
@@ -144,7 +144,7 @@ def describe_broken_limit(state: State, app: App, strategy: Strategy) -> str:
 
 
 def waits_for_node(state: State, task: Task) -> bool:
-    """Whether this task must wait for its lost node, because a second copy must not start.
+    """Return whether this task must wait for its lost node, because a second copy must not start.
 
     The task may still run there. This holds while its app or its run exists. For a job whose runs must not overlap, it
     holds until the task has ended.
@@ -160,7 +160,8 @@ def waits_for_node(state: State, task: Task) -> bool:
 
 
 def _writes_from_afar(state: State, app: App | None, task: Task) -> bool:
-    """Whether the task and its successor on another node could both write to a remote volume with a single writer.
+    """Return whether the task and its successor on another node could both write to a remote volume with a single
+    writer.
 
     False if the app sets `reschedule_after`: its user has decided how long to wait for a lost node.
     """
@@ -172,19 +173,21 @@ def _writes_from_afar(state: State, app: App | None, task: Task) -> bool:
 
 
 def is_of_app(app: App, task: Task) -> bool:
-    """Whether `task` belongs to `app`, and not to an earlier app of the same name."""
+    """Return whether `task` belongs to `app`, and not to an earlier app of the same name."""
     return task.revision >= min((entry.revision for entry in app.history), default=0)
 
 
 def _are_apart(volume: Volume | None, task: Task, other: Task) -> bool:
-    """Whether the tasks are on different nodes, each of which has its own data for the volume."""
+    """Return whether the tasks are on different nodes, each of which has its own data for the volume."""
     node_id, other_id = task.node_id or task.bound_to, other.node_id or other.bound_to
     return bool(node_id) and bool(other_id) and node_id != other_id and (volume is None or not volume.is_remote)
 
 
 def _has_several_writers(app: App | None, volume: Volume | None) -> bool:
-    """Whether several replicas of `app` write to the volume. In a global app, each replica has its node's own volume,
-    unless that is remote."""
+    """Return whether several replicas of `app` write to the volume.
+
+    In a global app, each replica has its node's own volume, unless that is remote.
+    """
     if app is None:
         return False
     if app.spec.is_global:

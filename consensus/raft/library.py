@@ -75,7 +75,7 @@ class Library(SyncObj, ABC):  # type: ignore[misc]
         config: RaftConfig,
         journal: Journal,
         voters: VoterHistory,
-        machine: StateMachine,
+        fsm: StateMachine,
         snapshots: SnapshotStore,
         durability: Durability,
         transport: Callable[..., LinkTransport],
@@ -87,7 +87,7 @@ class Library(SyncObj, ABC):  # type: ignore[misc]
         self.settings = config
         self.journal = journal
         self.voter_history = voters
-        self.machine = machine
+        self.fsm = fsm
         self.snapshots = snapshots
         self.durability = durability
         self.rng = rng

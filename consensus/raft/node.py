@@ -58,7 +58,7 @@ class RaftNode(StateTransfer):
         node_id: str,
         data_dir: Path,
         links: RaftLinks,
-        machine: StateMachine,
+        fsm: StateMachine,
         config: RaftConfig,
         rng: random.Random,
     ) -> None:
@@ -67,7 +67,7 @@ class RaftNode(StateTransfer):
         self.node_id = node_id
         self._data_dir = data_dir
         self._links = links
-        self._machine = machine
+        self._fsm = fsm
         self._config = config
         self._rng = rng
         self._first_voters: tuple[str, ...] | None = None
@@ -121,7 +121,7 @@ class RaftNode(StateTransfer):
         try:
             mark.index = await trio.to_thread.run_sync(storage.read_commit_index)
             if storage.snapshot is not None:
-                (await trio.to_thread.run_sync(self._machine.load, storage.snapshot.state))()
+                (await trio.to_thread.run_sync(self._fsm.load, storage.snapshot.state))()
                 storage.snapshot = None
             durability = Durability(storage.journal)
             core = self._make_core(storage, durability, mark.index)
@@ -168,7 +168,7 @@ class RaftNode(StateTransfer):
             config=self._config,
             journal=storage.journal,
             voters=storage.voters,
-            machine=self._machine,
+            fsm=self._fsm,
             snapshots=storage.snapshots,
             durability=durability,
             transport=transport_over(self._links),

@@ -17,7 +17,7 @@ from .view import NodeView
 class StateTransfer(NodeView):
     """The part of `RaftNode` that exports and replaces the state."""
 
-    _machine: StateMachine
+    _fsm: StateMachine
     _data_dir: Path
 
     async def export_state(self, path: Path) -> SnapshotHeader:
@@ -29,7 +29,7 @@ class StateTransfer(NodeView):
             OSError: the file cannot be written.
         """
         core = self._running()
-        header, pieces = core.applied_header(), self._machine.image()
+        header, pieces = core.applied_header(), self._fsm.image()
         await trio.to_thread.run_sync(lambda: write_snapshot(path, header, pieces()))
         return header
 

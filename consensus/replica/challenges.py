@@ -8,7 +8,7 @@ import trio
 from immutables import Map
 
 from consensus.model.certificate import Certificate
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 PREFIX = "/.well-known/acme-challenge/"
 WAIT_S = 5.0
@@ -20,14 +20,14 @@ _TOKEN = re.compile(r"[A-Za-z0-9_-]{1,256}")
 class Challenges:
     """A node that does not have an answer yet waits for it, because the order may be a moment old."""
 
-    def __init__(self, machine: Machine) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine) -> None:
+        self._fsm = fsm
         self._certificates: Map[str, Certificate] = Map()
         self._answers: dict[str, str] = {}
         self._waiting = 0
 
     async def find_response(self, path: str) -> str | None:
-        """The answer to a request for `path`, which begins with PREFIX. None: no order has this token."""
+        """Return the answer to a request for `path`, which begins with PREFIX. None: no order has this token."""
         token = path.removeprefix(PREFIX)
         if not _TOKEN.fullmatch(token):
             return None
@@ -38,14 +38,14 @@ class Challenges:
         try:
             with trio.move_on_after(WAIT_S):
                 while (found := self._map_responses().get(token)) is None:
-                    await self._machine.watch.wait_past(self._machine.watch.index)
+                    await self._fsm.watch.wait_past(self._fsm.watch.index)
         finally:
             self._waiting -= 1
         return found
 
     def _map_responses(self) -> dict[str, str]:
-        """The answers of all orders under way, by token."""
-        certificates = self._machine.state.certificates
+        """Return the answers of all orders under way, by token."""
+        certificates = self._fsm.state.certificates
         if certificates is not self._certificates:
             orders = (row.order for row in certificates.values() if row.order is not None)
             self._answers = {token: text for order in orders for token, text in order.answers.items()}

@@ -72,7 +72,7 @@ class EventLog:
         return self._forgotten or EventPosition(0, 0)
 
     def read_after(self, position: EventPosition, *, most: int = 500) -> list[Event] | Gap:
-        """Up to `most` events after `position`, or a Gap if some of these are forgotten."""
+        """Return up to `most` events after `position`, or a Gap if some of these are forgotten."""
         if self._forgotten is not None and position < self._forgotten:
             return Gap(position, self._forgotten)
         start = bisect_right(self._events, position, key=lambda event: event.position)

@@ -30,7 +30,8 @@ class Fingerprint(Struct, frozen=True):
     chain: bytes = b""
 
     def advance(self, index: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> Fingerprint:
-        """The fingerprint after the entry `data` was applied with `outcome`, which is None for a part but the last."""
+        """Return the fingerprint after the entry `data` was applied with `outcome`, which is None for a part but the
+        last."""
         link = (self.chain, index, outcome, rows.to_bytes(HASH_BYTES, "little"))
         chain = hashlib.blake2b(_encoder.encode(link), digest_size=HASH_BYTES)
         chain.update(data)
@@ -38,7 +39,10 @@ class Fingerprint(Struct, frozen=True):
 
 
 def encode_row(table: str, key: Any, row: Struct) -> bytes:
-    """The encoding of a row in snapshots. That of a spec includes its key, because the spec has no app and revision."""
+    """Return the encoding of a row in snapshots.
+
+    That of a spec includes its key, because the spec has no app and revision.
+    """
     return _encoder.encode((*key, row)) if table == "specs" else _encoder.encode(row)
 
 
@@ -47,12 +51,12 @@ def hash_row(table: str, encoded: bytes | memoryview) -> int:
 
 
 def add(rows: int, row: int) -> int:
-    """The sum with one more row's hash."""
+    """Return the sum with one more row's hash."""
     return (rows + row) % _MODULUS
 
 
 def update_row_sum(rows: int, before: State, after: State, written: Iterable[tuple[str, Any]]) -> int:
-    """The sum of the state `after`. `rows` is that of `before`, and only the rows `written` can differ."""
+    """Return the sum of the state `after`. `rows` is that of `before`, and only the rows `written` can differ."""
     for table, key in written:
         old, new = find_row(before, table, key), find_row(after, table, key)
         if old is new:
@@ -65,7 +69,7 @@ def update_row_sum(rows: int, before: State, after: State, written: Iterable[tup
 
 
 def sum_rows(state: State, tables: Iterable[str]) -> int:
-    """The sum over all rows of `tables`. This is slow, and only for a state that was not made by entries."""
+    """Return the sum over all rows of `tables`. This is slow, and only for a state that was not made by entries."""
     cluster = [] if state.cluster is None else [encode_row("cluster", "", state.cluster)]
     total = sum(hash_row("cluster", row) for row in cluster)
     for table in tables:
@@ -74,6 +78,6 @@ def sum_rows(state: State, tables: Iterable[str]) -> int:
 
 
 def find_row(state: State, table: str, key: Any) -> Struct | None:
-    """The row with this key, or None."""
+    """Return the row with this key, or None."""
     row: Struct | None = state.cluster if table == "cluster" else getattr(state, table).get(key)
     return row

@@ -6,16 +6,16 @@ from collections.abc import AsyncIterator
 
 from consensus.model.event import Event, EventId, EventPosition
 from consensus.replica.events import Gap
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 
-def format_event_id(machine: Machine, position: EventPosition) -> str:
-    cluster = machine.state.cluster
+def format_event_id(fsm: StateMachine, position: EventPosition) -> str:
+    cluster = fsm.state.cluster
     return str(EventId("" if cluster is None else cluster.epoch, position))
 
 
-def resume_position(machine: Machine, since: str | None) -> EventPosition:
-    """The position after the event id `since`; without one, that of the latest event.
+def resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
+    """Return the position after the event id `since`; without one, that of the latest event.
 
     An id of another epoch belongs to another history. The stream then begins with all remembered events, after a Gap if
     some are forgotten.
@@ -24,22 +24,22 @@ def resume_position(machine: Machine, since: str | None) -> EventPosition:
         ValueError: `since` is not an event id.
     """
     if since is None:
-        return machine.events.newest
+        return fsm.events.newest
     known = EventId.parse(since)
-    cluster = machine.state.cluster
+    cluster = fsm.state.cluster
     if cluster is None or known.epoch != cluster.epoch:
         return EventPosition(0, 0)
     return known.position
 
 
-async def follow(machine: Machine, position: EventPosition) -> AsyncIterator[Event | Gap]:
+async def follow(fsm: StateMachine, position: EventPosition) -> AsyncIterator[Event | Gap]:
     """All events after `position`, without an end. A Gap replaces forgotten ones.
 
     Close the stream after use, with `contextlib.aclosing`.
     """
     while True:
-        index = machine.watch.index
-        news = machine.events.read_after(position)
+        index = fsm.watch.index
+        news = fsm.events.read_after(position)
         if isinstance(news, Gap):
             yield news
             position = news.until
@@ -48,4 +48,4 @@ async def follow(machine: Machine, position: EventPosition) -> AsyncIterator[Eve
             yield event
             position = event.position
         if not news:
-            await machine.watch.wait_past(index)
+            await fsm.watch.wait_past(index)

@@ -20,7 +20,7 @@ from consensus.log.errors import OutcomeUnknown, StorageFull, Unavailable
 from consensus.log.features import compute_level
 from consensus.model.origin import Origin
 from consensus.outcomes import AnyOutcome, Refusal, invalid, refuse_level
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 log = structlog.get_logger()
 
@@ -75,7 +75,7 @@ NotAccepted."""
 
 
 def _encode(entry: Entry) -> list[bytes] | Refusal:
-    """The log entries, or the refusal of a command that no node could decode."""
+    """Return the log entries, or the refusal of a command that no node could decode."""
     try:
         return encode_checked(entry)
     except ValueError as error:
@@ -94,21 +94,21 @@ class ClusterProposer:
     """Repeats `submit` until this node's replica has the answer, or until the timeout.
 
     Args:
-        machine: this node's replica, from which the answers come.
+        fsm: this node's replica, from which the answers come.
         submit: makes one attempt, at the current leader.
         session: an id that is unique to each run of the daemon.
         leader_wait_s: how long to wait for a leader before raising Unavailable.
     """
 
-    def __init__(self, machine: Machine, submit: Submit, *, session: str, leader_wait_s: float = 5.0) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, submit: Submit, *, session: str, leader_wait_s: float = 5.0) -> None:
+        self._fsm = fsm
         self._submit = submit
         self._session = session
         self._leader_wait_s = leader_wait_s
         self._last_number = 0
         self._waiters: dict[int, _Waiter] = {}
         self._slots = trio.CapacityLimiter(MAX_OUTSTANDING)
-        machine.on_answer(self._on_answer)
+        fsm.on_answer(self._on_answer)
 
     def _on_answer(self, command_id: CommandId, index: int, outcome: AnyOutcome) -> None:
         if command_id.session != self._session:
@@ -119,9 +119,9 @@ class ClusterProposer:
             waiter.answered.set()
 
     async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0, origin: Origin | None = None) -> Committed:
-        level, agreed = compute_level(command, origin), self._machine.state.feature_level
+        level, agreed = compute_level(command, origin), self._fsm.state.feature_level
         if level > agreed:
-            return Committed(self._machine.index, refuse_level(agreed, level))
+            return Committed(self._fsm.index, refuse_level(agreed, level))
         async with self._slots:
             self._last_number += 1
             number = self._last_number
@@ -137,7 +137,7 @@ class ClusterProposer:
             try:
                 pieces = _encode(entry)
                 if isinstance(pieces, Refusal):
-                    return Committed(self._machine.index, pieces)
+                    return Committed(self._fsm.index, pieces)
                 return await self._try_until_answered(waiter, pieces, timeout_s)
             finally:
                 del self._waiters[number]
@@ -174,8 +174,8 @@ class LocalProposer:
     Ids of tasks are made from `session`: clusters whose containers are on one engine need different ones.
     """
 
-    def __init__(self, machine: Machine, *, now_s: Callable[[], float], session: str = "local") -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, *, now_s: Callable[[], float], session: str = "local") -> None:
+        self._fsm = fsm
         self._now_s = now_s
         self._session = session
         self._number = 0
@@ -186,8 +186,8 @@ class LocalProposer:
         entry = Entry(id=CommandId(self._session, self._number), time_s=self._now_s(), command=command, origin=origin)
         pieces = _encode(entry)
         if isinstance(pieces, Refusal):
-            return Committed(self._machine.index, pieces)
+            return Committed(self._fsm.index, pieces)
         outcome: Any = None
         for piece in pieces:
-            outcome = self._machine.apply(self._machine.index + 1, piece)
-        return Committed(self._machine.index, outcome)
+            outcome = self._fsm.apply(self._fsm.index + 1, piece)
+        return Committed(self._fsm.index, outcome)

@@ -30,7 +30,7 @@ RENEWED = (
 
 
 def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s: float) -> Image:
-    """The state of `image` as that of the new cluster `cluster`, at the next index.
+    """Return the state of `image` as that of the new cluster `cluster`, at the next index.
 
     The old nodes are removed, and their tasks wait for new nodes under new task ids. The old cluster's sessions and
     events are dropped: event ids contain the cluster's epoch, which is a new one. So are its join tokens and the

@@ -122,7 +122,7 @@ def encode(image: Image) -> Iterator[bytes]:
 
 
 def _split_rows(rows: Iterable[bytes]) -> Iterator[list[bytes]]:
-    """The rows of each piece."""
+    """Yield the rows of each piece."""
     chunk: list[bytes] = []
     size = 0
     for row in rows:
@@ -155,8 +155,10 @@ def _split_pieces(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
 
 
 def _sort_keys(keys: Iterable[K]) -> Iterator[K]:
-    """The keys in an order that is the same on all nodes. Sorting 300,000 keys at once would block the event loop for
-    0.2 s, so they are sorted in buckets."""
+    """Yield the keys in an order that is the same on all nodes.
+
+    Sorting 300,000 keys at once would block the event loop for 0.2 s, so they are sorted in buckets.
+    """
     buckets: dict[int, list[K]] = {}
     for key in keys:
         buckets.setdefault(zlib.crc32(str(key).encode()) % _BUCKETS, []).append(key)
@@ -165,7 +167,7 @@ def _sort_keys(keys: Iterable[K]) -> Iterator[K]:
 
 
 def _encode_tables(image: Image) -> Iterator[tuple[str, Iterator[bytes]]]:
-    """The encoded rows of each table."""
+    """Yield the encoded rows of each table."""
     state = image.state
     if state.cluster is not None:
         yield "cluster", iter([encode_row("cluster", "", state.cluster)])

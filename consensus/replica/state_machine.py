@@ -58,7 +58,7 @@ def _refuse_image(fault: str) -> Iterator[bytes]:
     raise ValueError(f"the state is incomplete: {fault}")
 
 
-class Machine:
+class StateMachine:
     """One node's replica of the state.
 
     Attributes:
@@ -194,7 +194,10 @@ class Machine:
                 del self.checkpoints[next(iter(self.checkpoints))]
 
     def _assemble(self, part: Part) -> bytes | None:
-        """The whole entry with its last part, which is not kept; otherwise None. A retry begins again with part 0."""
+        """Return the whole entry with its last part, which is not kept; otherwise None.
+
+        A retry begins again with part 0.
+        """
         parts = self._parts.get(part.id, [])
         if part.number == 0:
             parts = self._parts[part.id] = []

@@ -56,7 +56,8 @@ class Tables(Protocol):
 
 
 def list_anonymous_mounts(state: Tables, task: Task) -> list[AnonymousMount]:
-    """The anonymous volumes that the task has claimed, or while it has no node, those that it is expected to claim."""
+    """Return the anonymous volumes that the task has claimed, or while it has no node, those that it is expected to
+    claim."""
     if task.node_id is not None:
         claimed = state.task_volumes.get(task.id)
         return [] if claimed is None else [mount for mount in claimed.mounts if mount.volume in state.volumes]
@@ -68,13 +69,16 @@ def list_anonymous_mounts(state: Tables, task: Task) -> list[AnonymousMount]:
 
 
 def find_slot_volumes(state: Tables, task: Task) -> SlotVolumes | None:
-    """The anonymous volumes of the task's slot; None if it has none. Attempts of jobs and hooks never have any."""
+    """Return the anonymous volumes of the task's slot; None if it has none.
+
+    Attempts of jobs and hooks never have any.
+    """
     row = None if task.run else state.app_volumes.get(task.app)
     return None if row is None else row.slots.get(slot_key(task))
 
 
 def list_inherited_mounts(state: Tables, app: str, spec: AppSpec) -> list[AnonymousMount]:
-    """The anonymous volumes of all slots of the app that replicas with `spec` would take over."""
+    """Return the anonymous volumes of all slots of the app that replicas with `spec` would take over."""
     row = state.app_volumes.get(app)
     return [] if row is None else [mount for slot in row.slots.values() for mount in _list_inherited(state, spec, slot)]
 
@@ -88,7 +92,7 @@ def _list_inherited(state: Tables, spec: AppSpec, slot: SlotVolumes) -> list[Ano
 
 
 def is_left_behind(state: Tables, task: Task, volume: Volume) -> bool:
-    """Whether `task` starts with a new volume, because the node with its slot's `volume` is lost or removed.
+    """Return whether `task` starts with a new volume, because the node with its slot's `volume` is lost or removed.
 
     A lost node is awaited as long as a replica of the slot waits for it, and always by apps with `keep_lost`.
     """
@@ -104,7 +108,7 @@ def is_left_behind(state: Tables, task: Task, volume: Volume) -> bool:
 
 
 def list_slots_with_data(state: Tables, app: str) -> list[int]:
-    """The slots of a replicated app that have anonymous volumes, the oldest first."""
+    """Return the slots of a replicated app that have anonymous volumes, the oldest first."""
     row = state.app_volumes.get(app)
     if row is None:
         return []
@@ -119,7 +123,7 @@ def list_slots_with_data(state: Tables, app: str) -> list[int]:
 def describe_loss(
     state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]] = {}, *, is_kept: bool = True
 ) -> str:
-    """The warning that the loss of a node loses the data in the app's anonymous volumes; "" if it has none.
+    """Return the warning that the loss of a node loses the data in the app's anonymous volumes; "" if it has none.
 
     Args:
         image_paths: the `VOLUME` paths of the images, by the names of their containers. For other containers, the

@@ -10,7 +10,7 @@ from consensus.store.tenancy import use_by_namespace
 
 
 def rebuild_indexes(state: State) -> State:
-    """`state` with indexes that are rebuilt from its tables."""
+    """Return `state` with indexes that are rebuilt from its tables."""
     by_app: dict[str, dict[str, None]] = {}
     by_node: dict[str, dict[str, None]] = {}
     ended_by_node: dict[str, dict[str, None]] = {}

@@ -32,22 +32,22 @@ class AmbiguousName(Exception):
 
 
 def find_key(home: Home, namespace: str, name: str) -> str | None:
-    """The key of the row called `name` in `namespace`; None where there is no such row."""
+    """Return the key of the row called `name` in `namespace`; None where there is no such row."""
     return next((key for key in (name, qualified(namespace, name)) if home(key) == namespace), None)
 
 
 def make_key(home: Home, namespace: str, name: str) -> str:
-    """The key for a new row. No row of `namespace` may be called `name` yet."""
+    """Return the key for a new row. No row of `namespace` may be called `name` yet."""
     return name if namespace == DEFAULT and home(name) is None else qualified(namespace, name)
 
 
 def find_or_make_key(home: Home, namespace: str, name: str) -> str:
-    """The key of the row called `name` in `namespace`, or the key that a new row of that name would get."""
+    """Return the key of the row called `name` in `namespace`, or the key that a new row of that name would get."""
     return find_key(home, namespace, name) or make_key(home, namespace, name)
 
 
 def resolve_reference(home: Home, namespace: str, reference: str, *, sees: Sees) -> str:
-    """The key that `reference`, in the spec of a row of `namespace`, means.
+    """Return the key that `reference`, in the spec of a row of `namespace`, means.
 
     A bare name means the row in the spec's own namespace. Where there is none, it means the row that had this name
     while names were unique in the whole cluster, if the client may see that row; else a row that may come later.
@@ -66,7 +66,7 @@ def resolve_reference(home: Home, namespace: str, reference: str, *, sees: Sees)
 
 
 def make_reference(home: Home, namespace: str, key: str) -> str:
-    """The shortest reference to the row `key` in the spec of a row of `namespace`: the inverse of
+    """Return the shortest reference to the row `key` in the spec of a row of `namespace`: the inverse of
     `resolve_reference`."""
     owner, name = home(key), short(key)
     if owner is None:
@@ -78,7 +78,7 @@ def make_reference(home: Home, namespace: str, key: str) -> str:
 
 
 def resolve_typed_name(home: Home, keys: Iterable[str], reference: str, *, namespace: str | None, sees: Sees) -> str:
-    """The key of the row that a client means by `reference`, a name or ``namespace/name``.
+    """Return the key of the row that a client means by `reference`, a name or ``namespace/name``.
 
     Args:
         keys: of all rows; a key may occur more than once.
@@ -104,7 +104,7 @@ def resolve_typed_name(home: Home, keys: Iterable[str], reference: str, *, names
 def parse_name_filter(
     home: Home, keys: Iterable[str], reference: str, *, namespace: str | None, sees: Sees
 ) -> tuple[str | None, str]:
-    """The namespace and the bare name that a client filters by with `reference`.
+    """Return the namespace and the bare name that a client filters by with `reference`.
 
     The arguments are as in `resolve_typed_name`.
 

@@ -193,12 +193,12 @@ class State(Struct, frozen=True, kw_only=True):
         return 1 if self.cluster is None else self.cluster.feature_level
 
     def list_app_tasks(self, app: str) -> list[Task]:
-        """All tasks of `app`, including those that are being removed, by slot and age."""
+        """Return all tasks of `app`, including those that are being removed, by slot and age."""
         tasks = [self.tasks[task_id] for task_id in self.task_ids_by_app.get(app, _NONE)]
         return sorted(tasks, key=lambda task: (task.slot, task.created_at_s, task.id))
 
     def list_node_tasks(self, node_id: str) -> Iterator[Task]:
-        """The tasks placed on `node_id`, including ended attempts, in no particular order."""
+        """Yield the tasks placed on `node_id`, including ended attempts, in no particular order."""
         for index in (self.task_ids_by_node, self.ended_task_ids_by_node):
             yield from (self.tasks[task_id] for task_id in index.get(node_id, _NONE))
 
@@ -213,21 +213,22 @@ class State(Struct, frozen=True, kw_only=True):
         return self.workloads.union(self.task_ids_by_app)
 
     def list_runs(self, owner: str) -> list[Run]:
-        """The runs of a job or another owner, the oldest first."""
+        """Return the runs of a job or another owner, the oldest first."""
         runs = (self.runs[run_id] for run_id in self.run_ids_by_owner.get(owner, _NONE))
         return sorted(runs, key=lambda run: (run.number, run.created_at_s, run.id))
 
     def list_run_tasks(self, run: Run) -> list[Task]:
-        """All remembered attempts of a run, by slot and age."""
+        """Return all remembered attempts of a run, by slot and age."""
         return [task for task in self.list_app_tasks(run.owner) if task.run == run.id]
 
     def list_blocking_tasks(self, run: Run) -> list[Task]:
-        """The unfinished tasks of the same owner's earlier runs, including forgotten runs."""
+        """Return the unfinished tasks of the same owner's earlier runs, including forgotten runs."""
         earlier = (task for task in self.list_app_tasks(run.owner) if task.run != run.id and not task.ended)
         return [task for task in earlier if task.run not in self.runs or self.runs[task.run].number < run.number]
 
     def resolve_spec(self, task: Task) -> AppSpec:
-        """The task's spec, with the volumes that belong to its slot, also anonymous ones, and its tenant's defaults."""
+        """Return the task's spec, with the volumes that belong to its slot, also anonymous ones, and its tenant's
+        defaults."""
         spec = self.apply_defaults(self.specs[task.app, task.revision])
         if (task.app in self.app_volumes or task.id in self.task_volumes) and (
             mounts := list_anonymous_mounts(self, task)
@@ -236,7 +237,8 @@ class State(Struct, frozen=True, kw_only=True):
         return spec.of_slot(task.slot) if spec.volumes or spec.sidecars or spec.init_containers else spec
 
     def find_held_image(self, image: str, namespace: str) -> ImageVersion | None:
-        """What containers of `namespace` get as `image` from the cluster itself; None if that does not have it."""
+        """Return what containers of `namespace` get as `image` from the cluster itself; None if that does not have
+        it."""
         if not self.cluster_images:
             return None
         row, digest = self.cluster_images.get(image_id(namespace, image)), digest_in(image)
@@ -247,8 +249,8 @@ class State(Struct, frozen=True, kw_only=True):
         return found_version((row for row in self.cluster_images.values() if row.namespace == namespace), image)
 
     def has_revoked(self, user_id: str, *, key_id: str, credentials_version: int) -> bool:
-        """Whether credentials that were valid have ended: the API key if one is given, else that version of the user's
-        password and tokens. False if neither is given."""
+        """Return whether credentials that were valid have ended: the API key if one is given, else that version of
+        the user's password and tokens. False if neither is given."""
         if key_id:
             return key_id not in self.api_keys
         user = self.users.get(user_id)
@@ -258,12 +260,12 @@ class State(Struct, frozen=True, kw_only=True):
         return next((user for user in self.users.values() if user.username == username), None)
 
     def apply_defaults(self, spec: AppSpec) -> AppSpec:
-        """`spec` with the resources that its tenant gives to containers that ask for none."""
+        """Return `spec` with the resources that its tenant gives to containers that ask for none."""
         tenant = self.find_tenant(spec.namespace) if self.tenants else None
         return spec if tenant is None else tenant.defaults.applied(spec)
 
     def find_tenant(self, namespace: str | None) -> Tenant | None:
-        """The tenant to which `namespace` belongs."""
+        """Return the tenant to which `namespace` belongs."""
         return self.tenants.get(self.tenant_by_namespace.get(namespace or "", ""))
 
     def find_isolation(self, spec: AppSpec) -> Isolation | None:
@@ -273,7 +275,7 @@ class State(Struct, frozen=True, kw_only=True):
         return own if own is None or tenant is None or not tenant.isolates else own.of_tenant(tenant.id)
 
     def is_isolated(self, namespace: str) -> bool:
-        """Whether containers of `namespace` must not reach those of others."""
+        """Return whether containers of `namespace` must not reach those of others."""
         tenant = self.find_tenant(namespace) if self.tenants else None
         return tenant is not None and tenant.isolates
 
@@ -282,7 +284,7 @@ class State(Struct, frozen=True, kw_only=True):
         return tenant is not None and tenant.suspended
 
     def find_node_tenant(self, namespace: str) -> str | None:
-        """The value of TENANT_LABEL that nodes for `namespace` have: "" for nodes that all share.
+        """Return the value of TENANT_LABEL that nodes for `namespace` have: "" for nodes that all share.
 
         None while there are no tenants: then the label means nothing.
         """
@@ -292,12 +294,12 @@ class State(Struct, frozen=True, kw_only=True):
         return tenant.id if tenant is not None and tenant.isolation_level == "hard" else ""
 
     def list_volume_paths(self, spec: AppSpec) -> frozenset[str]:
-        """The directories of the volumes that a replica finds on any node."""
+        """Return the directories of the volumes that a replica finds on any node."""
         volumes = (self.volumes.get(mount.name) for mount in spec.all_volumes)
         return frozenset(volume.path for volume in volumes if volume and volume.path and volume.is_anywhere)
 
     def is_outdated(self, task: Task) -> bool:
-        """Whether a new replica must replace `task`, for one of these reasons:
+        """Return whether a new replica must replace `task`, for one of these reasons:
 
         - the app was restarted after the task was created, or its revision is no longer wanted;
         - the task is being moved;
@@ -333,7 +335,7 @@ class State(Struct, frozen=True, kw_only=True):
         return all(node.has_path(path, unless_known=True) for path in spec.host_paths | self.list_volume_paths(spec))
 
     def _leaves(self, node: Node, task: Task) -> bool:
-        """Whether the task moves to another node when its node is evacuated.
+        """Return whether the task moves to another node when its node is evacuated.
 
         A task stays if its data is on the node or if it must not run twice. A serving task only moves if the node's
         engine is unavailable.
@@ -346,12 +348,12 @@ class State(Struct, frozen=True, kw_only=True):
         return not task.serving or node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
 
     def moves_away(self, task_id: str) -> bool:
-        """Whether the task's replacement is being placed on another node."""
+        """Return whether the task's replacement is being placed on another node."""
         move = self.moves.get(task_id)
         return move is not None and move.under_way
 
     def is_live(self, app: App, revision: int) -> bool:
-        """Whether replicas of `revision` are wanted now."""
+        """Return whether replicas of `revision` are wanted now."""
         if app.name not in self.changing_apps:
             return revision == app.revision
         if app.standby is not None and revision == app.standby.revision:
@@ -359,12 +361,12 @@ class State(Struct, frozen=True, kw_only=True):
         return any(share.revision == revision for share in shares(app, self.find_deployment(app)))
 
     def filters_packets(self, node_id: str) -> bool:
-        """Whether network policies apply to all packets of the node, because it is part of the overlay."""
+        """Return whether network policies apply to all packets of the node, because it is part of the overlay."""
         node = self.nodes.get(node_id)
         return node is not None and node.filters_packets
 
     def selects(self, selector: Selector, task: Task) -> bool:
-        """Whether the selector of a network policy is about the task."""
+        """Return whether the selector of a network policy is about the task."""
         spec = self.specs[task.app, task.revision]
         return selector.selects({"app": short(task.app), **spec.labels}, spec.namespace)
 
@@ -373,30 +375,30 @@ class State(Struct, frozen=True, kw_only=True):
         return self.deployments.get(app.rollout)
 
     def is_on_standby(self, task: Task) -> bool:
-        """Whether the task is one of the replicas on standby, which get no traffic."""
+        """Return whether the task is one of the replicas on standby, which get no traffic."""
         app = self.apps.get(task.app)
         return app is not None and app.standby is not None and app.standby.revision == task.revision
 
     def view_as_endpoint(self, task: Task, service: str | None = None) -> Task:
-        """The task with the health that it has as an endpoint of `service`, by default of its app's own."""
+        """Return the task with the health that it has as an endpoint of `service`, by default of its app's own."""
         if task.status.service_health is None:
             return task
         app = self.apps.get(task.app)
         return task.as_endpoint("" if service is None or app is None or service == app.service_name else service)
 
     def takes_traffic(self, task: Task, service: str | None = None) -> bool:
-        """Whether the task is an endpoint of `service`, by default of its app's own, and so gets requests."""
+        """Return whether the task is an endpoint of `service`, by default of its app's own, and so gets requests."""
         return self.serves(self.view_as_endpoint(task, service)) and not self.is_on_standby(task)
 
     def serves(self, task: Task) -> bool:
-        """Whether the task can answer requests. A task on a lost node cannot, whatever its last status was."""
+        """Return whether the task can answer requests. A task on a lost node cannot, whatever its last status was."""
         if not task.serving:
             return False
         node = None if task.node_id is None else self.nodes.get(task.node_id)
         return node is not None and node.holds_tasks
 
     def find_publisher(self, port: PublishedPort, *, but: str = "") -> str | None:
-        """The app, other than `but`, that publishes `port` or one that overlaps it.
+        """Return the app, other than `but`, that publishes `port` or one that overlaps it.
 
         During a deployment, the ports of the old and the new spec count.
         """
@@ -415,7 +417,7 @@ class State(Struct, frozen=True, kw_only=True):
         return None
 
     def find_contested_ports(self, ports: Iterable[tuple[int, str]], *, but: str) -> set[tuple[int, str]]:
-        """The host ports and protocols among `ports` that a service or another app than `but` may publish.
+        """Return the host ports and protocols among `ports` that a service or another app than `but` may publish.
 
         This is a quick test for thousands of ports, after which `find_publisher` is needed only for its results.
         """
@@ -429,18 +431,19 @@ class State(Struct, frozen=True, kw_only=True):
         return contested
 
     def _list_changing_specs(self, but: str) -> Iterator[tuple[str, AppSpec]]:
-        """The old and new specs of all running deployments, except that of app `but`, with the names of their apps."""
+        """Yield the old and new specs of all running deployments, except that of app `but`, with the names of their
+        apps."""
         for name in sorted(name for name in self.changing_apps if name != but):
             deployment = self.find_deployment(self.apps[name])
             for revision in () if deployment is None else (deployment.old_revision, *deployment.new_revisions):
                 yield name, self.specs[name, revision]
 
     def map_priority_classes(self) -> dict[str, PriorityClass]:
-        """All priority classes, including the built-in ones."""
+        """Return all priority classes, including the built-in ones."""
         return {**BUILT_IN, **self.priority_classes}
 
     def priority(self, spec: AppSpec) -> int:
-        """The priority of the spec's replicas. A higher one goes first."""
+        """Return the priority of the spec's replicas. A higher one goes first."""
         name = spec.priority_class or DEFAULT
         known = BUILT_IN.get(name) or self.priority_classes.get(name) or BUILT_IN[DEFAULT]
         return known.value
@@ -450,7 +453,7 @@ class State(Struct, frozen=True, kw_only=True):
             yield from self.list_app_tasks(app)
 
     def list_volume_users(self, volume: str) -> list[Task]:
-        """The tasks that mount `volume`."""
+        """Return the tasks that mount `volume`."""
         specs = {key: spec for key, spec in self.specs.items() if any(m.may_mean(volume) for m in spec.all_volumes)}
         return [
             task
@@ -461,7 +464,7 @@ class State(Struct, frozen=True, kw_only=True):
         ] + self.list_anonymous_users({volume})
 
     def list_anonymous_users(self, volumes: Collection[str]) -> list[Task]:
-        """The tasks that have claimed one of `volumes` as an anonymous volume, sorted by id."""
+        """Return the tasks that have claimed one of `volumes` as an anonymous volume, sorted by id."""
         rows = (row for row in self.task_volumes.values() if any(mount.volume in volumes for mount in row.mounts))
         return [self.tasks[task_id] for task_id in sorted(row.task_id for row in rows)]
 

@@ -28,7 +28,10 @@ _BY_KIND: Mapping[str, Table] = {table.kind: table for table in TABLES.values() 
 
 
 def find_command_table(command: type[Struct]) -> Table:
-    """The table of a command that is a CreateRow[R], UpdateRow[R] or DeleteRow[R]. Raises LookupError for others."""
+    """Return the table of a command that is a CreateRow[R], UpdateRow[R] or DeleteRow[R].
+
+    Raises LookupError for others.
+    """
     bases = getattr(command, "__orig_bases__", ())
     return get_row_table(next((kind for base in bases for kind in typing.get_args(base)), command))
 
@@ -41,14 +44,14 @@ def get_row_table(kind: type[Struct]) -> Table:
 
 
 def find_namespace(state: State, table: str, key: str) -> str | None:
-    """The namespace of the row `key` of `table`; None: the row does not exist, or is in no namespace."""
+    """Return the namespace of the row `key` of `table`; None: the row does not exist, or is in no namespace."""
     declared = TABLES.get(table)
     row = None if declared is None or not declared.namespaced else getattr(state, table).get(key)
     return None if declared is None or row is None else find_row_namespace(state, declared, row)
 
 
 def find_row_namespace(state: State, table: Table, row: Struct) -> str | None:
-    """The namespace that `row` is in, or would be in, as a row of `table`."""
+    """Return the namespace that `row` is in, or would be in, as a row of `table`."""
     if table.about is not None:
         return find_resource_namespace(state, table.about(row))
     return None if table.namespace is None else table.namespace(state, row)

@@ -23,13 +23,13 @@ TABLES = frozenset({"apps", "cluster_images", "jobs", "services", "volumes"})
 
 
 def use_of_tenant(state: State, tenant: Tenant) -> Use:
-    """The numbers that its quotas are compared with."""
+    """Return the numbers that its quotas are compared with."""
     used = sum((state.use_by_namespace.get(name, NOTHING) for name in tenant.namespaces), NOTHING)
     return used.with_defaults(tenant.defaults)
 
 
 def find_limited_tenant(state: State, namespace: str) -> Tenant | None:
-    """The tenant of `namespace`, if it has a quota of CPU or memory.
+    """Return the tenant of `namespace`, if it has a quota of CPU or memory.
 
     Builds and runs of pipelines count for no quota, because a full one would stop them. Such a tenant has one of each
     at a time instead.
@@ -41,7 +41,7 @@ def find_limited_tenant(state: State, namespace: str) -> Tenant | None:
 
 
 def describe_overdraft(state: State, namespace: str, more: Use) -> str:
-    """Which quotas of its tenant `namespace` would exceed by using `more`, in words; "" if none."""
+    """Return which quotas of its tenant `namespace` would exceed by using `more`, in words; "" if none."""
     tenant = state.find_tenant(namespace)
     if tenant is None:
         return ""
@@ -50,14 +50,15 @@ def describe_overdraft(state: State, namespace: str, more: Use) -> str:
 
 
 def use_by_namespace(state: State) -> Map[str, Use]:
-    """The index of a state, from its rows alone."""
+    """Return the index of a state, from its rows alone."""
     rows = ((table, key) for table in sorted(TABLES) for key in getattr(state, table))
     uses = run_steps(compute_changed_uses(State(), state, rows))
     return Map({namespace: use for namespace, use in uses.items() if use != NOTHING})
 
 
 def compute_changed_uses(before: State, after: State, rows: Iterable[tuple[str, str]]) -> Steps[dict[str, Use]]:
-    """The uses in `after` of the namespaces of `rows`, as (table, key), that are all rows that differ from `before`.
+    """Return the uses in `after` of the namespaces of `rows`, as (table, key), that are all rows that differ from
+    `before`.
 
     A step for each row, because a batch may write hundreds.
     """
@@ -74,7 +75,7 @@ def compute_changed_uses(before: State, after: State, rows: Iterable[tuple[str, 
 
 
 def _use(state: State, table: str, key: str) -> tuple[str, Use]:
-    """The namespace of a row, and what it uses; nothing if the row does not exist."""
+    """Return the namespace of a row, and what it uses; nothing if the row does not exist."""
     match getattr(state, table).get(key):
         case App() as app:
             return app.spec.namespace, _compute_app_use(state, app)
@@ -91,7 +92,7 @@ def _use(state: State, table: str, key: str) -> tuple[str, Use]:
 
 
 def _compute_app_use(state: State, app: App) -> Use:
-    """The second set of replicas of a blue-green deployment counts, the surge of a rolling update does not.
+    """Return the second set of replicas of a blue-green deployment counts, the surge of a rolling update does not.
 
     A deployment counts as a whole from its begin, so that no step of it can exceed a quota.
     """
@@ -120,7 +121,7 @@ def _compute_revision_use(state: State, app: App, revision: int) -> Use:
 
 
 def _compute_job_use(state: State, job: Job) -> Use:
-    """A job with a schedule always counts, another one while it runs."""
+    """Return a job with a schedule always counts, another one while it runs."""
     scheduled = job.spec.schedule is not None and not job.spec.suspended
     return compute_run_use(job).times(max(count_active_runs(state, job), scheduled))
 
@@ -130,13 +131,13 @@ def count_active_runs(state: State, job: Job) -> int:
 
 
 def compute_run_use(job: Job) -> Use:
-    """The use of one run of the job."""
+    """Return the use of one run of the job."""
     policy = job.spec.policy
     return use_of_replica(job.spec).times(min(policy.parallelism, policy.completions))
 
 
 def list_counted_rows(before: State, after: State, written: Iterable[tuple[str, object]]) -> Iterator[tuple[str, str]]:
-    """The rows whose use may change when the rows `written` do."""
+    """Yield the rows whose use may change when the rows `written` do."""
     for table, key in written:
         if table in TABLES:
             yield table, str(key)

@@ -15,7 +15,7 @@ from consensus.log.errors import ConsensusError
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.export import ExportStatus
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.alerting.notice import Notice, next_end_of_silence_s, notice_for
 from hivemind.alerting.senders import Senders
 from hivemind.exports.delivery import TargetAway, TargetRefuses
@@ -54,7 +54,7 @@ class AlertNotifier:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         raft: RaftView,
         senders: Senders,
@@ -63,7 +63,7 @@ class AlertNotifier:
         now_s: Callable[[], float],
         pace: Pace | None = None,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._raft = raft
         self._senders = senders
@@ -75,7 +75,7 @@ class AlertNotifier:
         self._sent = 0
 
     def status(self) -> ExportStatus:
-        if not self._machine.state.alert_receivers:
+        if not self._fsm.state.alert_receivers:
             return ExportStatus(name="alerts", state="off")
         problems = "; ".join(f"{name}: {problem}" for name, problem in sorted(self._problems.items()))
         return ExportStatus(
@@ -96,7 +96,7 @@ class AlertNotifier:
         try:
             async with trio.open_nursery() as nursery:
                 while True:
-                    receivers = self._machine.state.alert_receivers
+                    receivers = self._fsm.state.alert_receivers
                     for name, (receiver, scope) in list(served.items()):
                         if receivers.get(name) != receiver:
                             scope.cancel()
@@ -106,8 +106,8 @@ class AlertNotifier:
                         if name not in served:
                             served[name] = (receiver, scope := trio.CancelScope())
                             nursery.start_soon(self._serve, receiver, scope)
-                    while self._machine.state.alert_receivers is receivers:
-                        await self._machine.watch.wait_past(self._machine.watch.index)
+                    while self._fsm.state.alert_receivers is receivers:
+                        await self._fsm.watch.wait_past(self._fsm.watch.index)
         finally:
             self._leads = False
             self._problems.clear()
@@ -143,14 +143,14 @@ class AlertNotifier:
 
     async def _due(self, receiver: AlertReceiver, repeat_at: float) -> Notice:
         """What to send, as soon as there is something."""
-        machine = self._machine
+        fsm = self._fsm
         repeats = receiver.alertmanager is not None
         while True:
-            state, now_s = machine.state, self._now_s()
+            state, now_s = fsm.state, self._now_s()
             notice = notice_for(state, receiver, now_s)
             if notice.is_news:
                 await trio.sleep(self._pace.gather_s)
-                notice = notice_for(machine.state, receiver, self._now_s())
+                notice = notice_for(fsm.state, receiver, self._now_s())
                 if notice.is_news:
                     return notice
                 continue
@@ -162,8 +162,8 @@ class AlertNotifier:
             else:
                 self._problems.pop(receiver.name, None)  # What the receiver did not take, has ended.
             with trio.move_on_after(wait_s):
-                while machine.state.alerts is state.alerts and machine.state.silences is state.silences:
-                    await machine.watch.wait_past(machine.watch.index)
+                while fsm.state.alerts is state.alerts and fsm.state.silences is state.silences:
+                    await fsm.watch.wait_past(fsm.watch.index)
 
     async def _record(self, receiver: AlertReceiver, notice: Notice) -> None:
         """Only repeats the record, never the message."""

@@ -21,7 +21,7 @@ import trio
 from api.interfaces.installer import Program
 from consensus.log.errors import Unavailable
 from consensus.model.node import NodeFacts
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.installation import unpack
 from hivemind.installation.script import script
@@ -42,19 +42,19 @@ class Installer:
         speaks_tls: whether the API's port does.
     """
 
-    def __init__(self, folder: Path, peer_port: int, machine: Machine, facts: NodeFacts, *, speaks_tls: bool) -> None:
+    def __init__(self, folder: Path, peer_port: int, fsm: StateMachine, facts: NodeFacts, *, speaks_tls: bool) -> None:
         self._facts = facts
         self._speaks_tls = speaks_tls
         self._folder = folder
         self._peer_port = peer_port
-        self._machine = machine
+        self._fsm = fsm
         self._packing = trio.Lock()
         self._archive: tuple[IO[bytes], str] | None = None
 
     def script(self, scheme: str, host: str) -> bytes:
         """The install script for a machine that reaches this node as `host`, which may have a port."""
         name = re.sub(r":\d+$", "", host)
-        cluster = self._machine.state.cluster
+        cluster = self._fsm.state.cluster
         ca = cluster.ca_certificate_pem.decode() if cluster is not None and scheme == "https" else ""
         return script(f"{scheme}://{host}", f"{name}:{self._peer_port}", ca).encode()
 
@@ -70,7 +70,7 @@ class Installer:
             if self._archive is None:
                 self._archive = await trio.to_thread.run_sync(_packed, self._folder)
         file, digest = self._archive
-        proofs = [unpack.proof(each, nonce=nonce, digest=digest) for each in secret_hashes(self._machine.state)]
+        proofs = [unpack.proof(each, nonce=nonce, digest=digest) for each in secret_hashes(self._fsm.state)]
         size = os.fstat(file.fileno()).st_size
         return Program(size, {unpack.PROOF_HEADER: " ".join(proofs)}, _pieces(file, size))
 

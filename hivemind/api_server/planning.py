@@ -10,7 +10,7 @@ import trio
 from api.deps import DeployPlan, PlannedReplica, ScoreParts
 from consensus.model.app_spec import AppSpec
 from consensus.outcomes import Refusal
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.orchestrator_deps import node_metrics_of
 from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.scheduler.place import Explained
@@ -20,12 +20,12 @@ from membership import Membership
 class Planner:
     """Implements `api.deps.Deps.plan_deploy`, in a worker thread over one immutable State."""
 
-    def __init__(self, machine: Machine, membership: Membership) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, membership: Membership) -> None:
+        self._fsm = fsm
         self._membership = membership
 
     async def __call__(self, spec: AppSpec, reach: frozenset[str] | None, updates: bool) -> DeployPlan | Refusal:
-        state, node_metrics = self._machine.state, node_metrics_of(self._membership)
+        state, node_metrics = self._fsm.state, node_metrics_of(self._membership)
         run = partial(dry_run, state, spec, node_metrics, time.time(), reach=reach, updates=updates)
         plan = await trio.to_thread.run_sync(run, abandon_on_cancel=True)
         if isinstance(plan, Refusal):

@@ -9,7 +9,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.api_server import certificate
 from hivemind.api_server.certificate import CertificateFiles
 from hivemind.client.pinning import API_NAME
@@ -112,12 +112,12 @@ class ApiCertificates:
     The node has one of the cluster's CA, which it renews in time. With `tls_cert`, only clients that pin the CA get it.
     """
 
-    def __init__(self, config: DaemonConfig, identity: Identity, machine: Machine, member_keys: MemberKeys) -> None:
+    def __init__(self, config: DaemonConfig, identity: Identity, fsm: StateMachine, member_keys: MemberKeys) -> None:
         folder = config.data_dir / "api-tls"
         self._files = CertificateFiles(folder / "certificate.pem", folder / "key.pem")
         self._names = certificate.names_of(identity.node_id, [config.advertise, config.bind])
         self._ca_pem = identity.ca_pems[0]
-        self._machine = machine
+        self._fsm = fsm
         self._member_keys = member_keys
         self._client_ca = config.tls_client_ca
         self._own = TlsFiles(self._files, config.tls_client_ca)
@@ -170,8 +170,8 @@ class ApiCertificates:
     async def _renew(self) -> None:
         """Return when the node has a valid certificate. A new one needs the CA's key, from this node's replica."""
         if not await trio.to_thread.run_sync(self._is_good):
-            while (cluster := self._machine.state.cluster) is None:
-                await self._machine.watch.wait_past(self._machine.watch.index)
+            while (cluster := self._fsm.state.cluster) is None:
+                await self._fsm.watch.wait_past(self._fsm.watch.index)
             await trio.to_thread.run_sync(self._write, cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed)
         await trio.to_thread.run_sync(self._own.load)
         self._has_own.set()

@@ -19,7 +19,7 @@ from nacl.exceptions import CryptoError
 from consensus.commands import RecordAcmeAccount
 from consensus.model.certificate import AcmeAccount
 from consensus.model.domain_settings import LETS_ENCRYPT, DomainSettings
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.certificates import pem
 from hivemind.certificates.acme import AcmeClient, AcmeError, ExternalAccount
 from hivemind.credentials.data_keys import DataKeys
@@ -57,12 +57,12 @@ class Accounts:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         keys: DataKeys,
         sources: Sources,
         record: Callable[[RecordAcmeAccount], Awaitable[None]],
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._keys = keys
         self._sources = sources
         self._record = record
@@ -79,7 +79,7 @@ class Accounts:
             raise AcmeError(f"domains.acme_ca: {error}") from None
         async with httpx2.AsyncClient(verify=context, timeout=_REQUEST_TIMEOUT_S) as http:
             async with self._registering:
-                account = self._machine.state.acme_accounts.get(directory)
+                account = self._fsm.state.acme_accounts.get(directory)
                 key = None if account is None else self.opened(account.key, account.data_key, _of_account(directory))
                 if account is None or key is None:
                     client = AcmeClient(http, directory, ec.generate_private_key(ec.SECP256R1()))
@@ -113,7 +113,7 @@ class Accounts:
         """A sealed key of an account or an order. None if this cluster cannot open it, as after the restoration of
         another's backup."""
         try:
-            key = self._keys.open(self._machine.state, value, data_key, bound_to)
+            key = self._keys.open(self._fsm.state, value, data_key, bound_to)
         except CryptoError:
             return None
         found = serialization.load_pem_private_key(key, password=None)

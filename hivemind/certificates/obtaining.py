@@ -27,7 +27,7 @@ from consensus.model.namespace import short
 from consensus.model.setting import section_of
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.certificates import pem
 from hivemind.certificates.accounts import Accounts, Sources
 from hivemind.certificates.acme import AcmeAway, AcmeClient, AcmeError, AcmeUnreachable, renewal_name
@@ -97,7 +97,7 @@ class CertificateKeeper:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         raft: RaftView,
         keys: DataKeys,
@@ -109,12 +109,12 @@ class CertificateKeeper:
         visible: Visible = visible_everywhere,
         answering: Answering | None = None,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._raft = raft
         self._keys = keys
         self._sources = sources
-        self._accounts = Accounts(machine, keys, sources, self._propose)
+        self._accounts = Accounts(fsm, keys, sources, self._propose)
         self._rng = rng
         self._now_s = now_s
         self._pace = pace or Pace()
@@ -138,7 +138,7 @@ class CertificateKeeper:
                 self._woken = trio.Event()
                 now_s, begun = self._now_s(), trio.current_time()
                 # In a thread, because it takes 20 ms for 1,000 domains.
-                todo = await trio.to_thread.run_sync(agenda, self._machine.state, now_s)
+                todo = await trio.to_thread.run_sync(agenda, self._fsm.state, now_s)
                 planned_s = trio.current_time() - begun
                 for command in todo.commands:
                     try:
@@ -157,18 +157,18 @@ class CertificateKeeper:
 
     async def _follow(self) -> None:
         """Wakes the leader after changes of the tables that its agenda follows from."""
-        machine, seen = self._machine, None
+        fsm, seen = self._fsm, None
         while True:
-            state = machine.state
+            state = fsm.state
             now = (state.certificates, state.apps if state.apps_by_domain else None, state.settings)
             if seen is None or any(a is not b for a, b in zip(now, seen, strict=True)):
                 seen = now
                 self._woken.set()
-            await machine.watch.wait_past(machine.watch.index)
+            await fsm.watch.wait_past(fsm.watch.index)
 
     async def _renew_lost(self) -> None:
         """Asks for new certificates in place of those whose keys were lost, as after the restoration of a backup."""
-        state = self._machine.state
+        state = self._fsm.state
         used = {row.issued.data_key for row in state.certificates.values() if row.issued is not None}
         lost = {key for key in used if not self._keys.has(state, key)}
         for name, row in state.certificates.items():
@@ -182,7 +182,7 @@ class CertificateKeeper:
         """Asks the ACME server when to renew its certificates. It names an earlier time if it has to revoke them."""
         while True:
             await trio.sleep(self._rng.uniform(0.5, 1.0) * self._pace.renewal_info_s)
-            state = self._machine.state
+            state = self._fsm.state
             settings = section_of(state.settings, DomainSettings)
             rows = [row for row in state.certificates.values() if row.source == "acme" and row.issued is not None]
             if not rows or settings.acme_directory == OWN_CA:
@@ -223,7 +223,7 @@ class CertificateKeeper:
         except (_Overtaken, ConsensusError) as error:
             log.info("certificate_not_recorded", certificate=name, reason=str(error))
             # The server must not get an order after the other that the cluster does not remember.
-            if name in self._machine.state.certificates:
+            if name in self._fsm.state.certificates:
                 await trio.sleep(self._pace.retry_s)
         finally:
             working.discard(name)
@@ -243,7 +243,7 @@ class CertificateKeeper:
         await self._propose(ReportOrder(name=name, order=order, failure=str(error), retry_at_s=self._now_s() + pause_s))
 
     def _row(self, name: str) -> Certificate:
-        row = self._machine.state.certificates.get(name)
+        row = self._fsm.state.certificates.get(name)
         if row is None or row.source == "uploaded":
             raise _Overtaken(f"certificate {name!r} was deleted or uploaded meanwhile")
         return row
@@ -254,7 +254,7 @@ class CertificateKeeper:
             raise _Overtaken(outcome.message)
 
     async def _obtain(self, name: str) -> None:
-        settings = section_of(self._machine.state.settings, DomainSettings)
+        settings = section_of(self._fsm.state.settings, DomainSettings)
         if source_of(short(name), settings) == "cluster":
             await self._sign(name)
             return

@@ -13,7 +13,7 @@ from immutables import Map
 from nacl.exceptions import CryptoError
 
 from consensus.model.certificate import Certificate, CertificateUnavailable, IssuedCertificate, PemBundle
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.credentials.data_keys import DataKeys
 
@@ -41,8 +41,8 @@ def opened(keys: DataKeys, state: State, issued: IssuedCertificate) -> PemBundle
 class ServedCertificates:
     """What the proxy serves. `consensus.queries.certificates` says which certificate a route uses."""
 
-    def __init__(self, machine: Machine, keys: DataKeys) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, keys: DataKeys) -> None:
+        self._fsm = fsm
         self._keys = keys
         self._rows: Map[str, Certificate] = Map()
         self._bundles: dict[str, tuple[IssuedCertificate, PemBundle | None]] = {}
@@ -52,7 +52,7 @@ class ServedCertificates:
 
         Only new ones are opened, which takes 0.1 ms for each.
         """
-        state, bundles = self._machine.state, dict[str, tuple[IssuedCertificate, PemBundle | None]]()
+        state, bundles = self._fsm.state, dict[str, tuple[IssuedCertificate, PemBundle | None]]()
         for key, row in state.certificates.items():
             issued, before = row.issued, self._bundles.get(key)
             if issued is None:
@@ -71,6 +71,6 @@ class ServedCertificates:
 
     async def changed(self) -> None:
         """Returns as soon as the certificates differ from those of the last `current`."""
-        index = self._machine.watch.index
-        while self._machine.state.certificates is self._rows:
-            index = await self._machine.watch.wait_past(index)
+        index = self._fsm.watch.index
+        while self._fsm.state.certificates is self._rows:
+            index = await self._fsm.watch.wait_past(index)

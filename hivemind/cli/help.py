@@ -56,7 +56,7 @@ def _list_topics(start: str) -> list[str]:
 
 
 def _make_hint(name: str, names: Sequence[str]) -> str:
-    """What the user may have meant: a similar name, or pages that contain the word."""
+    """Return what the user may have meant: a similar name, or pages that contain the word."""
     near = difflib.get_close_matches(name, names, n=3, cutoff=0.7)
     if not near:
         word = re.compile(rf"\b{re.escape(name)}\b", re.IGNORECASE)
@@ -79,7 +79,7 @@ def _print(page: Page) -> None:
 
 
 def _format_columns(rows: Sequence[Sequence[str]], width: int) -> list[str]:
-    """A table, with lines between its rows where cells are folded."""
+    """Return a table, with lines between its rows where cells are folded."""
     widths = compute_widths(rows, width - _GAP * (len(rows[0]) - 1))
     folded = [[(" " * _GAP).join(line).rstrip() for line in lay_out_row(row, widths)] for row in rows]
     rule = (" " * _GAP).join("-" * each for each in widths)

@@ -90,7 +90,7 @@ class Words(ExitCodes):
         return super().resolve_command(ctx, args)
 
     def _translate(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """The words of the command here. Raises click.UsageError with the answer for those that have none."""
+        """Return the words of the command here. Raises click.UsageError with the answer for those that have none."""
         if args[0] in _WITH_SWITCHES:
             args = [_ON.sub(r"\1", word) for word in args if not _OFF.fullmatch(word)]
         if args[0] in ("delete", "drain", "rm"):
@@ -202,7 +202,8 @@ class _Several(click.Command):
 
 
 def _translate_known(words: Sequence[str]) -> Meaning | None:
-    """The meaning of words of other tools, which may have flags of all commands, such as ``-n shop``, at any place."""
+    """Return the meaning of words of other tools, which may have flags of all commands, such as ``-n shop``, at any
+    place."""
     known = _translate_flags(words) or translate_habit(words)
     if known is not None and known.words:
         return known
@@ -217,7 +218,7 @@ def _translate_known(words: Sequence[str]) -> Meaning | None:
 
 
 def _translate_flags(words: Sequence[str]) -> Meaning | None:
-    """The meaning of commands whose flags have another form here."""
+    """Return the meaning of commands whose flags have another form here."""
     if words[0] == "service":
         from hivemind.cli.compat.swarm import translate_swarm
 
@@ -257,7 +258,7 @@ def _find_kubectl_noun(root: click.Group, word: str) -> str | None:
 
 
 def _find_noun(root: click.Group, word: str) -> str | None:
-    """The command group that `word`, perhaps in the plural, means."""
+    """Return the command group that `word`, perhaps in the plural, means."""
     singular = word.removesuffix("s")
     for name in (word, singular, _NOUNS.get(word), _NOUNS.get(singular)):
         if name is not None and isinstance(root.commands.get(name), click.Group):

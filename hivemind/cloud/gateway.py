@@ -25,7 +25,7 @@ from consensus.model.cloud_instance import (
 from consensus.model.cloud_machine import CloudMachine, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.container_access import NodeUnreachable
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cloud.drivers import Drivers
 from hivemind.cloud.machines import order_of
 from hivemind.cloud.prices import LONG_PATIENCE_S, PATIENCE_S
@@ -77,9 +77,9 @@ ASK: Service[_Question, Any] = Service("cloud.ask", cast("Any", _Question), obje
 class CloudProviders:
     """Passes each question to the leader. `leader` returns its id, or None if there is none."""
 
-    def __init__(self, nodes: Nodes, machine: Machine, drivers: Drivers, *, leader: Callable[[], str | None]) -> None:
+    def __init__(self, nodes: Nodes, fsm: StateMachine, drivers: Drivers, *, leader: Callable[[], str | None]) -> None:
         self._nodes = nodes
-        self._machine = machine
+        self._fsm = fsm
         self._drivers = drivers
         self._leader = leader
         nodes.serve(ASK, self._found)
@@ -125,7 +125,7 @@ class CloudProviders:
             case _Rehearse(name, spec):
                 provider = self._provider(spec.provider)
                 row = CloudMachine(name=name, spec=spec, operation=str(uuid4()), created_at_s=0.0)
-                cluster = self._machine.state.cluster
+                cluster = self._fsm.state.cluster
                 order = order_of(row, provider, "" if cluster is None else cluster.id, "")
                 return await (await self._drivers.of(provider)).rehearse(order)
             case _Power(name, instance_id, change):
@@ -142,7 +142,7 @@ class CloudProviders:
                 return await (driver.ssh_keys() if kind == "ssh_keys" else driver.networks())
 
     def _provider(self, name: str) -> CloudProvider:
-        provider = self._machine.state.cloud_providers.get(name)
+        provider = self._fsm.state.cloud_providers.get(name)
         if provider is None:
             raise CloudMissing(f"there is no cloud provider {name!r}")
         return provider
@@ -161,6 +161,6 @@ class CloudProviders:
                 troubles.append(ProviderTrouble(provider.name, str(error)))
 
         async with trio.open_nursery() as nursery:
-            for provider in self._machine.state.cloud_providers.values():
+            for provider in self._fsm.state.cloud_providers.values():
                 nursery.start_soon(look, provider)
         return FoundInstances(found, troubles)

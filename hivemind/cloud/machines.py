@@ -34,7 +34,7 @@ from consensus.model.node import Node
 from consensus.outcomes import Refusal
 from consensus.queries.drain import measure_drain_progress
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cloud import failures
 from hivemind.cloud.driver import Driver, Order
@@ -87,7 +87,7 @@ class CloudMachines:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         raft: RaftView,
         driver: Callable[[CloudProvider], Awaitable[Driver]],
@@ -98,7 +98,7 @@ class CloudMachines:
         now_s: Callable[[], float],
         pace: Pace | None = None,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._raft = raft
         self._driver = driver
@@ -121,7 +121,7 @@ class CloudMachines:
             # The last leader may have asked for these a moment ago.
             unsure = True
             while True:
-                machines = self._machine.state.cloud_machines
+                machines = self._fsm.state.cloud_machines
                 operations = {each.operation: each for each in machines.values()}
                 served &= operations.keys()
                 for operation, each in operations.items():
@@ -130,25 +130,25 @@ class CloudMachines:
                         nursery.start_soon(self._keep_serving, each, unsure)
                 unsure = False
                 # Only this task looks at each log entry; it wakes the others.
-                while self._machine.state.cloud_machines is machines:
-                    await self._machine.watch.wait_past(self._machine.watch.index)
+                while self._fsm.state.cloud_machines is machines:
+                    await self._fsm.watch.wait_past(self._fsm.watch.index)
                 self._changed.set()
                 self._changed = trio.Event()
 
     async def _raise_alerts(self) -> None:
         while True:
-            machines = self._machine.state.cloud_machines
-            for command in failures.plan(self._machine.state, self._now_s()):
+            machines = self._fsm.state.cloud_machines
+            for command in failures.plan(self._fsm.state, self._now_s()):
                 await self._try(command)
             # Without machines, there is nothing to do before there are some.
             with trio.move_on_after(failures.PATIENCE_S if machines else float("inf")):
-                while self._machine.state.cloud_machines is machines:
+                while self._fsm.state.cloud_machines is machines:
                     await self._changed.wait()
 
     # -- one machine
 
     def _row(self, operation: CloudMachine) -> CloudMachine | None:
-        row = self._machine.state.cloud_machines.get(operation.name)
+        row = self._fsm.state.cloud_machines.get(operation.name)
         return row if row is not None and row.operation == operation.operation else None
 
     async def _keep_serving(self, machine: CloudMachine, unsure: bool) -> None:
@@ -241,7 +241,7 @@ class CloudMachines:
         return max(0.0, left_s)
 
     async def _delete(self, row: CloudMachine, task: _Task) -> float:
-        state = self._machine.state
+        state = self._fsm.state
         node = state.nodes.get(row.node_id)
         if not row.force and await self._has_to_leave(row, node):
             return self._pace.look_s
@@ -273,7 +273,7 @@ class CloudMachines:
         Raises:
             CloudRefusal: data would be lost with the machine.
         """
-        state = self._machine.state
+        state = self._fsm.state
         if node is None:
             _refuse_loss(data_on(state, row.node_id))
             # The others must not need its vote any more.
@@ -309,11 +309,11 @@ class CloudMachines:
     async def _listed(self, row: CloudMachine, driver: Driver) -> Instance | None:
         async with self._slots:
             found = await driver.instances(row.operation)
-        return next((each for each in found if each.cluster == _cluster_id(self._machine.state)), None)
+        return next((each for each in found if each.cluster == _cluster_id(self._fsm.state)), None)
 
     async def _driver_of(self, row: CloudMachine) -> tuple[Driver | None, str]:
         """The driver, or why there is none."""
-        provider = self._machine.state.cloud_providers.get(row.spec.provider)
+        provider = self._fsm.state.cloud_providers.get(row.spec.provider)
         if provider is None:
             return None, f"there is no cloud provider {row.spec.provider!r}"
         try:
@@ -323,7 +323,7 @@ class CloudMachines:
 
     async def _order(self, row: CloudMachine) -> Order:
         token = "" if row.joining is None else await self._token(row.operation)
-        state = self._machine.state
+        state = self._fsm.state
         return order_of(row, state.cloud_providers[row.spec.provider], _cluster_id(state), token)
 
     # -- proposals

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.known_peers import KnownPeer
 from membership import Address, Member
 
@@ -20,8 +20,8 @@ class AddressBook:
         known_peers: the addresses that are known at the start.
     """
 
-    def __init__(self, machine: Machine, known_peers: Iterable[KnownPeer] = ()) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, known_peers: Iterable[KnownPeer] = ()) -> None:
+        self._fsm = fsm
         self.known_peers = tuple(known_peers)
         self._at_start: dict[str, Address] = {node_id: (host, port) for node_id, host, port in self.known_peers}
         self._members: Mapping[str, Member] = {}
@@ -34,7 +34,7 @@ class AddressBook:
         member = self._members.get(node_id)
         if member is not None and member.is_live:
             return member.endpoint
-        node = self._machine.state.nodes.get(node_id)
+        node = self._fsm.state.nodes.get(node_id)
         if node is not None:
             return node.facts.address, node.facts.peer_port
         return member.endpoint if member is not None else self._at_start.get(node_id)
@@ -42,7 +42,7 @@ class AddressBook:
     def others(self, node_id: str) -> dict[str, Address]:
         """All nodes but `node_id` that the state or the start knows, to begin gossip with."""
         addresses = dict(self._at_start)
-        for node in self._machine.state.nodes.values():
+        for node in self._fsm.state.nodes.values():
             addresses[node.id] = (node.facts.address, node.facts.peer_port)
         addresses.pop(node_id, None)
         return addresses

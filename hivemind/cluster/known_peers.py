@@ -15,7 +15,7 @@ import structlog
 import trio
 
 from consensus import durable
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 log = structlog.get_logger()
 
@@ -44,9 +44,9 @@ class PeerKeeper:
         at_start: the addresses that are written first, until the replica has some.
     """
 
-    def __init__(self, data_dir: Path, machine: Machine, at_start: Iterable[KnownPeer]) -> None:
+    def __init__(self, data_dir: Path, fsm: StateMachine, at_start: Iterable[KnownPeer]) -> None:
         self._path = data_dir / FILE
-        self._machine = machine
+        self._fsm = fsm
         self._at_start = list(at_start)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -56,14 +56,14 @@ class PeerKeeper:
         written = self._at_start
         nodes = None
         while True:
-            index = self._machine.watch.index
-            if self._machine.state.nodes is not nodes:
-                nodes = self._machine.state.nodes
+            index = self._fsm.watch.index
+            if self._fsm.state.nodes is not nodes:
+                nodes = self._fsm.state.nodes
                 peers = sorted((node.id, node.facts.address, node.facts.peer_port) for node in nodes.values())
                 if peers and peers != written:
                     await self._write(peers)
                     written = peers
-            await self._machine.watch.wait_past(index)
+            await self._fsm.watch.wait_past(index)
 
     async def _write(self, peers: list[KnownPeer]) -> None:
         if not peers:

@@ -22,7 +22,7 @@ import trio
 from msgspec import Struct
 
 from consensus.raft import RaftError, RaftNode
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.stream import PeerStream
 from runtime.peers.errors import PeerError, PeerRefusal
@@ -80,7 +80,7 @@ class StateCheck:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         raft: RaftNode,
         channel: PeerChannel,
         *,
@@ -88,7 +88,7 @@ class StateCheck:
         folder: Path,
         period_s: float = PERIOD_S,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._raft = raft
         self._channel = channel
         self._members = members
@@ -111,7 +111,7 @@ class StateCheck:
     def report_damage(self, reason: str) -> None:
         """Reports that this node has found its own state damaged."""
         log.critical("state_damaged", node=self._raft.node_id, reason=reason)
-        self._start_replacing(_WrongState(self._machine.index, None))
+        self._start_replacing(_WrongState(self._fsm.index, None))
 
     def _start_replacing(self, wrong: _WrongState) -> None:
         if self._wrong is None:
@@ -128,10 +128,10 @@ class StateCheck:
                     await self._compare()
 
     async def _compare(self) -> None:
-        index = max(self._machine.checkpoints, default=0)
+        index = max(self._fsm.checkpoints, default=0)
         if index <= self._checked:
             return
-        own = self._machine.checkpoints[index]
+        own = self._fsm.checkpoints[index]
         fingerprints: dict[str, bytes] = {}
         async with trio.open_nursery() as nursery:
             for node_id in set(self._members()) - {self._raft.node_id}:
@@ -166,9 +166,9 @@ class StateCheck:
         if not isinstance(body, int):
             raise PeerRefusal("invalid", "expected an index")
         with trio.move_on_after(_ANSWER_TIMEOUT_S):
-            await self._machine.watch.wait_for(body)
+            await self._fsm.watch.wait_for(body)
         # A state that is about to be replaced must not have a vote.
-        return None if self._wrong is not None else self._machine.checkpoints.get(body)
+        return None if self._wrong is not None else self._fsm.checkpoints.get(body)
 
     async def serve_wrong_state(self, peer: str, body: Any) -> None:
         """The leader reports that this node's state is wrong."""

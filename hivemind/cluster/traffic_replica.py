@@ -15,7 +15,7 @@ from consensus.apply.draft import Draft
 from consensus.commands import TaskReport
 from consensus.log.entry import CommandId
 from consensus.model.task import Health
-from consensus.replica.state_machine import Machine, Written
+from consensus.replica.state_machine import StateMachine, Written
 from consensus.store.state import State
 
 LOOK_S = 0.25
@@ -40,7 +40,7 @@ def with_observations(state: State, node_id: str, reports: Mapping[str, TaskRepo
     return draft.state
 
 
-class TrafficReplica(Machine):
+class TrafficReplica(StateMachine):
     """Mirrors `replica` for the parts that direct traffic. It applies no entries of its own.
 
     Its watch also advances when the observations change, so its index may be higher than that of the log.
@@ -54,7 +54,7 @@ class TrafficReplica(Machine):
 
     def __init__(
         self,
-        replica: Machine,
+        replica: StateMachine,
         node_id: str,
         *,
         unreported: Callable[[], Mapping[str, TaskReport]],

@@ -11,7 +11,7 @@ from api.deps import MemberView
 from consensus.log.errors import Unavailable
 from consensus.model.cluster import Cluster
 from consensus.raft import RaftError, RaftNode
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.peer.channel import PeerChannel
 from membership import Membership, MemberState
 from runtime.node.vitals import unpack
@@ -37,7 +37,7 @@ class ClusterView:
         self,
         raft: RaftNode,
         membership: Membership,
-        machine: Machine,
+        fsm: StateMachine,
         channel: PeerChannel,
         *,
         unfit: Callable[[], str | None],
@@ -47,7 +47,7 @@ class ClusterView:
         self._unfit = unfit
         self._raft = raft
         self._membership = membership
-        self._machine = machine
+        self._fsm = fsm
         self._channel = channel
 
     @property
@@ -81,7 +81,7 @@ class ClusterView:
 
     def agreed_cluster(self) -> Cluster:
         """Raises Unavailable while this node's replica does not know its cluster yet."""
-        cluster = self._machine.state.cluster
+        cluster = self._fsm.state.cluster
         if cluster is None:
             raise Unavailable("this node has not caught up with its cluster yet")
         return cluster
@@ -155,16 +155,16 @@ class ClusterView:
 
     async def wait_for_caller(self, index: int) -> None:
         """Wait until this replica has applied `index`, which a calling node has, but at most `CALLER_TIMEOUT_S`."""
-        if self._machine.index < index and self._raft.leader_id is not None:
+        if self._fsm.index < index and self._raft.leader_id is not None:
             with trio.move_on_after(CALLER_TIMEOUT_S):
-                await self._machine.watch.wait_for(index)
+                await self._fsm.watch.wait_for(index)
 
     def why_removed(self, node_id: str) -> str | None:
         """Why the peer channel must refuse a node that has a certificate of this cluster.
 
         None for a member, and for a node that this replica does not know yet.
         """
-        if node_id not in self._machine.state.removed_nodes:
+        if node_id not in self._fsm.state.removed_nodes:
             return None
         return f"node {node_id} was removed from the cluster; move its data-dir aside and join it again with a token"
 

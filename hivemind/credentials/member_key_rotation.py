@@ -25,7 +25,7 @@ from consensus.model.node import NodeStatus
 from consensus.outcomes import Refusal, refuse_level
 from consensus.queries import sealed
 from consensus.replica.proposer import UserProposer
-from consensus.replica.state_machine import Machine, Written
+from consensus.replica.state_machine import StateMachine, Written
 from hivemind.credentials.data_keys import new_data_key
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.credentials.sealing import MemberKeys, fingerprint, seal, unseal
@@ -55,13 +55,13 @@ class MemberKeyRotation:
     def __init__(
         self,
         keeper: IdentityKeeper,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: UserProposer,
         channel: PeerChannel,
         now_s: Callable[[], float],
     ) -> None:
         self._keeper = keeper
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._channel = channel
         self._now_s = now_s
@@ -77,14 +77,14 @@ class MemberKeyRotation:
             KeyRoundRefused: a node did not take the key, or is too old. The old key stays in use.
             ConsensusError: there is no leader.
         """
-        state, needed = self._machine.state, COMMANDS_SINCE[RotateMemberKey]
+        state, needed = self._fsm.state, COMMANDS_SINCE[RotateMemberKey]
         if state.feature_level < needed:
             raise KeyRoundRefused(refuse_level(state.feature_level, needed).message)
         key = secrets.token_bytes(SecretBox.KEY_SIZE)
         # Each key that is never used would push an older one out, so first see whether all nodes answer.
         await self._ask_all(FETCH_SERVICE, {})
         await self._ask_all(ADD_SERVICE, {"keys": [key]})
-        state, old = self._machine.state, self._keeper.identity.member_keys
+        state, old = self._fsm.state, self._keeper.identity.member_keys
         successors = {}
         for value in [value for row in sealed.list_rows(state) for value in sealed.list_values(row)]:
             try:
@@ -112,7 +112,7 @@ class MemberKeyRotation:
                 failed[node_id] = str(error).removeprefix(f"{node_id}: ")
 
         async with trio.open_nursery() as nursery:
-            for node in self._machine.state.nodes.values():
+            for node in self._fsm.state.nodes.values():
                 if node.status not in away:
                     nursery.start_soon(ask, node.id)
         if failed:
@@ -140,7 +140,7 @@ class MemberKeyRotation:
 
     async def run(self) -> None:
         """Until cancelled."""
-        self._machine.on_write(self._note_written)
+        self._fsm.on_write(self._note_written)
         try:
             while True:
                 self._written = trio.Event()
@@ -150,7 +150,7 @@ class MemberKeyRotation:
                     with trio.move_on_after(_RETRY_S):
                         await self._written.wait()
         finally:
-            self._machine.off_write(self._note_written)
+            self._fsm.off_write(self._note_written)
 
     def _note_written(self, written: Written | None) -> None:
         if written is None or ("cluster", "") in written:
@@ -158,10 +158,10 @@ class MemberKeyRotation:
 
     async def in_step(self) -> bool:
         """Use the key that the replica needs. False if no member that answers has it."""
-        cluster = self._machine.state.cluster
+        cluster = self._fsm.state.cluster
         if cluster is None or await self._use(cluster.ca_key_sealed):
             return True
-        for node_id in sorted(self._machine.state.nodes):
+        for node_id in sorted(self._fsm.state.nodes):
             if node_id == self._keeper.identity.node_id:
                 continue
             try:

@@ -12,7 +12,7 @@ from consensus.log.errors import ConsensusError
 from consensus.log.features import COMMANDS_SINCE
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 log = structlog.get_logger()
 
@@ -26,9 +26,9 @@ class MountPasswordSealer:
     """
 
     def __init__(
-        self, machine: Machine, proposer: Proposer, *, leads: Callable[[], bool], seal: Callable[[bytes], bytes]
+        self, fsm: StateMachine, proposer: Proposer, *, leads: Callable[[], bool], seal: Callable[[bytes], bytes]
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._leads = leads
         self._seal = seal
@@ -36,7 +36,7 @@ class MountPasswordSealer:
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
-            if self._leads() and self._machine.state.feature_level >= COMMANDS_SINCE[SealMountOptions]:
+            if self._leads() and self._fsm.state.feature_level >= COMMANDS_SINCE[SealMountOptions]:
                 try:
                     await self._seal_all()
                 except ConsensusError as error:
@@ -44,7 +44,7 @@ class MountPasswordSealer:
             await trio.sleep(CHECK_S)
 
     async def _seal_all(self) -> None:
-        for volume in self._machine.state.volumes.values():
+        for volume in self._fsm.state.volumes.values():
             if volume.mount_options is None or not volume.has_password_to_seal:
                 continue
             command = SealMountOptions(volume.name, volume.created_at_s, self._seal(volume.mount_options.encode()))

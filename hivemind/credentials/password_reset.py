@@ -21,7 +21,7 @@ from consensus.model.origin import Origin
 from consensus.model.user import Role
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import UserProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import known_peers
 from hivemind.peer.client import call_once
 from hivemind.peer.identity import Identity
@@ -45,13 +45,13 @@ class PasswordReset:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: UserProposer,
         *,
         hash_password: Callable[[str], Awaitable[str]],
         catch_up: Callable[[], Awaitable[None]],
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._hash_password = hash_password
         self._catch_up = catch_up
@@ -64,13 +64,13 @@ class PasswordReset:
             raise PeerRefusal("invalid", str(error)) from error
         with suppress(Unavailable):
             await self._catch_up()
-        user = self._machine.state.find_user(asked.username)
+        user = self._fsm.state.find_user(asked.username)
         if user is None:
-            users = self._machine.state.users.values()
+            users = self._fsm.state.users.values()
             admins = ", ".join(sorted(user.username for user in users if user.role == Role.ADMIN))
             raise PeerRefusal("not_found", f"there is no user {asked.username!r}; the admins are: {admins}")
         password_hash = await self._hash_password(asked.password)
-        command = plan_password_change(self._machine.state, user.id, password_hash)
+        command = plan_password_change(self._fsm.state, user.id, password_hash)
         target = f"/users/{user.id}/password"
         origin = Origin(user_id=user.id, address=peer, action="admin reset-password", target=target)
         try:

@@ -12,7 +12,7 @@ import structlog
 import trio
 
 from consensus.model.cluster import Cluster
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.peer.ca import ClusterCA, make_csr
 from hivemind.peer.channel import PeerChannel
@@ -33,20 +33,20 @@ class Renewal:
     def __init__(
         self,
         keeper: IdentityKeeper,
-        machine: Machine,
+        fsm: StateMachine,
         channel: PeerChannel,
         *,
         now_s: Callable[[], float] = time.time,
     ) -> None:
         self._keeper = keeper
-        self._machine = machine
+        self._fsm = fsm
         self._channel = channel
         self._now_s = now_s
 
     async def run(self) -> None:
         """Until cancelled. A failed renewal is tried again at the next check, and a third of the lifetime is left."""
         while True:
-            cluster = self._machine.state.cluster
+            cluster = self._fsm.state.cluster
             if cluster is not None and self._keeper.identity.renew_due(self._now_s()):
                 try:
                     await self.renew(cluster)

@@ -20,7 +20,7 @@ from consensus.log.errors import ConsensusError, Unavailable
 from consensus.model.cluster import Cluster
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import UserProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.sealing import MemberKeys
 
 log = structlog.get_logger()
@@ -73,7 +73,7 @@ class TokenKeyRotation:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: UserProposer,
         *,
         leads: Callable[[], bool],
@@ -81,7 +81,7 @@ class TokenKeyRotation:
         lifetime_s: float,
         now_s: Callable[[], float] = time.time,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._leads = leads
         self._member_keys = member_keys
@@ -91,7 +91,7 @@ class TokenKeyRotation:
     async def run(self) -> None:
         """Until cancelled."""
         while True:
-            cluster = self._machine.state.cluster
+            cluster = self._fsm.state.cluster
             if cluster is not None and self._leads() and is_due(cluster, self._now_s(), self._lifetime_s):
                 await self._rotate(cluster)
             await trio.sleep(CHECK_S)

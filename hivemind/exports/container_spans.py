@@ -11,7 +11,7 @@ from collections.abc import Callable
 from msgspec import Struct
 
 from consensus.model.task import Task, TaskState, TaskStatus
-from consensus.replica.state_machine import Machine, Written
+from consensus.replica.state_machine import StateMachine, Written
 from hivemind.exports.spans import Span, SpanId
 from runtime.supervision.containment import contained
 
@@ -49,7 +49,7 @@ class ContainerSpans:
     def __init__(
         self,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         enabled: Callable[[], bool],
         keep: Callable[[Span], None],
         *,
@@ -57,7 +57,7 @@ class ContainerSpans:
         now_s: Callable[[], float],
     ) -> None:
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._enabled = enabled
         self._keep = keep
         self._rng = rng
@@ -65,14 +65,14 @@ class ContainerSpans:
         self._requests: dict[str, _Request] = {}
         self._containers: dict[str, _Container] = {}
         # An error in a listener would stop the state machine.
-        machine.on_trace(contained("traces of containers")(self._traced))
-        machine.on_write(contained("traces of containers")(self._written))
+        fsm.on_trace(contained("traces of containers")(self._traced))
+        fsm.on_write(contained("traces of containers")(self._written))
 
     def _traced(self, span: str, rows: Written) -> None:
         """Remembers the request for the apps that it changed."""
         if not self._enabled():
             return
-        state, now_s = self._machine.state, self._now_s()
+        state, now_s = self._fsm.state, self._now_s()
         self._requests = {app: request for app, request in self._requests.items() if request.at_s > now_s - TRACED_S}
         for table, key in rows:
             if table == "apps":
@@ -90,7 +90,7 @@ class ContainerSpans:
 
     def _look(self, task_id: str) -> None:
         """A task's row has changed: begin when it is placed on this node, and end when it goes."""
-        task, request = self._machine.state.tasks.get(task_id), None
+        task, request = self._fsm.state.tasks.get(task_id), None
         if task is None or not task.wanted:
             self._containers.pop(task_id, None)
         elif task_id not in self._containers and task.node_id == self._node_id:

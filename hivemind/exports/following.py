@@ -8,13 +8,13 @@ from typing import TypeVar
 
 import trio
 
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.supervision.restarts import keep_running
 
 S = TypeVar("S")
 
 
-async def follow_settings(machine: Machine, read: Callable[[], S], act: Callable[[S], Awaitable[None]]) -> None:
+async def follow_settings(fsm: StateMachine, read: Callable[[], S], act: Callable[[S], Awaitable[None]]) -> None:
     """Call `act` with the settings that `read` returns. When they change, cancel it and call it again.
 
     After an error, `act` is called again with a pause; new settings are followed at once.
@@ -23,14 +23,14 @@ async def follow_settings(machine: Machine, read: Callable[[], S], act: Callable
         settings = read()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keep_running, "its settings", partial(act, settings))
-            await _changed(machine, read, settings)
+            await _changed(fsm, read, settings)
             nursery.cancel_scope.cancel()
 
 
-async def _changed(machine: Machine, read: Callable[[], S], settings: S) -> None:
+async def _changed(fsm: StateMachine, read: Callable[[], S], settings: S) -> None:
     """Returns when `read` returns something else than `settings`."""
-    seen = machine.state.settings
+    seen = fsm.state.settings
     while read() == settings:
-        while machine.state.settings is seen:
-            await machine.watch.wait_past(machine.watch.index)
-        seen = machine.state.settings
+        while fsm.state.settings is seen:
+            await fsm.watch.wait_past(fsm.watch.index)
+        seen = fsm.state.settings

@@ -23,7 +23,7 @@ from consensus.model.namespace import short
 from consensus.model.observability_settings import LoggingSettings
 from consensus.model.setting import section_of
 from consensus.model.task import HOLDER, Task, TaskState, TaskStatus
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.exports.container_log import ContainerLog
 from hivemind.exports.courier import Courier
 from hivemind.exports.delivery import Delivery, TargetAway, TargetRefuses
@@ -72,7 +72,7 @@ class LogExport:
     def __init__(
         self,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         containers: NodeContainers,
         daemon: DaemonLines,
         *,
@@ -82,7 +82,7 @@ class LogExport:
         now_s: Callable[[], float],
     ) -> None:
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._containers = containers
         self._daemon = daemon
         self._login = login
@@ -91,7 +91,7 @@ class LogExport:
         self._delivery = Delivery("logging", rng)
 
     def _settings(self) -> LoggingSettings:
-        return section_of(self._machine.state.settings, LoggingSettings)
+        return section_of(self._fsm.state.settings, LoggingSettings)
 
     def _secret(self, settings: LoggingSettings) -> bytes | None:
         return self._login(settings.secret) if settings.secret else None
@@ -114,10 +114,10 @@ class LogExport:
     async def run(self) -> None:
         """Until cancelled."""
         await trio.to_thread.run_sync(self._positions.load)
-        await follow_settings(self._machine, self._settings, self._export)
+        await follow_settings(self._fsm, self._settings, self._export)
 
     async def _export(self, settings: LoggingSettings) -> None:
-        endpoint = self._machine.state.settings.get("logging.endpoint")
+        endpoint = self._fsm.state.settings.get("logging.endpoint")
         if not settings.endpoint or endpoint is None:  # None: the export has ended since.
             self._positions.forget()
             return
@@ -146,7 +146,7 @@ class LogExport:
         """`begin_s`: the beginning of the export."""
         known: set[str] = set()
         while True:
-            index, state = self._machine.watch.index, self._machine.state
+            index, state = self._fsm.watch.index, self._fsm.state
             present = set()
             for task in state.list_node_tasks(self._node_id):
                 if task.status.state < TaskState.STARTING:
@@ -160,7 +160,7 @@ class LogExport:
                         nursery.start_soon(keep_running, f"container {origin.container}", follow)
             known = present
             self._positions.keep_only(present)
-            await self._machine.watch.wait_past(index)
+            await self._fsm.watch.wait_past(index)
             await trio.sleep(LOOK_S)
 
     def _origin(self, task: Task, name: str) -> LogOrigin:
@@ -168,7 +168,7 @@ class LogExport:
             node=self._node_id,
             container=f"{task.name}/{name}" if name else task.name,
             id=labels.beside(task.id, name) if name else task.id,
-            namespace=self._machine.state.resolve_spec(task).namespace,
+            namespace=self._fsm.state.resolve_spec(task).namespace,
             app=short(task.app),
         )
 
@@ -190,13 +190,13 @@ class LogExport:
     async def _next_run(self, seen: Task, name: str) -> Task | None:
         """Waits until the task has changed since `seen`; None if the container does not start again."""
         while True:
-            index = self._machine.watch.index
-            task = self._machine.state.tasks.get(seen.id)
+            index = self._fsm.watch.index
+            task = self._fsm.state.tasks.get(seen.id)
             if task is None or _status(task, name).final:
                 return None
             if task is not seen:
                 return task
-            await self._machine.watch.wait_past(index)
+            await self._fsm.watch.wait_past(index)
 
 
 def _status(task: Task, name: str) -> TaskStatus:

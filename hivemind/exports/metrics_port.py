@@ -14,7 +14,7 @@ from consensus.model.export import ExportStatus
 from consensus.model.observability_settings import COLLECTORS, MetricsSettings
 from consensus.model.registry import RegistryAnswer, RegistryRequest
 from consensus.model.setting import section_of
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.exports.following import follow_settings
 from runtime.registry.http import serve_connection
 
@@ -32,8 +32,8 @@ class MetricsPort:
         bind: the address to listen on.
     """
 
-    def __init__(self, machine: Machine, render: Callable[[Collection[str]], bytes], *, bind: str) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, render: Callable[[Collection[str]], bytes], *, bind: str) -> None:
+        self._fsm = fsm
         self._render = render
         self._bind = bind
         self._open: MetricsSettings | None = None
@@ -50,10 +50,10 @@ class MetricsPort:
 
     async def run(self) -> None:
         """Until cancelled. While another program has the port, the daemon does without this one."""
-        await follow_settings(self._machine, self._settings, self._serve)
+        await follow_settings(self._fsm, self._settings, self._serve)
 
     def _settings(self) -> MetricsSettings:
-        return section_of(self._machine.state.settings, MetricsSettings)
+        return section_of(self._fsm.state.settings, MetricsSettings)
 
     async def _serve(self, settings: MetricsSettings) -> None:
         if settings.port:

@@ -13,7 +13,7 @@ import trio
 from consensus.model.export import ExportStatus
 from consensus.model.observability_settings import TracingSettings
 from consensus.model.setting import section_of
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.exports import trace_formats
 from hivemind.exports.delivery import Delivery, Refused, TargetAway, TargetRefuses
 from hivemind.exports.following import follow_settings
@@ -39,14 +39,14 @@ class TraceExport:
     def __init__(
         self,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         *,
         login: Callable[[str], bytes],
         rng: random.Random,
         now_s: Callable[[], float],
     ) -> None:
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._login = login
         self._rng = rng
         self._now_s = now_s
@@ -54,7 +54,7 @@ class TraceExport:
         self._delivery = Delivery("tracing", rng)
 
     def settings(self) -> TracingSettings:
-        return section_of(self._machine.state.settings, TracingSettings)
+        return section_of(self._fsm.state.settings, TracingSettings)
 
     def keep(self, span: Span) -> None:
         """Send `span` soon. Never waits."""
@@ -79,7 +79,7 @@ class TraceExport:
 
     async def run(self) -> None:
         """Until cancelled."""
-        await follow_settings(self._machine, self.settings, self._export)
+        await follow_settings(self._fsm, self.settings, self._export)
 
     async def _export(self, settings: TracingSettings) -> None:
         if not settings.endpoint:

@@ -17,7 +17,7 @@ from consensus.model.join_token import JoinToken
 from consensus.model.node import NodeFacts, NodeStatus
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.lifecycle.founding import join_token
 from hivemind.lifecycle.joining import Admission
 from hivemind.peer.ca import ClusterCA
@@ -56,14 +56,14 @@ class Admissions:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         *,
         identity: Callable[[], Identity],
         voters: Callable[[], Sequence[str]],
         voteless: Callable[[str], Awaitable[None]],
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._identity = identity
         self._voters = voters
@@ -76,7 +76,7 @@ class Admissions:
             PeerRefusal: ``denied`` (wrong secret), ``invalid``, ``conflict``, or ``unavailable`` (try again).
         """
         asked = _checked(request)
-        cluster = self._machine.state.cluster
+        cluster = self._fsm.state.cluster
         if cluster is None:
             raise PeerRefusal("unavailable", "this node does not know its cluster yet")
         token = None
@@ -102,7 +102,7 @@ class Admissions:
             voters=list(self._voters()),
             peers=[
                 (node.id, node.facts.address, node.facts.peer_port)
-                for node in self._machine.state.nodes.values()
+                for node in self._fsm.state.nodes.values()
                 if node.id != asked.node_id and node.status is not NodeStatus.LEFT
             ],
         )
@@ -116,7 +116,7 @@ class Admissions:
         Raises:
             PeerRefusal: ``invalid``, or ``unavailable`` (try again).
         """
-        cluster = self._machine.state.cluster
+        cluster = self._fsm.state.cluster
         if cluster is None:
             raise PeerRefusal("unavailable", "this node does not know its cluster yet")
         token = join_token(cluster, self._identity().member_keys)
@@ -124,7 +124,7 @@ class Admissions:
 
     def _token(self, asked: _Request, address: str) -> JoinToken:
         """The join token that has the secret. Raises PeerRefusal if there is none, or it cannot be used any more."""
-        tokens = self._machine.state.join_tokens.values()
+        tokens = self._fsm.state.join_tokens.values()
         token = next((each for each in tokens if secret_matches(asked.secret, each.secret_hash)), None)
         if token is None:
             log.warning("join_denied", node=asked.node_id, address=address, reason="wrong join secret")

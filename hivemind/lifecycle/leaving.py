@@ -15,7 +15,7 @@ from consensus.log.errors import ConsensusError
 from consensus.outcomes import Refusal
 from consensus.raft import RaftError, RaftNode
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.observability import service_manager
 from membership import Membership
 from runtime.engine.base import Engine
@@ -43,14 +43,14 @@ class Leaving:
     def __init__(
         self,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         raft: RaftNode,
         membership: Membership,
         hand_over: Callable[[], Awaitable[None]],
     ) -> None:
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._raft = raft
         self._membership = membership
@@ -65,7 +65,7 @@ class Leaving:
     async def serve(self, peer: str, body: object) -> dict[str, str]:
         """Returns before the node has left. Raises PeerRefusal for the last node while it has tasks."""
         await trio.lowlevel.checkpoint()
-        state = self._machine.state
+        state = self._fsm.state
         if len(state.nodes) == 1 and not all(task.ended for task in state.tasks.values()):
             raise PeerRefusal("conflict", "this is the last node, and no other could run its apps: delete them first")
         self._asked.set()
@@ -80,9 +80,7 @@ class Leaving:
         with trio.move_on_after(DRAIN_TIMEOUT_S) as scope:
             await self._until_empty()
         if scope.cancelled_caught:
-            log.warning(
-                "leaving_undrained", tasks=[task.id for task in self._machine.state.list_node_tasks(self._node_id)]
-            )
+            log.warning("leaving_undrained", tasks=[task.id for task in self._fsm.state.list_node_tasks(self._node_id)])
         await self._hand_over()
         await self._until_another_leads()
         await self._until_agreed(RemoveNode(node_id=self._node_id, force=True))
@@ -92,7 +90,7 @@ class Leaving:
 
     async def _until_agreed(self, command: SetMaintenance | RemoveNode) -> None:
         # The leader refuses the proposals of a removed node, such as the repetition of one whose answer came late.
-        while self._node_id not in self._machine.state.removed_nodes:
+        while self._node_id not in self._fsm.state.removed_nodes:
             try:
                 committed = await self._proposer.propose(command)
             except ConsensusError as error:
@@ -105,10 +103,10 @@ class Leaving:
 
     async def _until_empty(self) -> None:
         while True:
-            index = self._machine.watch.index
-            if all(task.ended for task in self._machine.state.list_node_tasks(self._node_id)):
+            index = self._fsm.watch.index
+            if all(task.ended for task in self._fsm.state.list_node_tasks(self._node_id)):
                 return
-            await self._machine.watch.wait_past(index)
+            await self._fsm.watch.wait_past(index)
 
     async def _until_another_leads(self) -> None:
         """Hands over the leadership: the leader that removes this node must also choose the voters afterwards.
@@ -126,7 +124,7 @@ class Leaving:
                 await self._raft.wait_leadership(seen)
 
     def _has_others(self) -> bool:
-        return any(node_id != self._node_id for node_id in self._machine.state.nodes)
+        return any(node_id != self._node_id for node_id in self._fsm.state.nodes)
 
     async def _until_voteless(self) -> None:
         """Returns when the leader has taken this node's vote away; the last node keeps its vote.

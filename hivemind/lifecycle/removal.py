@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.view import ClusterView
 from hivemind.lifecycle.leaving import Leaving
 from hivemind.peer.removal_notices import RemovalNotices
@@ -23,8 +23,8 @@ _LOOK_S = 2.0
 class Removal:
     """`noticed` returns when this node was removed."""
 
-    def __init__(self, machine: Machine, cluster: ClusterView, leaving: Leaving, notices: RemovalNotices) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, cluster: ClusterView, leaving: Leaving, notices: RemovalNotices) -> None:
+        self._fsm = fsm
         self._cluster = cluster
         self._leaving = leaving
         self._notices = notices
@@ -45,7 +45,7 @@ class Removal:
         """Waits for a leader first: the log that is replayed at a start may contain an earlier removal."""
         await self._cluster.caught_up()
         while self._leaving.under_way or (reason := self._cluster.why_removed(self._cluster.node_id)) is None:
-            await self._machine.watch.wait_past(self._machine.watch.index)
+            await self._fsm.watch.wait_past(self._fsm.watch.index)
         return reason
 
     async def _by_members(self) -> str:

@@ -53,7 +53,7 @@ def make_api_deps(
         )
 
     return api_deps.Deps(
-        replica=core.machine,
+        replica=core.fsm,
         proposer=core.proposer,
         cluster=cluster.view,
         containers=containers.gateway,
@@ -65,7 +65,7 @@ def make_api_deps(
         cloud=cloud,
         tracer=tracer,
         upkeep=cluster.upkeep,
-        gossip_keys=GossipKeys(membership, lambda: {*core.machine.state.removed_nodes} - {*core.machine.state.nodes}),
+        gossip_keys=GossipKeys(membership, lambda: {*core.fsm.state.removed_nodes} - {*core.fsm.state.nodes}),
         passwords=core.passwords,
         secret_values=keys.secret_values,
         certificates=certificates,
@@ -76,8 +76,8 @@ def make_api_deps(
         seal=keys.member_keys.seal,
         join_token=join_token,
         render_metrics=figures.render,
-        plan_deploy=Planner(core.machine, membership),
-        resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.machine.state, now_s=trio.current_time),
+        plan_deploy=Planner(core.fsm, membership),
+        resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.fsm.state, now_s=trio.current_time),
         image_volumes=partial(image_volumes, core.engine, images.pulls),
         logins=keys.logins,
         urls=urls,
@@ -85,7 +85,7 @@ def make_api_deps(
         builder=images.builds,
         static=static_files(),
         manual=site,
-        installer=Installer(config.data_dir, config.peer_port, core.machine, core.facts, speaks_tls=config.speaks_tls),
+        installer=Installer(config.data_dir, config.peer_port, core.fsm, core.facts, speaks_tls=config.speaks_tls),
         settings=api_deps.Settings(
             version=core.facts.version,
             leader_wait_s=config.leader_wait_s,

@@ -11,7 +11,7 @@ from api.auth.passwords import Argon2Hasher
 from consensus.model.node import NodeFacts
 from consensus.raft import RaftConfig, RaftNode
 from consensus.replica.proposer import ClusterProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import forwarding, gossip_meta
 from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.forwarding import Forwarding
@@ -44,14 +44,14 @@ def make_core(
     loop_lag: LoopLag,
 ) -> NodeCore:
     """`known_peers`: where to find the other members until gossip or the replicated state says it."""
-    rng, machine, boot_id = random.SystemRandom(), Machine(), secrets.token_hex(6)
-    addresses = AddressBook(machine, known_peers)
+    rng, fsm, boot_id = random.SystemRandom(), StateMachine(), secrets.token_hex(6)
+    addresses = AddressBook(fsm, known_peers)
     channel = PeerChannel(identity, bind=(config.bind, config.peer_port), resolve=addresses.resolve, rng=rng)
     raft = RaftNode(
         node_id=identity.node_id,
         data_dir=config.data_dir / "raft",
         links=channel,
-        machine=machine,
+        fsm=fsm,
         config=RaftConfig.local() if config.preset == "local" else RaftConfig(),
         rng=rng,
     )
@@ -67,14 +67,14 @@ def make_core(
         gather_facts=gather_facts,
         boot_id=boot_id,
         engine=engine,
-        machine=machine,
+        fsm=fsm,
         addresses=addresses,
         channel=channel,
-        nodes=Nodes(identity.node_id, channel, lambda: machine.index),
+        nodes=Nodes(identity.node_id, channel, lambda: fsm.index),
         raft=raft,
-        proposer=ClusterProposer(machine, to_leader.submit, session=session, leader_wait_s=config.leader_wait_s),
+        proposer=ClusterProposer(fsm, to_leader.submit, session=session, leader_wait_s=config.leader_wait_s),
         leader_proposer=ClusterProposer(
-            machine, to_leader.submit_here, session=f"{session}-leader", leader_wait_s=_LEADER_PROPOSALS_WAIT_S
+            fsm, to_leader.submit_here, session=f"{session}-leader", leader_wait_s=_LEADER_PROPOSALS_WAIT_S
         ),
         passwords=passwords,
         loop_lag=loop_lag,

@@ -9,7 +9,7 @@ from consensus.model.namespace import DEFAULT, split
 from consensus.model.versions import version_id
 from consensus.queries.namespaces import map_homes
 from consensus.replica.challenges import Challenges
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
 from hivemind.certificates.accounts import Sources
 from hivemind.certificates.obtaining import FAST, CertificateKeeper
@@ -32,29 +32,29 @@ class CertificateParts:
     """`served` is for the proxy of this node, `uploads` for the API. `answers_at`: a URL that answers ACME servers."""
 
     def __init__(self, core: NodeCore, keys: DataKeys, member_keys: MemberKeys, secrets: SecretReader) -> None:
-        self.served = ServedCertificates(core.machine, keys)
+        self.served = ServedCertificates(core.fsm, keys)
         self.uploads = Uploads(keys, time.time)
         # The proxy has no certificate for the API.
         self._responder = (
             None
             if core.config.tls_client_ca is None
-            else ChallengeResponder(Challenges(core.machine), loopback_for(core.config.bind))
+            else ChallengeResponder(Challenges(core.fsm), loopback_for(core.config.bind))
         )
         self.answers_at = core.config.own_url if self._responder is None else self._responder.url
         self._keeper = CertificateKeeper(
-            core.machine,
+            core.fsm,
             core.leader_proposer,
             LeaderRaft(core.raft),
             keys,
             Sources(
                 secret=secrets.named,
-                config_file=partial(_config_file, core.machine),
-                ca=partial(_ca, core.machine, member_keys),
+                config_file=partial(_config_file, core.fsm),
+                ca=partial(_ca, core.fsm, member_keys),
             ),
             rng=core.rng,
             now_s=time.time,
             pace=FAST if core.config.preset == "local" else None,
-            answering=answering(lambda: core.machine.state),
+            answering=answering(lambda: core.fsm.state),
         )
 
     def list_parts(self) -> list[Part]:
@@ -67,18 +67,18 @@ class CertificateParts:
             self._responder.close()
 
 
-def _config_file(machine: Machine, reference: str) -> bytes:
+def _config_file(fsm: StateMachine, reference: str) -> bytes:
     """Raises LookupError."""
-    state, (namespace, name) = machine.state, split(reference)
+    state, (namespace, name) = fsm.state, split(reference)
     row = state.config_files.get(find_or_make_key(map_homes(state, "config_files"), namespace or DEFAULT, name))
     if row is None:
         raise LookupError(f"there is no config file {reference!r}")
     return state.config_versions[version_id(row.name, row.version)].content
 
 
-def _ca(machine: Machine, member_keys: MemberKeys) -> ClusterCA:
+def _ca(fsm: StateMachine, member_keys: MemberKeys) -> ClusterCA:
     """Raises CertificateInvalid."""
-    cluster = machine.state.cluster
+    cluster = fsm.state.cluster
     if cluster is None:
         raise CertificateInvalid("the cluster is not founded yet")
     return ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *member_keys.all)

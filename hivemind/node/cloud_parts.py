@@ -78,7 +78,7 @@ class CloudParts:
             rng=core.rng,
         )
         self._machines = CloudMachines(
-            core.machine,
+            core.fsm,
             core.leader_proposer,
             LeaderRaft(core.raft),
             self._drivers.of,
@@ -88,7 +88,7 @@ class CloudParts:
             now_s=time.time,
         )
         self._pools = NodePools(
-            core.machine,
+            core.fsm,
             core.leader_proposer,
             LeaderRaft(core.raft),
             self._drivers.types,
@@ -97,7 +97,7 @@ class CloudParts:
             cpu_use=lambda: cpu_use_of(membership),
             now_s=time.time,
         )
-        self.providers = CloudProviders(core.nodes, core.machine, self._drivers, leader=lambda: core.raft.leader_id)
+        self.providers = CloudProviders(core.nodes, core.fsm, self._drivers, leader=lambda: core.raft.leader_id)
 
     def list_parts(self) -> list[Part]:
         return [

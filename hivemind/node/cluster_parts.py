@@ -32,26 +32,26 @@ class ClusterParts:
     """
 
     def __init__(self, core: NodeCore, membership: Membership, *, hand_over: Callable[[], Awaitable[None]]) -> None:
-        config, node_id, machine, channel = core.config, core.node_id, core.machine, core.channel
+        config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         core.addresses.use_members(membership.members)
-        self.known_peers = PeerKeeper(config.data_dir, machine, core.addresses.known_peers)
+        self.known_peers = PeerKeeper(config.data_dir, fsm, core.addresses.known_peers)
         self.state_check = _state_check(core, membership)
         core.raft.image_failed = self.state_check.report_damage
         self.view = ClusterView(
             core.raft,
             membership,
-            machine,
+            fsm,
             channel,
             unfit=lambda: self.state_check.unfit,
             failing_parts=lambda: self.failure_reporter.list_parts(),
         )
         self.failures = Failures()
         self.failure_reporter: FailureReporter = FailureReporter(
-            node_id, machine, core.proposer, self.failures, self.view.caught_up, safe_mode=config.safe_mode
+            node_id, fsm, core.proposer, self.failures, self.view.caught_up, safe_mode=config.safe_mode
         )
         self.members = GossipMembers(membership)
-        self.leaving = Leaving(node_id, machine, core.proposer, core.raft, membership, hand_over=hand_over)
-        self.removal = Removal(machine, self.view, self.leaving, channel.removal_notices)
+        self.leaving = Leaving(node_id, fsm, core.proposer, core.raft, membership, hand_over=hand_over)
+        self.removal = Removal(fsm, self.view, self.leaving, channel.removal_notices)
         self.presence = Presence(
             node_id, core.boot_id, core.facts, proposer=core.proposer, raft=core.raft, rng=core.rng
         )
@@ -60,7 +60,7 @@ class ClusterParts:
         self._serve(core, membership)
 
     def _serve(self, core: NodeCore, membership: Membership) -> None:
-        machine, channel = core.machine, core.channel
+        fsm, channel = core.fsm, core.channel
         channel.follow_callers(self.view.wait_for_caller)
         serve_exchanges(channel, membership)
         channel.on_contact(membership.contact)
@@ -73,7 +73,7 @@ class ClusterParts:
         channel.serve(orchestrator_deps.PING_SERVICE, self.ping.serve)
         channel.serve(leaving.SERVICE, self.leaving.serve)
         reset = password_reset.PasswordReset(
-            machine, core.proposer, hash_password=core.passwords.hash, catch_up=self.view.catch_up
+            fsm, core.proposer, hash_password=core.passwords.hash, catch_up=self.view.catch_up
         )
         channel.serve(password_reset.SERVICE, reset.serve)
         channel.serve(upkeep.TRANSFER_SERVICE, self.upkeep.serve_transfer)
@@ -91,7 +91,7 @@ class ClusterParts:
 
 def _state_check(core: NodeCore, membership: Membership) -> StateCheck:
     return StateCheck(
-        core.machine,
+        core.fsm,
         core.raft,
         core.channel,
         members=lambda: [name for name, member in membership.members.items() if member.state is MemberState.ALIVE],
@@ -102,7 +102,7 @@ def _state_check(core: NodeCore, membership: Membership) -> StateCheck:
 
 def _admissions(core: NodeCore, cluster_view: ClusterView) -> Admissions:
     return Admissions(
-        core.machine,
+        core.fsm,
         core.proposer,
         identity=lambda: core.identity_keeper.identity,
         voters=lambda: core.raft.voters,

@@ -9,7 +9,7 @@ import structlog
 
 from consensus.model.node import NodeStatus
 from consensus.model.task import TaskState
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.dead_nodes import DeadNodes
 from membership import Membership, MemberState
 from runtime.engine.errors import EngineError
@@ -79,19 +79,19 @@ class ContainerNetwork:
 class ProbeTargets:
     """Says which nodes, and which of their containers, must answer probes through the overlay."""
 
-    def __init__(self, machine: Machine, membership: Membership) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, membership: Membership) -> None:
+        self._fsm = fsm
         self._membership = membership
 
     def must_answer(self, node_id: str) -> bool:
         """Whether the node is ready, takes part in the overlay, and its daemon is alive."""
-        node, member = self._machine.state.nodes.get(node_id), self._membership.members.get(node_id)
+        node, member = self._fsm.state.nodes.get(node_id), self._membership.members.get(node_id)
         ready = node is not None and node.status is NodeStatus.READY and node.overlay is not None
         return ready and member is not None and member.state is MemberState.ALIVE
 
     def containers_of(self, node_id: str) -> list[str]:
         """The addresses of the node's running containers, without those that networks or policies may close."""
-        state = self._machine.state
+        state = self._fsm.state
         if state.network_policies:
             return []
         isolations = [(state.resolve_spec(task).isolation, task.status) for task in state.list_node_tasks(node_id)]

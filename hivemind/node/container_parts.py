@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from consensus.model.task import Task, TaskStatus
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.node.core import NodeCore
 from hivemind.node.data_values import DataValues
 from hivemind.node.export_parts import Tracing
@@ -54,15 +54,13 @@ class ContainerParts:
         urls: UserUrls,
         agent_config: AgentConfig,
     ) -> None:
-        config, node_id, machine, overlay = core.config, core.node_id, core.machine, network.overlay
-        self.kept_logs = kept_logs = KeptLogs(
-            config.data_dir / "kept-logs", namespace_of=partial(_namespace_of, machine)
-        )
+        config, node_id, fsm, overlay = core.config, core.node_id, core.fsm, network.overlay
+        self.kept_logs = kept_logs = KeptLogs(config.data_dir / "kept-logs", namespace_of=partial(_namespace_of, fsm))
         self.data_delivery = DataDelivery(
-            machine,
+            fsm,
             core.engine,
             folder_of_node(core.identity.cluster_id, node_id),
-            DataValues(machine, keys.secret_values),
+            DataValues(fsm, keys.secret_values),
             remote=not core.engine_is_local,
         )
 
@@ -73,7 +71,7 @@ class ContainerParts:
         self.agent = Agent(
             node_id=node_id,
             cluster_id=core.identity.cluster_id,
-            machine=machine,
+            fsm=fsm,
             proposer=core.proposer,
             engine=core.engine,
             caught_up=caught_up,
@@ -89,13 +87,13 @@ class ContainerParts:
             unseal=keys.member_keys.unseal,
             urls=urls,
         )
-        self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, machine, core.engine, caught_up)
+        self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
         self.vitals = VitalsSampler(
             config.data_dir, containers=lambda: self.agent.container_count, publish=membership.set_vitals
         )
         self.usage = UsageSampler(
             node_id,
-            machine,
+            fsm,
             core.engine,
             lambda: self.agent.running,
             folder=config.data_dir,
@@ -109,11 +107,11 @@ class ContainerParts:
         volume_data = VolumeData(core.engine, self.agent.volumes, self.agent.volume_cleaner)
         backups = VolumeBackups(
             volume_data,
-            state=lambda: machine.state,
+            state=lambda: fsm.state,
             unseal=keys.member_keys.unseal,
             urls=urls,
         )
-        self.backup_runner = BackupRunner(node_id, machine, core.proposer, backups, caught_up)
+        self.backup_runner = BackupRunner(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
         VolumeServer(volume_data).serve(core.nodes)
 
@@ -128,11 +126,11 @@ class ContainerParts:
         ]
 
 
-def _namespace_of(machine: Machine, task: Task) -> str | None:
+def _namespace_of(fsm: StateMachine, task: Task) -> str | None:
     """The namespace of a task that the cluster has forgotten; None if its app or job is gone, too.
 
     Another app, perhaps of another namespace, may have the name since.
     """
-    state = machine.state
+    state = fsm.state
     owner = state.apps.get(task.app) or state.jobs.get(task.app)
     return owner.spec.namespace if owner is not None and owner.created_at_s <= task.created_at_s else None

@@ -11,7 +11,7 @@ from api.auth.passwords import Argon2Hasher
 from consensus.model.node import NodeFacts
 from consensus.raft import RaftNode
 from consensus.replica.proposer import ClusterProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.addresses import AddressBook
 from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_keeper import IdentityKeeper
@@ -42,7 +42,7 @@ class NodeCore(Struct, frozen=True, kw_only=True):
     gather_facts: Callable[[EngineInfo], NodeFacts]
     boot_id: str
     engine: Engine
-    machine: Machine
+    fsm: StateMachine
     addresses: AddressBook
     channel: PeerChannel
     nodes: Nodes

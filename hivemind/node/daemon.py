@@ -152,10 +152,10 @@ class Daemon:
 
     async def _watch_fault(self) -> None:
         """Ends the daemon when its state machine cannot apply an entry."""
-        machine = self.core.machine
-        while machine.failed_entry is None:
-            await machine.watch.wait_past(machine.watch.index)
-        raise StartupError(explain_way_out(machine.failed_entry, self.core.config.data_dir))
+        fsm = self.core.fsm
+        while fsm.failed_entry is None:
+            await fsm.watch.wait_past(fsm.watch.index)
+        raise StartupError(explain_way_out(fsm.failed_entry, self.core.config.data_dir))
 
     async def _watch_removal(self, parts: Parts) -> None:
         """Ends the daemon of a removed node.
@@ -184,7 +184,7 @@ class Daemon:
         await parts.api.wait_ended()
         if left:
             core = self.core
-            await trio.to_thread.run_sync(forget_cluster, core.config.data_dir, core.machine.state, core.node_id)
+            await trio.to_thread.run_sync(forget_cluster, core.config.data_dir, core.fsm.state, core.node_id)
 
     async def _clean_up(self, parts: Parts) -> None:
         """Returns when this node's containers and networks are gone from the machine, or after a time limit."""

@@ -5,20 +5,20 @@ from __future__ import annotations
 from consensus.model.mounts import DataKind
 from consensus.model.secret import SecretUnavailable
 from consensus.model.versions import version_id
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.secret_values import SecretValues
 
 
 class DataValues:
     """Reads the versions that this node's replica of the cluster's state has."""
 
-    def __init__(self, machine: Machine, secrets: SecretValues) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, secrets: SecretValues) -> None:
+        self._fsm = fsm
         self._secrets = secrets
 
     def value(self, kind: DataKind, name: str, version: int) -> bytes:
         """Implements `runtime.data_mounts.delivery.DataValues`. Raises LookupError."""
-        state = self._machine.state
+        state = self._fsm.state
         if kind == "secret":
             try:
                 return self._secrets.open(state, name, version)

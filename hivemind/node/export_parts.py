@@ -27,11 +27,11 @@ class Tracing:
     """Made before the agent, which reports the states of containers to `containers`."""
 
     def __init__(self, core: NodeCore, secrets: SecretReader) -> None:
-        self.export = TraceExport(core.node_id, core.machine, login=secrets.named, rng=core.rng, now_s=time.time)
+        self.export = TraceExport(core.node_id, core.fsm, login=secrets.named, rng=core.rng, now_s=time.time)
         self.requests = RequestTracer(self.export.settings, self.export.keep, rng=core.rng, now_s=time.time)
         self.containers = ContainerSpans(
             core.node_id,
-            core.machine,
+            core.fsm,
             lambda: bool(self.export.settings().endpoint),
             self.export.keep,
             rng=core.rng,
@@ -56,12 +56,12 @@ class ExportParts:
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         self._caught_up = caught_up
-        config, machine = core.config, core.machine
+        config, fsm = core.config, core.fsm
         self._tracing = tracing
-        self._metrics = MetricsPort(machine, render_metrics, bind=config.bind)
+        self._metrics = MetricsPort(fsm, render_metrics, bind=config.bind)
         self._logs = LogExport(
             core.node_id,
-            machine,
+            fsm,
             containers,
             own_lines,
             login=secrets.named,
@@ -71,7 +71,7 @@ class ExportParts:
         )
         senders = Senders(urls, secret=secrets.named, now_s=time.time)
         self._alerts = AlertNotifier(
-            machine,
+            fsm,
             core.leader_proposer,
             LeaderRaft(core.raft),
             senders,

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consensus.commands import ReportFacts
 from consensus.model.node import ConditionKind, Node, NodeFacts
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.node import engine_memory
 from runtime.engine.base import Engine, EngineInfo
 from runtime.engine.errors import EngineError
@@ -35,7 +35,7 @@ class FactKeeper:
         self,
         node_id: str,
         boot_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         engine: Engine,
         *,
@@ -54,7 +54,7 @@ class FactKeeper:
             return None if node.facts == self._facts else ReportFacts(node_id, boot_id=boot_id, facts=self._facts)
 
         self._reporter = NodeReporter(
-            node_id, boot_id, machine, proposer, what="facts", due=due, changed=self._engine_returned
+            node_id, boot_id, fsm, proposer, what="facts", due=due, changed=self._engine_returned
         )
 
     async def run(self) -> None:

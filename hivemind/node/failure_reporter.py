@@ -17,7 +17,7 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.part_alerts import SAFE_MODE, list_failing_parts, name_subject
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.orchestrator.failure_alerts import Problem, update
 from runtime.backoff import Backoff
@@ -41,7 +41,7 @@ class FailureReporter:
     def __init__(
         self,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         failures: Failures,
         caught_up: Callable[[], Awaitable[None]],
@@ -49,7 +49,7 @@ class FailureReporter:
         safe_mode: bool = False,
     ) -> None:
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._failures = failures
         self._caught_up = caught_up
@@ -64,9 +64,9 @@ class FailureReporter:
         await self._caught_up()
         pauses = Backoff(first_s=_PAUSE_S, last_s=10.0)
         while True:
-            state = self._machine.state
+            state = self._fsm.state
             if self._node_id not in state.nodes:
-                await self._machine.watch.wait_past(self._machine.watch.index)
+                await self._fsm.watch.wait_past(self._fsm.watch.index)
             elif commands := list(self._plan(state)):
                 if await self._propose(commands):
                     pauses.reset()

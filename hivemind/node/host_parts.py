@@ -12,15 +12,15 @@ from runtime.volumes.host_paths import HostPaths, path_reporter
 
 class HostParts:
     def __init__(self, core: NodeCore) -> None:
-        config, node_id, machine = core.config, core.node_id, core.machine
+        config, node_id, fsm = core.config, core.node_id, core.fsm
         self.conditions = NodeConditions()
-        host_paths = HostPaths(machine, core.engine, local=core.engine_is_local)
-        self.path_reporter = path_reporter(node_id, core.boot_id, machine, core.proposer, host_paths)
-        self.condition_reporter = condition_reporter(node_id, core.boot_id, machine, core.proposer, self.conditions)
+        host_paths = HostPaths(fsm, core.engine, local=core.engine_is_local)
+        self.path_reporter = path_reporter(node_id, core.boot_id, fsm, core.proposer, host_paths)
+        self.condition_reporter = condition_reporter(node_id, core.boot_id, fsm, core.proposer, self.conditions)
         self.fact_keeper = FactKeeper(
             node_id,
             core.boot_id,
-            machine,
+            fsm,
             core.proposer,
             core.engine,
             facts=core.facts,

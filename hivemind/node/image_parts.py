@@ -56,12 +56,12 @@ class ImageParts:
         *,
         parallel_pulls: int,
     ) -> None:
-        config, node_id, machine, engine = core.config, core.node_id, core.machine, core.engine
+        config, node_id, fsm, engine = core.config, core.node_id, core.fsm, core.engine
         docker = engine if isinstance(engine, DockerEngine) else None
         self.cleaner = ImageCleaner(
             engine,
             logins,
-            machine,
+            fsm,
             node_id=node_id,
             folder=config.data_dir,
             local=core.engine_is_local,
@@ -71,20 +71,20 @@ class ImageParts:
         )
         self._content = Content(
             folder=config.data_dir / "registry",
-            machine=machine,
+            fsm=fsm,
             proposer=core.proposer,
             nodes=core.nodes,
         )
         self.distribution = Distribution(self._content)
         self.registry = Door(self.distribution, bind=config.bind, port=config.registry_port)
-        self.upkeep = RegistryUpkeep(node_id, machine, core.proposer, self._content, caught_up)
-        source = ClusterSource(lambda: machine.state, self.registry, obstacle=_registry_obstacle(core))
+        self.upkeep = RegistryUpkeep(node_id, fsm, core.proposer, self._content, caught_up)
+        source = ClusterSource(lambda: fsm.state, self.registry, obstacle=_registry_obstacle(core))
         lent_names = LentNames(None if docker is None else docker.builds, config.data_dir)
         self.pulls = ImagePulls(
             engine, logins, self.cleaner, source, parallel_pulls=parallel_pulls, lent_names=lent_names
         )
         most = StepLimits(cpu_cores=core.facts.cpu_cores, memory_bytes=core.facts.memory_bytes // 2)
-        self.step_limits = lambda namespace: share(machine.state, namespace, most)
+        self.step_limits = lambda namespace: share(fsm.state, namespace, most)
         self.builder = NodeBuilder(
             node_id,
             docker.builds if docker is not None and core.engine_is_local else None,
@@ -98,7 +98,7 @@ class ImageParts:
         self.builds = BuildGateway(
             local=self.builder,
             blobs=self._content.blobs,
-            state=lambda: machine.state,
+            state=lambda: fsm.state,
             nodes=core.nodes,
         )
         self.local = NodeImages(engine, self.pulls, self.cleaner, partial(plain_name, self.registry.address))
@@ -114,8 +114,8 @@ class ImageParts:
             node_id=node_id,
             now_s=time.time,
         )
-        self._running_scans = RunningScans(self._scans, vulnerabilities, machine, node_id=node_id, caught_up=caught_up)
-        self.scans = ScanGateway(core.nodes, self._scans, machine)
+        self._running_scans = RunningScans(self._scans, vulnerabilities, fsm, node_id=node_id, caught_up=caught_up)
+        self.scans = ScanGateway(core.nodes, self._scans, fsm)
         for server in (self.local, BuildServer(self.builder), ContentServer(self._content)):
             server.serve(core.nodes)
 

@@ -19,24 +19,24 @@ from runtime.supervision.supervisor import Part
 
 class KeyParts:
     def __init__(self, core: NodeCore) -> None:
-        config, machine, channel = core.config, core.machine, core.channel
+        config, fsm, channel = core.config, core.fsm, core.channel
         self.member_keys = member_keys = MemberKeys(lambda: core.identity_keeper.identity.member_keys)
-        self.member_key_rotation = MemberKeyRotation(core.identity_keeper, machine, core.proposer, channel, time.time)
-        self.renewal = Renewal(core.identity_keeper, machine, channel)
+        self.member_key_rotation = MemberKeyRotation(core.identity_keeper, fsm, core.proposer, channel, time.time)
+        self.renewal = Renewal(core.identity_keeper, fsm, channel)
         self.token_key_rotation = TokenKeyRotation(
-            machine,
+            fsm,
             core.proposer,
             leads=lambda: core.raft.is_leader,
             member_keys=member_keys,
             lifetime_s=config.token_key_lifetime_s,
         )
         self.mount_passwords = MountPasswordSealer(
-            machine, core.proposer, leads=lambda: core.raft.is_leader, seal=member_keys.seal
+            fsm, core.proposer, leads=lambda: core.raft.is_leader, seal=member_keys.seal
         )
-        self.data_keys = DataKeys(lambda: machine.state, member_keys, time.time)
+        self.data_keys = DataKeys(lambda: fsm.state, member_keys, time.time)
         self.secret_values = SecretValues(self.data_keys)
-        self.logins = ClusterLogins(lambda: machine.state, self.secret_values.open, config.credential_helpers)
-        self.secrets = SecretReader(machine, self.secret_values)
+        self.logins = ClusterLogins(lambda: fsm.state, self.secret_values.open, config.credential_helpers)
+        self.secrets = SecretReader(fsm, self.secret_values)
 
     def list_parts(self) -> list[Part]:
         return [

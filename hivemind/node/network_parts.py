@@ -7,7 +7,7 @@ from functools import partial
 
 from consensus.commands import TaskReport
 from consensus.model.network import OverlayMode
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.dead_nodes import DeadNodes
 from hivemind.cluster.traffic_replica import TrafficReplica
 from hivemind.node.container_network import ContainerNetwork, ProbeTargets
@@ -52,9 +52,9 @@ class NetworkParts:
         *,
         unreported: Callable[[], Mapping[str, TaskReport]],
     ) -> None:
-        config, node_id, machine, channel = core.config, core.node_id, core.machine, core.channel
+        config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         self.traffic = traffic = TrafficReplica(
-            machine,
+            fsm,
             node_id,
             unreported=unreported,
             heard=lambda: {name for name, member in membership.members.items() if member.state is MemberState.ALIVE},
@@ -63,19 +63,19 @@ class NetworkParts:
         )
         self.mesh = Mesh(
             node_id=node_id,
-            machine=traffic,
+            fsm=traffic,
             peers=channel,
             rng=core.rng,
             config=MeshConfig(bind_address=config.bind),
             local_overlay=local_overlay,
-            closed=ClosedPorts(conditions, lambda port: machine.state.find_publisher(port)),
+            closed=ClosedPorts(conditions, lambda port: fsm.state.find_publisher(port)),
         )
         self.port_reporter = PortReporter(
-            node_id, core.boot_id, machine, core.proposer, self.mesh, scan=partial(ports_in_use, config.bind)
+            node_id, core.boot_id, fsm, core.proposer, self.mesh, scan=partial(ports_in_use, config.bind)
         )
         self.packet_rules = packet_rules = PacketRules(
             node_id=node_id,
-            machine=traffic,
+            fsm=traffic,
             mesh=self.mesh,
             bridge=BRIDGE,
             conditions=conditions,
@@ -86,7 +86,7 @@ class NetworkParts:
         dead = DeadNodes(membership)
         self.resolver = resolver = _resolver(traffic, dead, packet_rules)
         names = NameService(resolver, _standby_keeper(core, traffic, dead), caught_up)
-        targets = ProbeTargets(machine, membership)
+        targets = ProbeTargets(fsm, membership)
         prober = Prober(targets.must_answer, containers_of=targets.containers_of)
         self.overlay = overlay = _overlay(core, names, prober)
         self.container_network = (
@@ -97,7 +97,7 @@ class NetworkParts:
                 names=names,
                 dead=dead,
                 prober=prober,
-                reporter=overlay_reporter(node_id, core.boot_id, machine, core.proposer, overlay),
+                reporter=overlay_reporter(node_id, core.boot_id, fsm, core.proposer, overlay),
                 packet_rules=packet_rules,
                 data_dir=config.data_dir,
             )
@@ -113,14 +113,14 @@ class NetworkParts:
         return [Part("published-ports", self.mesh.run), Part("port-reports", self.port_reporter.run)]
 
 
-def _resolver(machine: Machine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:
-    upstream = Upstream(lambda: resolv_conf.read(partial(is_resolver, machine.state)))
-    return Resolver(machine, dead=lambda: dead.ids, upstream=upstream, filter_=packet_rules)
+def _resolver(fsm: StateMachine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:
+    upstream = Upstream(lambda: resolv_conf.read(partial(is_resolver, fsm.state)))
+    return Resolver(fsm, dead=lambda: dead.ids, upstream=upstream, filter_=packet_rules)
 
 
-def _standby_keeper(core: NodeCore, machine: Machine, dead: DeadNodes) -> StandbyKeeper:
+def _standby_keeper(core: NodeCore, fsm: StateMachine, dead: DeadNodes) -> StandbyKeeper:
     return StandbyKeeper(
-        machine,
+        fsm,
         cluster_id=core.identity.cluster_id,
         node_id=core.node_id,
         dead=lambda: dead.ids,
@@ -135,7 +135,7 @@ def _overlay(core: NodeCore, names: NameService, prober: Prober) -> Overlay | No
         return None
     return Overlay(
         node_id=core.node_id,
-        machine=core.machine,
+        fsm=core.fsm,
         networks=core.engine.networks,
         kernel=HostKernel(keys.load_or_create(core.config.data_dir)),
         labels=labels.own_labels(core.identity.cluster_id, core.node_id),

@@ -26,12 +26,12 @@ def make_metrics(
     proxy: ProxyParts,
 ) -> metrics.Metrics:
     figures = metrics.Metrics()
-    figures.add("node", metrics.of_nodes(core.machine))
+    figures.add("node", metrics.of_nodes(core.fsm))
     figures.add("node", metrics.of_raft(core.raft))
     figures.add("node", metrics.of_loop(core.loop_lag))
-    figures.add("container", metrics.of_containers(core.machine))
-    figures.add("health", metrics.of_health(core.machine))
-    figures.add("scheduler", metrics.of_scheduler(core.machine))
+    figures.add("container", metrics.of_containers(core.fsm))
+    figures.add("health", metrics.of_health(core.fsm))
+    figures.add("scheduler", metrics.of_scheduler(core.fsm))
     figures.add("network", gossip_metrics.of_gossip(membership.health))
     figures.add("network", metrics.of_struct("peer", "Peer channel", core.channel.metrics))
     figures.add("health", collect_part_metrics(cluster.failures))

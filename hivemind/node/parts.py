@@ -96,7 +96,7 @@ class Parts:
             figures=figures,
             urls=urls,
         )
-        tls = ApiCertificates(config, core.identity, core.machine, keys.member_keys) if config.speaks_tls else None
+        tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
         self.api = ApiServer(config, deps, tls, self.images.registry, self.proxy.api_connections)
 
     def list_parts(self) -> list[Part]:
@@ -128,7 +128,7 @@ def _make_orchestrator(core: NodeCore, cluster: ClusterParts, containers: Contai
     return Orchestrator(
         OrchestratorDeps(
             self_id=core.node_id,
-            machine=core.machine,
+            fsm=core.fsm,
             proposer=core.leader_proposer,
             raft=LeaderRaft(core.raft),
             members=cluster.members,

@@ -36,14 +36,14 @@ class PipelineParts:
         urls: UserUrls,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
-        machine, run_logs = core.machine, RunLogs(core.config.data_dir / "pipeline-logs")
+        fsm, run_logs = core.fsm, RunLogs(core.config.data_dir / "pipeline-logs")
         core.nodes.serve(READ_LOG, lambda request: run_logs.read(request.run_id, request.offset))
         tools = _tools(core, images, run_logs, conditions, secrets, urls)
         notifier = Notifier(
-            machine, Poster(urls), node_id=core.node_id, secret=secrets.value, logs=run_logs, report=tools.report
+            fsm, Poster(urls), node_id=core.node_id, secret=secrets.value, logs=run_logs, report=tools.report
         )
-        self._runner = PipelineRunner(machine, tools, notifier, caught_up)
-        self._poller = PipelinePoller(machine, tools, core.proposer, caught_up)
+        self._runner = PipelineRunner(fsm, tools, notifier, caught_up)
+        self._poller = PipelinePoller(fsm, tools, core.proposer, caught_up)
 
     def list_parts(self) -> list[Part]:
         return [Part("pipelines", self._runner.run), Part("pipeline-polling", self._poller.run)]
@@ -58,18 +58,18 @@ def _tools(
     urls: UserUrls,
 ) -> Tools:
     def architectures(namespace: str, image: str) -> list[str]:
-        held = core.machine.state.find_held_image(image, namespace)
+        held = core.fsm.state.find_held_image(image, namespace)
         return [] if held is None else held.architectures
 
     def rollout(pipeline: Pipeline) -> str:
-        state = core.machine.state
+        state = core.fsm.state
         app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
         found = None if app is None else state.find_deployment(app)
         # A paused one waits for a user.
         return found.id if found and found.status.active and found.status is not DeploymentStatus.PAUSED else ""
 
     def needs_scan(namespace: str) -> bool:
-        return any(policy.enforce for policy in list_policies(core.machine.state, namespace))
+        return any(policy.enforce for policy in list_policies(core.fsm.state, namespace))
 
     engine = core.engine
     return Tools(
@@ -87,7 +87,7 @@ def _tools(
         rollout=rollout,
         needs_scan=needs_scan,
         scan=images.scans.scan,
-        watch=core.machine.watch,
+        watch=core.fsm.watch,
         conditions=conditions,
         urls=urls,
     )

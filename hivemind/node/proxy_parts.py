@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from consensus.model.namespace import split
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.node.certificate_parts import CertificateParts
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
@@ -24,7 +24,7 @@ class ProxyParts:
     def __init__(
         self,
         core: NodeCore,
-        machine: Machine,
+        fsm: StateMachine,
         certificates: CertificateParts,
         secrets: SecretReader,
         conditions: NodeConditions,
@@ -40,7 +40,7 @@ class ProxyParts:
         requests = config.data_dir / "proxy" / "requests.log"
         self._driver = ProxyDriver(
             node_id=node_id,
-            machine=machine,
+            fsm=fsm,
             dialer=Dialer(node_id, core.channel),
             folder=folder_of_node(core.identity.cluster_id, f"proxy-{node_id}"),
             requests=requests,

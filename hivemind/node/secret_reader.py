@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.secret import SecretUnavailable
 from consensus.queries.namespaces import map_homes
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
 from hivemind.credentials.secret_values import SecretValues
 
@@ -13,8 +13,8 @@ from hivemind.credentials.secret_values import SecretValues
 class SecretReader:
     """The newest values. Both methods raise LookupError."""
 
-    def __init__(self, machine: Machine, values: SecretValues) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, values: SecretValues) -> None:
+        self._fsm = fsm
         self._values = values
 
     def named(self, reference: str) -> bytes:
@@ -23,7 +23,7 @@ class SecretReader:
         return self.value(namespace or DEFAULT, name)
 
     def value(self, namespace: str, name: str) -> bytes:
-        state = self._machine.state
+        state = self._fsm.state
         key = find_or_make_key(map_homes(state, "secrets"), namespace, name)
         if key not in state.secrets:
             raise LookupError(f"there is no secret {name!r} in namespace {namespace!r}")

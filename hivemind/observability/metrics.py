@@ -15,7 +15,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.node_vitals import NodeVitals
 from consensus.model.observability_settings import COLLECTORS, Collector
 from consensus.raft import LATENCY_BUCKETS_S, Latencies, RaftMetrics, RaftNode
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.observability.loop_lag import BUCKETS_S, LoopLag
 from runtime.images.cleaner import ImageCounts
 from runtime.supervision.containment import contained
@@ -74,23 +74,23 @@ class _Families:
             yield from metrics
 
 
-def of_nodes(machine: Machine) -> Source:
+def of_nodes(fsm: StateMachine) -> Source:
     """The nodes of the cluster, and how far this one has applied its log."""
 
     def collect() -> Iterator[Metric]:
-        nodes = [node for node in machine.state.nodes.values() if node.status is not NodeStatus.LEFT]
+        nodes = [node for node in fsm.state.nodes.values() if node.status is not NodeStatus.LEFT]
         yield gauge("node_count", "Number of nodes in the cluster", len(nodes))
         yield counts("node_status_count", "Number of nodes by status", "status", (node.status.value for node in nodes))
-        yield gauge("applied_index", "Log index of the last entry applied here", machine.index)
-        checkpoint = max(machine.checkpoints, default=0)
+        yield gauge("applied_index", "Log index of the last entry applied here", fsm.index)
+        checkpoint = max(fsm.checkpoints, default=0)
         yield gauge("state_checkpoint_index", "Log index of the newest fingerprint kept for comparison", checkpoint)
 
     return collect
 
 
-def of_containers(machine: Machine) -> Source:
+def of_containers(fsm: StateMachine) -> Source:
     def collect() -> Iterator[Metric]:
-        state = machine.state
+        state = fsm.state
         yield gauge("container_count", "Number of containers managed by Hivemind", len(state.tasks))
         words = (task.status.state.word for task in state.tasks.values())
         yield counts("container_status_count", "Number of containers by status", "status", words)
@@ -99,11 +99,11 @@ def of_containers(machine: Machine) -> Source:
     return collect
 
 
-def of_health(machine: Machine) -> Source:
+def of_health(fsm: StateMachine) -> Source:
     """The health of containers, and the alerts."""
 
     def collect() -> Iterator[Metric]:
-        state = machine.state
+        state = fsm.state
         running = (task.status.worst_health.value for task in state.tasks.values() if not task.status.state.terminal)
         yield counts("container_health_count", "Number of containers by health", "health", running)
         severities = Counter(alert.severity for alert in state.alerts.values())
@@ -115,9 +115,9 @@ def of_health(machine: Machine) -> Source:
     return collect
 
 
-def of_scheduler(machine: Machine) -> Source:
+def of_scheduler(fsm: StateMachine) -> Source:
     def collect() -> Iterator[Metric]:
-        state = machine.state
+        state = fsm.state
         without_node = [task for task in state.tasks.values() if task.node_id is None and task.wanted]
         yield gauge("scheduler_waiting_count", "Containers that have no node yet", len(without_node))
         lacking = sum(task.lacks_place for task in without_node)

@@ -29,15 +29,15 @@ class CpuReader:
 
     async def run(self) -> None:
         """Run until cancelled. Reads nothing while no app is scaled by CPU use."""
-        machine = self._deps.machine
+        fsm = self._deps.fsm
         while True:
             self._news = trio.Event()
-            if not self._autoscaling.apps(machine.state):
+            if not self._autoscaling.apps(fsm.state):
                 await self._news.wait()
                 continue
             began_s = trio.current_time()
-            await self._read(machine.state)
-            self._autoscaling.look(machine.state, trio.current_time())
+            await self._read(fsm.state)
+            self._autoscaling.look(fsm.state, trio.current_time())
             self._wake()
             await trio.sleep(max(self._interval_s, trio.current_time() - began_s))
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from consensus.model.task import Task
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.orchestrator.members import MemberSource
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.engine.base import CpuTime
@@ -28,13 +28,13 @@ class Deps:
 
     Attributes:
         self_id: this node's id.
-        machine: this node's replica of the state.
+        fsm: this node's replica of the state.
         proposer: submits to this node's Raft only, so that the plans of a deposed leader are not committed.
         wall_s: Unix time.
     """
 
     self_id: str
-    machine: Machine
+    fsm: StateMachine
     proposer: Proposer
     raft: RaftView
     members: MemberSource

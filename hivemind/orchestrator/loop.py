@@ -27,7 +27,7 @@ class Orchestrator:
         await while_leading(self._deps.raft, self._lead, retry_pause_s=self._config.retry_pause_s)
 
     async def _lead(self, term: int) -> None:
-        log.info("orchestrator_leads", term=term, index=self._deps.machine.index)
+        log.info("orchestrator_leads", term=term, index=self._deps.fsm.index)
         try:
             await Term(self._deps, self._config).run()
         finally:

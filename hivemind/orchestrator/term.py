@@ -56,7 +56,7 @@ class Term:
         self._deps = deps
         self._config = config
         self._observer = Observer(deps.self_id, config)
-        self._plans = Plans(self._observer, config, deps.members.node_metrics, deps.machine.state)
+        self._plans = Plans(self._observer, config, deps.members.node_metrics, deps.fsm.state)
         # A reference cycle would keep an ended term, and the state in its plans, in memory.
         wake = partial(Term._wake, weakref.proxy(self))
         self._pinger = Pinger(deps.ping, self._observer, config, wake)
@@ -69,12 +69,12 @@ class Term:
         self._woken.set()
 
     async def run(self) -> None:
-        machine = self._deps.machine
-        machine.on_touch(self._plans.touched)
+        fsm = self._deps.fsm
+        fsm.on_touch(self._plans.touched)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._follow_members)
-                nursery.start_soon(self._follow_replica, machine.index)
+                nursery.start_soon(self._follow_replica, fsm.index)
                 nursery.start_soon(keep_running, "CPU measurements", self._cpu.run)
                 while True:
                     self._woken = trio.Event()
@@ -85,7 +85,7 @@ class Term:
                         await self._woken.wait()
                     await trio.sleep_until(earliest_s)
         finally:
-            machine.off_touch(self._plans.touched)
+            fsm.off_touch(self._plans.touched)
 
     async def _follow_members(self) -> None:
         while True:
@@ -95,18 +95,18 @@ class Term:
 
     async def _follow_replica(self, index: int) -> None:
         while True:
-            index = await self._deps.machine.watch.wait_past(index)
+            index = await self._deps.fsm.watch.wait_past(index)
             self._wake()
 
     async def _round(self, nursery: trio.Nursery) -> float:
         """Run all stages once. Returns the minimum pause before the next round, in seconds."""
-        machine, pause_s = self._deps.machine, 0.0
-        doubted = self._observer.look(machine.state.nodes.values(), self._deps.members.views(), trio.current_time())
+        fsm, pause_s = self._deps.fsm, 0.0
+        doubted = self._observer.look(fsm.state.nodes.values(), self._deps.members.views(), trio.current_time())
         self._pinger.ask(doubted, nursery)
         self._cpu.look()
         if trio.current_time() >= self._retry_at_s:
             self._retry_at_s = math.inf
-            self._plans.everything(machine.state)
+            self._plans.everything(fsm.state)
         try:
             with note_failures() as failed:
                 for stage in self._plans.stages():
@@ -117,7 +117,7 @@ class Term:
                 self._retry_at_s = min(self._retry_at_s, trio.current_time() + RETRY_FAILED_S)
         except ConsensusError as error:
             log.warning("orchestrator_round_failed", reason=str(error))
-            self._plans.everything(machine.state)
+            self._plans.everything(fsm.state)
             await trio.sleep(self._config.retry_pause_s)
             self._wake()
         self._look_at_voters(nursery)
@@ -129,7 +129,7 @@ class Term:
         A stage that fails does not keep the later ones from running. Raises ConsensusError.
         """
         try:
-            job = stage(self._deps.machine.state, trio.current_time(), self._deps.wall_s())
+            job = stage(self._deps.fsm.state, trio.current_time(), self._deps.wall_s())
             if job is None:
                 return 0.0, True
             started_s = trio.current_time()
@@ -154,7 +154,7 @@ class Term:
             if isinstance(command, AdvanceDeployment) and command.move is Move.FAIL:
                 # The deployment must fail, also if the last lines of its replicas cannot be added.
                 with contained("last lines of failed replicas"):
-                    command = await with_failed_replicas(command, self._deps.machine.state, self._deps.last_lines)
+                    command = await with_failed_replicas(command, self._deps.fsm.state, self._deps.last_lines)
             try:
                 committed = await self._deps.proposer.propose(command, timeout_s=self._config.propose_timeout_s)
             except ConsensusError:
@@ -165,14 +165,14 @@ class Term:
             if isinstance(committed.outcome, Refusal):
                 # The state has changed since the plan was made, so the next round plans again.
                 log.debug("plan_refused", stage=stage, reason=committed.outcome.message)
-                self._plans.everything(self._deps.machine.state)
+                self._plans.everything(self._deps.fsm.state)
                 accepted = False
         return accepted
 
     def _look_at_voters(self, nursery: trio.Nursery) -> None:
         if self._changing_voters:
             return
-        raft, state = self._deps.raft, self._deps.machine.state
+        raft, state = self._deps.raft, self._deps.fsm.state
         evidence = self._observer.evidence(trio.current_time())
         change = voters.plan(state.nodes, self._deps.self_id, raft.voters, raft.caught_up, evidence, self._config)
         if change is not None:
@@ -198,7 +198,7 @@ class Term:
         self._wake()
 
     def _next_deadline_s(self) -> float:
-        now_s, state = trio.current_time(), self._deps.machine.state
+        now_s, state = trio.current_time(), self._deps.fsm.state
         deadlines_s = [at_s for at_s in self._observer.deadlines_s() if at_s > now_s]
         evidence, voting = self._observer.evidence(now_s), self._deps.raft.voters
         if (

@@ -16,7 +16,7 @@ from consensus.raft import StorageError, offline
 from consensus.raft.record import REGULAR, Entry
 from consensus.raft.snapshot import Snapshot, SnapshotHeader, write_snapshot
 from consensus.replica.failed_entry import FailedEntry
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.recovery.lacks import Lack, list_lost_with_nodes
 
 PROBLEMS = (StorageError, OSError, ValueError)
@@ -25,7 +25,7 @@ PROBLEMS = (StorageError, OSError, ValueError)
 class Replay(Struct, frozen=True):
     """A copy of a node's replica, and the entries that it lacks because they cannot be applied."""
 
-    machine: Machine
+    fsm: StateMachine
     failed: list[FailedEntry]
 
 
@@ -48,7 +48,7 @@ def describe(data_dir: Path) -> Description:
     raft_dir = find_raft_dir(data_dir)
     about: dict[str, Any] = msgspec.to_builtins(offline.inspect(raft_dir))
     replayed = replay_entries(*offline.read(raft_dir))
-    state = replayed.machine.state
+    state = replayed.fsm.state
     summary = about | {
         "voters": ", ".join(about["voters"]),
         "cluster": "" if state.cluster is None else state.cluster.id,
@@ -66,7 +66,7 @@ def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
     raft_dir = find_raft_dir(data_dir)
     about, replayed = offline.inspect(raft_dir), replay_entries(*offline.read(raft_dir))
     header = SnapshotHeader(about.last_index, about.last_term, about.voters)
-    write_snapshot(file, header, replayed.machine.image()())
+    write_snapshot(file, header, replayed.fsm.image()())
     return replayed.failed
 
 
@@ -83,9 +83,9 @@ def find_raft_dir(data_dir: Path) -> Path:
     return data_dir / "raft" if (data_dir / "raft").is_dir() else data_dir
 
 
-def replay(raft_dir: Path) -> Machine:
+def replay(raft_dir: Path) -> StateMachine:
     """Return the replicated state at the end of the log. Raises PROBLEMS."""
-    return replay_entries(*offline.read(raft_dir)).machine
+    return replay_entries(*offline.read(raft_dir)).fsm
 
 
 def replay_entries(snapshot: Snapshot | None, entries: Iterable[Entry]) -> Replay:
@@ -94,15 +94,15 @@ def replay_entries(snapshot: Snapshot | None, entries: Iterable[Entry]) -> Repla
     Raises:
         ValueError: the snapshot cannot be read, or it or an entry is of a newer version.
     """
-    machine, failed = Machine(), list[FailedEntry]()
+    fsm, failed = StateMachine(), list[FailedEntry]()
     if snapshot is not None:
-        machine.load(snapshot.state)()
+        fsm.load(snapshot.state)()
     for entry in entries:
         if entry.command[:1] == REGULAR:
-            machine.apply(entry.index, entry.command[1:])
-        if machine.failed_entry is not None:
-            if machine.failed_entry.is_newer:
-                raise ValueError(machine.fault)
-            failed.append(machine.failed_entry)
-            machine.pass_over_failed_entry()
-    return Replay(machine, failed)
+            fsm.apply(entry.index, entry.command[1:])
+        if fsm.failed_entry is not None:
+            if fsm.failed_entry.is_newer:
+                raise ValueError(fsm.fault)
+            failed.append(fsm.failed_entry)
+            fsm.pass_over_failed_entry()
+    return Replay(fsm, failed)

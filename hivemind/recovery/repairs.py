@@ -121,7 +121,7 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
         replayed = replay_entries(log.snapshot, (entry for entry in log.entries if entry.index <= index))
         if replayed.failed:
             raise ValueError(explain_way_out(replayed.failed[0], data_dir))
-        image = snapshot.decode(replayed.machine.freeze()())
+        image = snapshot.decode(replayed.fsm.freeze()())
         position = Position(index, term)
         is_repeated = index == snapshot_index and (at is not None or log.first_index < index)
         if is_repeated and table in DROPPABLE and find_key(image, table, key) is None:

@@ -13,7 +13,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.mounts import DataKind
 from consensus.model.side_container import SideContainer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime import labels
 from runtime.data_mounts import files
@@ -61,15 +61,15 @@ class DataDelivery:
     """Provides this node's containers with their secrets and config files.
 
     Args:
-        machine: this node's replica of the cluster's state.
+        fsm: this node's replica of the cluster's state.
         folder: has a folder for each task with secrets or configs.
         remote: whether the engine is on another machine, which cannot mount files of this one.
     """
 
     def __init__(
-        self, machine: Machine, engine: Engine, folder: MemoryFolder, values: DataValues, *, remote: bool = False
+        self, fsm: StateMachine, engine: Engine, folder: MemoryFolder, values: DataValues, *, remote: bool = False
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._engine = engine
         self._folder = folder
         self._values = values
@@ -100,10 +100,10 @@ class DataDelivery:
 
     def _latest(self, task_id: str, settings: ContainerSettings) -> ContainerSettings:
         """The container's present settings: its secrets may have got new versions since the task was placed."""
-        task = self._machine.state.tasks.get(task_id)
+        task = self._fsm.state.tasks.get(task_id)
         if task is None:
             return settings
-        known = _containers(self._machine.state.resolve_spec(task))
+        known = _containers(self._fsm.state.resolve_spec(task))
         return next((each for each in known if _name(each) == _name(settings)), settings)
 
     def _path(self, task_id: str, settings: ContainerSettings) -> Path:
@@ -158,12 +158,12 @@ class DataDelivery:
         await caught_up()
         if self._folder.path.exists():
             self._tasks = {**{path.name: None for path in self._folder.path.iterdir()}, **self._tasks}
-        watch = self._machine.watch
+        watch = self._fsm.watch
         while True:
             index, left = watch.index, False
             for task_id in list(self._tasks):
                 try:
-                    left |= await self._update(task_id, node_id, self._machine.state, container)
+                    left |= await self._update(task_id, node_id, self._fsm.state, container)
                 except Exception as error:
                     contain(f"container {task_id}", error)
                     left = True

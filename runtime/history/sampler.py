@@ -17,7 +17,7 @@ from msgspec import Struct
 from consensus.model.task import Task
 from consensus.model.usage import UsageQuery, UsageSeries
 from consensus.queries.namespaces import map_homes
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from runtime import labels
@@ -71,7 +71,7 @@ class UsageSampler:
     def __init__(
         self,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         engine: Engine,
         containers: Callable[[], Mapping[str, ContainerState]],
         *,
@@ -80,7 +80,7 @@ class UsageSampler:
         requests: Callable[[], Awaitable[Totals]] | None = None,
         now_s: Callable[[], float] = time.time,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._engine = engine
         self._containers = containers
         self._path = folder / "usage-history"
@@ -126,7 +126,7 @@ class UsageSampler:
             log.warning("usage_not_sampled", reason=str(error))
             return
         before, self._host = self._host, _Reading(now_s, host)
-        state, replicas = self._machine.state, dict[str, tuple[Owner, Sample]]()
+        state, replicas = self._fsm.state, dict[str, tuple[Owner, Sample]]()
         newest: dict[str, ReplicaUsage] = {}
         readings, samples = dict[str, _Reading](), dict[str, Sample]()
         for container_id, container in containers.items():

@@ -13,7 +13,7 @@ from msgspec import Struct
 from consensus.model.image_settings import ImageSettings
 from consensus.model.node_images import RemovedImage
 from consensus.model.setting import section_of
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import HOLDER_IMAGE, Engine, ImageLayer, ImageRef, StoredImage
 from runtime.engine.errors import EngineError, ImageInUse, ImageNotFound
 from runtime.engine.registry_login import RegistryLogins
@@ -54,7 +54,7 @@ class ImageCleaner:
         self,
         engine: Engine,
         logins: RegistryLogins,
-        machine: Machine,
+        fsm: StateMachine,
         *,
         node_id: str,
         folder: Path,
@@ -67,7 +67,7 @@ class ImageCleaner:
         self.counts = ImageCounts()
         self._engine = engine
         self._logins = logins
-        self._machine = machine
+        self._fsm = fsm
         self._node_id = node_id
         self._local = local
         self._now_s = now_s
@@ -79,7 +79,7 @@ class ImageCleaner:
 
     @property
     def settings(self) -> ImageSettings:
-        return section_of(self._machine.state.settings, ImageSettings)
+        return section_of(self._fsm.state.settings, ImageSettings)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -155,7 +155,7 @@ class ImageCleaner:
             ]
             if not due:
                 return []
-            needs = await trio.to_thread.run_sync(needs_of, self._machine.state, self._node_id)
+            needs = await trio.to_thread.run_sync(needs_of, self._fsm.state, self._node_id)
             layers: SharedLayers | None = None
             removed: list[RemovedImage] = []
             freed = 0

@@ -14,7 +14,7 @@ from typing import Any
 import trio
 
 from consensus.model.task import Task
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.network.datagrams import Datagrams, SocketDatagrams, StreamDatagrams, exchange
 from runtime.network.pump import ByteStream, SocketBytes, pump
@@ -134,10 +134,10 @@ class _PrefixedStream:
 class MeshServer:
     """The receiving end: connects mesh streams from peers to tasks of this node."""
 
-    def __init__(self, node_id: str, machine: Machine, *, idle_s: float, udp_idle_s: float) -> None:
+    def __init__(self, node_id: str, fsm: StateMachine, *, idle_s: float, udp_idle_s: float) -> None:
         self._node_id = node_id
         self._udp_idle_s = udp_idle_s
-        self._machine = machine
+        self._fsm = fsm
         self._idle_s = idle_s
 
     async def handle(self, peer: str, request: Any, stream: PeerStream) -> None:
@@ -167,7 +167,7 @@ class MeshServer:
         if not isinstance(request, dict):
             raise DialFailed("not a mesh request")
         task_id, container_port = request.get("task_id"), request.get("container_port")
-        state = self._machine.state
+        state = self._fsm.state
         task = state.tasks.get(task_id) if isinstance(task_id, str) else None
         if task is None or task.node_id != self._node_id or not isinstance(container_port, int):
             raise DialFailed(f"no such task on {self._node_id}")

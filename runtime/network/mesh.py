@@ -22,7 +22,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.published_port import PublishedPort
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.steps import Steps
 from consensus.store.state import State
 from runtime.backoff import Backoff
@@ -98,7 +98,7 @@ class Mesh:
         self,
         *,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         peers: PeerStreams,
         rng: random.Random,
         config: MeshConfig | None = None,
@@ -106,7 +106,7 @@ class Mesh:
         closed: ClosedPorts | None = None,
     ) -> None:
         self._closed = closed
-        self._machine = machine
+        self._fsm = fsm
         self._config = config or MeshConfig()
         self._is_everywhere = ipaddress.ip_address(self._config.bind_address).is_unspecified
         self._rng = rng
@@ -119,7 +119,7 @@ class Mesh:
         self._dialer = Dialer(node_id, peers)
         self._server = MeshServer(
             node_id,
-            machine,
+            fsm,
             idle_s=self._config.idle_s,
             udp_idle_s=self._config.udp_idle_s,
         )
@@ -164,19 +164,19 @@ class Mesh:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled, which closes all connections."""
-        self._machine.on_touch(self._touch)
-        self._touched_apps |= set(self._machine.state.apps)
+        self._fsm.on_touch(self._touch)
+        self._touched_apps |= set(self._fsm.state.apps)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._groups.run)
                 task_status.started()
                 while True:
-                    index, seen = self._machine.watch.index, self._machine.state
+                    index, seen = self._fsm.watch.index, self._fsm.state
                     await run_paced(self._reconcile(nursery))
-                    while not affects_routes(seen, self._machine.state):
-                        index = await self._machine.watch.wait_past(index)
+                    while not affects_routes(seen, self._fsm.state):
+                        index = await self._fsm.watch.wait_past(index)
         finally:
-            self._machine.off_touch(self._touch)
+            self._fsm.off_touch(self._touch)
             # The listeners have ended with the nursery, so a new run opens all ports again.
             self._table, self._listeners, self._overlay = RouteTable(), {}, None
             self._groups = self._make_groups()
@@ -198,7 +198,7 @@ class Mesh:
 
     def _reconcile(self, nursery: trio.Nursery) -> Steps[None]:
         touched, self._touched_apps = self._touched_apps, set()
-        state = self._machine.state
+        state = self._fsm.state
         changed = yield from self._table.update_in_steps(state, touched)
         overlay = self._local_overlay(state, self._node_id)
         if overlay != self._overlay:
@@ -230,7 +230,7 @@ class Mesh:
         balancer = self._make_balancer()
 
         def aim(number: int) -> Aim:
-            return lambda backend: shift_backend(self._machine.state, backend, number - port_number(group.first))
+            return lambda backend: shift_backend(self._fsm.state, backend, number - port_number(group.first))
 
         proxy = GroupProxy(
             group,
@@ -382,7 +382,7 @@ class Mesh:
         return _gateway(self._overlay), 0
 
     def _allows(self, frontend: Frontend) -> Allows:
-        return lambda client, backend: self._policies.allows(self._machine.state, client, backend, frontend)
+        return lambda client, backend: self._policies.allows(self._fsm.state, client, backend, frontend)
 
     @contextmanager
     def _opened(self, frontend: Frontend, port: int) -> Iterator[None]:

@@ -17,7 +17,7 @@ from consensus.commands import ReportPorts
 from consensus.model.node import HostPort, Node
 from consensus.model.published_port import PublishedPort
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.network.host_ports import PROC, ephemeral_ports, ports_listened_on
 from runtime.network.mesh import Mesh
 from runtime.node.reporter import NodeReporter
@@ -54,7 +54,7 @@ class PortReporter:
         self,
         node_id: str,
         boot_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         mesh: Mesh,
         *,
@@ -72,7 +72,7 @@ class PortReporter:
             taken = self._taken()
             return None if node.taken_ports == taken else ReportPorts(node_id, boot_id=boot_id, taken=taken)
 
-        self._reporter = NodeReporter(node_id, boot_id, machine, proposer, what="port", due=due, changed=self._changed)
+        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, what="port", due=due, changed=self._changed)
 
     async def run(self) -> None:
         """Run until cancelled."""

@@ -11,7 +11,7 @@ from consensus.commands import ReportConditions
 from consensus.log.features import LEVEL, VALUES_SINCE
 from consensus.model.node import ConditionKind, Node, NodeCondition
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.node.reporter import NodeReporter
 
 log = structlog.get_logger()
@@ -63,20 +63,20 @@ class NodeConditions:
 
 
 def condition_reporter(
-    node_id: str, boot_id: str, machine: Machine, proposer: Proposer, conditions: NodeConditions
+    node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, conditions: NodeConditions
 ) -> NodeReporter:
     """Reports changes of `conditions` to the cluster."""
 
     def due(node: Node) -> ReportConditions | None:
         # A report with a kind that some nodes do not know yet would be refused as a whole.
-        levels, level = VALUES_SINCE[NodeCondition, "kind"], max(3, machine.state.feature_level)
+        levels, level = VALUES_SINCE[NodeCondition, "kind"], max(3, fsm.state.feature_level)
         current = tuple(each for each in conditions.all() if levels.get(each.kind, 1) <= level)
         reported = tuple(NodeCondition(kind=each.kind, message=each.message) for each in node.conditions)
         return None if current == reported else ReportConditions(node_id, boot_id=boot_id, conditions=current)
 
     async def changed() -> None:
         # A higher feature level is a change, too, if a condition waits for it.
-        with trio.move_on_after(_LEVEL_CHECK_S if machine.state.feature_level < LEVEL else math.inf):
+        with trio.move_on_after(_LEVEL_CHECK_S if fsm.state.feature_level < LEVEL else math.inf):
             await conditions.changed()
 
-    return NodeReporter(node_id, boot_id, machine, proposer, what="condition", due=due, changed=changed)
+    return NodeReporter(node_id, boot_id, fsm, proposer, what="condition", due=due, changed=changed)

@@ -13,7 +13,7 @@ import structlog
 import trio
 
 from consensus.model.node import NodeStatus
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime import labels
 from runtime.engine.base import Engine
 from runtime.engine.errors import ContainerNotFound, EngineError
@@ -30,13 +30,13 @@ class FormerNodes:
         self,
         node_id: str,
         cluster_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         engine: Engine,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         self._node_id = node_id
         self._cluster_id = cluster_id
-        self._machine = machine
+        self._fsm = fsm
         self._engine = engine
         self._caught_up = caught_up
 
@@ -49,10 +49,10 @@ class FormerNodes:
                     await self._remove(node_id, engine_ids)
             members = list(filter(self._is_member, others))
             while members and all(map(self._is_member, members)):
-                await self._machine.watch.wait_past(self._machine.watch.index)
+                await self._fsm.watch.wait_past(self._fsm.watch.index)
 
     def _is_member(self, node_id: str) -> bool:
-        node = self._machine.state.nodes.get(node_id)
+        node = self._fsm.state.nodes.get(node_id)
         return node is not None and node.status is not NodeStatus.LEFT
 
     async def _containers(self) -> dict[str, list[str]]:

@@ -12,7 +12,7 @@ from consensus.log.errors import ConsensusError
 from consensus.model.node import Node
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 
 log = structlog.get_logger()
@@ -32,7 +32,7 @@ class NodeReporter:
         self,
         node_id: str,
         boot_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         *,
         what: str,
@@ -41,7 +41,7 @@ class NodeReporter:
     ) -> None:
         self._node_id = node_id
         self._boot_id = boot_id
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._what = what
         self._due = due
@@ -50,11 +50,11 @@ class NodeReporter:
     async def run(self) -> None:
         backoff = Backoff(first_s=0.5, last_s=10.0)
         while True:
-            index = self._machine.watch.index
-            node = self._machine.state.nodes.get(self._node_id)
+            index = self._fsm.watch.index
+            node = self._fsm.state.nodes.get(self._node_id)
             if node is None or node.boot_id != self._boot_id:
                 # The cluster does not know of this run of the daemon yet.
-                await self._machine.watch.wait_past(index)
+                await self._fsm.watch.wait_past(index)
             elif (report := self._due(node)) is None:
                 await self._changed()
             elif (problem := await self._propose(report)) is None:

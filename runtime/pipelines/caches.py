@@ -12,7 +12,7 @@ import trio
 
 from consensus.model.pipeline import Pipeline
 from consensus.model.quantity import memory_bytes
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.engine.docker.caches import DockerCaches
 from runtime.engine.docker.step_cgroups import StepLimits
@@ -73,19 +73,19 @@ async def _measured(
 class CacheKeeper:
     """Deletes the caches of pipelines that are gone, or that have them no longer."""
 
-    def __init__(self, machine: Machine, node_id: str, caches: DockerCaches) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, node_id: str, caches: DockerCaches) -> None:
+        self._fsm = fsm
         self._node_id = node_id
         self._caches = caches
 
     async def run(self) -> None:
-        index, seen = self._machine.watch.index, None
+        index, seen = self._fsm.watch.index, None
         while True:
-            pipelines = self._machine.state.pipelines
+            pipelines = self._fsm.state.pipelines
             if pipelines is not seen:
                 seen = pipelines
                 await self._tidy()
-            index = await self._machine.watch.wait_past(index)
+            index = await self._fsm.watch.wait_past(index)
 
     async def _tidy(self) -> None:
         """Try until it succeeds: the last container of a deleted pipeline may take a moment to end."""
@@ -93,7 +93,7 @@ class CacheKeeper:
         while True:
             wanted = {
                 name
-                for pipeline in self._machine.state.pipelines.values()
+                for pipeline in self._fsm.state.pipelines.values()
                 for name in volumes(pipeline, self._node_id).values()
             }
             try:

@@ -14,7 +14,7 @@ import trio
 from consensus.commands import AnyCommand, EndPipelineNotice
 from consensus.model.node import NodeStatus
 from consensus.model.pipeline_run import PipelineNotice, PipelineRun
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.pipelines import notice as notices
 from runtime.pipelines.logs import RunLogs
@@ -44,7 +44,7 @@ class Notifier:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         poster: Poster,
         *,
         node_id: str,
@@ -53,7 +53,7 @@ class Notifier:
         report: Callable[[AnyCommand], Awaitable[None]],
         pauses_s: tuple[float, ...] = PAUSES_S,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._poster = poster
         self._node_id = node_id
         self._secret = secret
@@ -72,16 +72,16 @@ class Notifier:
 
         async with trio.open_nursery() as nursery:
             while True:
-                index = self._machine.watch.index
-                for notice_id in self._machine.state.pipeline_notices:
+                index = self._fsm.watch.index
+                for notice_id in self._fsm.state.pipeline_notices:
                     if notice_id not in served and self._due(notice_id) is not None:
                         served.add(notice_id)
                         nursery.start_soon(serve, notice_id)
-                await self._machine.watch.wait_past(index)
+                await self._fsm.watch.wait_past(index)
 
     def _due(self, notice_id: str) -> PipelineNotice | None:
         """The notice, if this node is to send it. When a run ends, its notice is replaced."""
-        state = self._machine.state
+        state = self._fsm.state
         due = state.pipeline_notices.get(notice_id)
         return due if due is not None and teller(state, due.run) == self._node_id else None
 
@@ -105,7 +105,7 @@ class Notifier:
         for pause_s in self._pauses_s:
             with trio.move_on_after(pause_s):
                 while self._due(due.id) is due:
-                    await self._machine.watch.wait_past(self._machine.watch.index)
+                    await self._fsm.watch.wait_past(self._fsm.watch.index)
                 return None
             try:
                 request = self._request(due)
@@ -127,7 +127,7 @@ class Notifier:
 
     def _request(self, due: PipelineNotice) -> Notice | None:
         """None if the pipeline has the setting no more. Raises LookupError if a secret is missing."""
-        run, pipeline = due.run, self._machine.state.pipelines.get(due.run.pipeline)
+        run, pipeline = due.run, self._fsm.state.pipelines.get(due.run.pipeline)
         if pipeline is None:
             return None
         spec = pipeline.spec

@@ -22,7 +22,7 @@ from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.quantity import duration_s
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.pipelines.checkout import CheckoutFailed, Repository
 from runtime.pipelines.tools import Tools, repository_of
@@ -57,9 +57,9 @@ class PipelinePoller:
     """`caught_up` returns once the replica has caught up with a leader."""
 
     def __init__(
-        self, machine: Machine, tools: Tools, proposer: Proposer, caught_up: Callable[[], Awaitable[None]]
+        self, fsm: StateMachine, tools: Tools, proposer: Proposer, caught_up: Callable[[], Awaitable[None]]
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._tools = tools
         self._proposer = proposer
         self._caught_up = caught_up
@@ -71,7 +71,7 @@ class PipelinePoller:
         await self._caught_up()
         while True:
             now_s = trio.current_time()
-            own = {pipeline.name: pipeline for pipeline in polled_by(self._machine.state, self._tools.node_id)}
+            own = {pipeline.name: pipeline for pipeline in polled_by(self._fsm.state, self._tools.node_id)}
             self._looked_s = {name: at_s for name, at_s in self._looked_s.items() if name in own}
             self._ignored = {name: looked for name, looked in self._ignored.items() if name in own}
             async with trio.open_nursery() as nursery:
@@ -88,7 +88,7 @@ class PipelinePoller:
         try:
             repository = repository_of(pipeline, self._tools)
             found = await repository.newest(pipeline.spec, self._tools.folder.parent)
-            state = self._machine.state
+            state = self._fsm.state
             pipeline = state.pipelines.get(pipeline.name, pipeline)
             command = command_for(state, pipeline, found)
             if command is not None and await self._concerns(pipeline, found, repository):

@@ -18,7 +18,7 @@ from consensus.log.errors import ConsensusError
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.engine.errors import EngineError
 from runtime.pipelines import workspace
@@ -54,9 +54,9 @@ class PipelineRunner:
     """`caught_up` returns once the replica has caught up with a leader."""
 
     def __init__(
-        self, machine: Machine, tools: Tools, notifier: Notifier, caught_up: Callable[[], Awaitable[None]]
+        self, fsm: StateMachine, tools: Tools, notifier: Notifier, caught_up: Callable[[], Awaitable[None]]
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._tools = tools
         self._notifier = notifier
         self._caught_up = caught_up
@@ -71,27 +71,27 @@ class PipelineRunner:
             self._tools.memory.close()
 
     async def _follow(self) -> None:
-        index, seen = self._machine.watch.index, None
+        index, seen = self._fsm.watch.index, None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._notifier.run)
             nursery.start_soon(self._tidy_engine)
             if self._tools.workspaces is not None:
-                keeper = CacheKeeper(self._machine, self._tools.node_id, self._tools.workspaces.caches)
+                keeper = CacheKeeper(self._fsm, self._tools.node_id, self._tools.workspaces.caches)
                 nursery.start_soon(keeper.run)
             while True:
-                runs = self._machine.state.pipeline_runs
+                runs = self._fsm.state.pipeline_runs
                 if runs is not seen:
                     if seen is not None and any(run_id not in runs for run_id in seen):
                         nursery.start_soon(self._tools.logs.keep_only, frozenset(runs))
                     seen = runs
                     self._reconcile(self._own_runs(), nursery)
-                index = await self._machine.watch.wait_past(index)
+                index = await self._fsm.watch.wait_past(index)
 
     async def _tidy(self) -> None:
         """Remove what runs have left behind that ended with the daemon."""
         await trio.to_thread.run_sync(lambda: shutil.rmtree(self._tools.folder, ignore_errors=True))
         await trio.to_thread.run_sync(self._tools.memory.remove)
-        await self._tools.logs.keep_only(frozenset(self._machine.state.pipeline_runs))
+        await self._tools.logs.keep_only(frozenset(self._fsm.state.pipeline_runs))
 
     async def _tidy_engine(self) -> None:
         """Delete the containers and volumes of attempts that have ended. The engine may have been away then."""
@@ -112,7 +112,7 @@ class PipelineRunner:
     def _own_runs(self) -> dict[Key, PipelineRun]:
         return {
             (run.id, run.attempt): run
-            for run in self._machine.state.pipeline_runs.values()
+            for run in self._fsm.state.pipeline_runs.values()
             if run.node_id == self._tools.node_id and not run.status.ended
         }
 
@@ -137,7 +137,7 @@ class PipelineRunner:
         await self._tidy_engine()
 
     async def _to_its_end(self, run: PipelineRun, folder: Path) -> None:
-        pipeline = self._machine.state.pipelines.get(run.pipeline)
+        pipeline = self._fsm.state.pipelines.get(run.pipeline)
         if pipeline is None:
             return  # It was deleted a moment ago, with its runs.
         log.info("pipeline_run_begins", pipeline=pipeline.name, run=run.id, attempt=run.attempt)
@@ -153,7 +153,7 @@ class PipelineRunner:
             contain(f"pipeline {pipeline.name}", error)
         if reason:
             log.info("pipeline_run_failed", pipeline=pipeline.name, run=run.id, reason=reason)
-        now = self._machine.state.pipeline_runs.get(run.id)
+        now = self._fsm.state.pipeline_runs.get(run.id)
         if not reason and now is not None and now.step == DEPLOY:
             return  # The leader ends it with the deployment.
         try:

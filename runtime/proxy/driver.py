@@ -25,7 +25,7 @@ from consensus.model.node import ConditionKind
 from consensus.model.published_port import PublishedPort
 from consensus.model.setting import section_of
 from consensus.queries.domains import get_api_domain
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.backoff import Backoff
 from runtime.data_mounts.memory_folder import MemoryFolder
@@ -111,7 +111,7 @@ class ProxyDriver:
         self,
         *,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         dialer: Dialer,
         folder: MemoryFolder,
         requests: Path,
@@ -125,7 +125,7 @@ class ProxyDriver:
         to_api: Handler | None = None,
     ) -> None:
         self._to_api = to_api
-        self._machine = machine
+        self._fsm = fsm
         self._folder = folder
         self._certificates = certificates
         self._local_overlay = local_overlay
@@ -164,14 +164,14 @@ class ProxyDriver:
 
     async def run(self) -> None:
         """Run until cancelled, which leaves HAProxy running."""
-        self._machine.on_touch(self._touch)
-        self._touched_apps |= set(self._machine.state.apps)
+        self._fsm.on_touch(self._touch)
+        self._touched_apps |= set(self._fsm.state.apps)
         try:
             await self._adopt()
             async with trio.open_nursery() as nursery:
                 await self._follow(nursery)
         finally:
-            self._machine.off_touch(self._touch)
+            self._fsm.off_touch(self._touch)
             # An error may have come in the middle of an update, so a new run loads the whole configuration.
             self._table, self._seen, self._serving, self._again_at_s = TargetTable(), State(), None, -math.inf
             self._relays.forget()
@@ -200,7 +200,7 @@ class ProxyDriver:
 
     async def _follow(self, nursery: trio.Nursery) -> None:
         while True:
-            index, state = self._machine.watch.index, self._machine.state
+            index, state = self._fsm.watch.index, self._fsm.state
             if await self._has_changed(state) or trio.current_time() >= self._again_at_s:
                 async with self._updating:
                     if self._is_removed:
@@ -208,7 +208,7 @@ class ProxyDriver:
                     await self._update(state, nursery)
             self._haproxy.limit_messages()
             with trio.move_on_at(min(self._again_at_s, trio.current_time() + WATCH_S)) as wait:
-                await self._machine.watch.wait_past(index)
+                await self._fsm.watch.wait_past(index)
             if wait.cancelled_caught and self._serving is not None:
                 await self._look_after()
 
@@ -347,7 +347,7 @@ class ProxyDriver:
                     check_free(self._node.addresses, port)
             except OSError as error:
                 reason = os.strerror(error.errno or 0).lower()
-                holder = self._machine.state.find_publisher(PublishedPort(port, "tcp"))
+                holder = self._fsm.state.find_publisher(PublishedPort(port, "tcp"))
                 by = f", app {holder} publishes it" if holder and error.errno == errno.EADDRINUSE else ""
                 problems.append(f"port {port} cannot be opened for domains: {reason}{by}")
             else:

@@ -21,7 +21,7 @@ from consensus.model.origin import Origin
 from consensus.model.setting import section_of
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import UserProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.registry.blobs import DIGEST, BlobError, Blobs
 from runtime.registry.collection import COPIES, in_order, is_ready, repository_of, sources_for
@@ -85,21 +85,21 @@ class Content:
         self,
         *,
         folder: Path,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: UserProposer,
         nodes: Nodes,
         now_s: Callable[[], float] = time.time,
     ) -> None:
-        self.blobs = Blobs(folder, lambda: section_of(machine.state.settings, ImageSettings).min_free)
+        self.blobs = Blobs(folder, lambda: section_of(fsm.state.settings, ImageSettings).min_free)
         self._node_id = nodes.node_id
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._nodes = nodes
         nodes.serve(HOLD, lambda request: self.hold(request.digests, request.source))
         self._now_s = now_s
         self._allowed: dict[tuple[str, str], _Allowed] = {}
         self._sizes: dict[str, int] = {}
-        self._holders = BlobHolders(lambda: machine.state.cluster_images)
+        self._holders = BlobHolders(lambda: fsm.state.cluster_images)
 
     # -- reading
 
@@ -170,7 +170,7 @@ class Content:
 
     @asynccontextmanager
     async def _open_remote(self, digest: str, offset: int, holders: Iterable[str]) -> AsyncIterator[OpenBlob]:
-        sources = sources_for(self._machine.state, self._node_id, digest, holders)
+        sources = sources_for(self._fsm.state, self._node_id, digest, holders)
         async with RemoteBlob(digest, sources, self._nodes) as remote:
             size = await remote.begin(offset)
             yield OpenBlob(size, remote)
@@ -179,13 +179,13 @@ class Content:
         """The digest of the image with the tag or digest `reference`; None if there is none."""
         if DIGEST.fullmatch(reference):
             return reference
-        row = self._machine.state.cluster_images.get(image_id(namespace, f"{image}:{reference}"))
+        row = self._fsm.state.cluster_images.get(image_id(namespace, f"{image}:{reference}"))
         return None if row is None or not row.digest else row.digest
 
     def tags(self, namespace: str, image: str) -> list[str]:
         """The tags of `image`, sorted."""
         repository = repository_of(image_id(namespace, image))
-        rows = self._machine.state.cluster_images.values()
+        rows = self._fsm.state.cluster_images.values()
         found = (row.id.rpartition(":") for row in rows if row.digest)
         return sorted(tag for path, _, tag in found if path == repository)
 
@@ -228,7 +228,7 @@ class Content:
         Those that hold an older version have most blobs already. Then comes this node, which has the new ones. All
         others are in an order that is the same for all tags of the image.
         """
-        state, repository = self._machine.state, repository_of(image_id(namespace, image))
+        state, repository = self._fsm.state, repository_of(image_id(namespace, image))
         known = {
             node_id
             for key, row in state.cluster_images.items()

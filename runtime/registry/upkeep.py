@@ -14,7 +14,7 @@ from consensus.commands import ForgetImages, Holders, ReportImageHolders
 from consensus.log.errors import ConsensusError
 from consensus.model.container_access import GatewayError
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.registry import collection
 from runtime.registry.blobs import SPARED_S, DiskTooFull
 from runtime.registry.collection import COPIES, KEPT_S, Copy
@@ -35,7 +35,7 @@ class RegistryUpkeep:
     def __init__(
         self,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         content: Content,
         caught_up: Callable[[], Awaitable[None]],
@@ -43,7 +43,7 @@ class RegistryUpkeep:
         now_s: Callable[[], float] = time.time,
     ) -> None:
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._content = content
         self._caught_up = caught_up
@@ -76,7 +76,7 @@ class RegistryUpkeep:
         end_s = trio.current_time() + HAND_OVER_PATIENCE_S
         while True:
             try:
-                await self._copy(collection.handed_over(self._machine.state, self._node_id))
+                await self._copy(collection.handed_over(self._fsm.state, self._node_id))
                 if not await self._has_images_to_offer():
                     return
             except (ConsensusError, OSError) as error:
@@ -87,14 +87,14 @@ class RegistryUpkeep:
 
     async def _has_images_to_offer(self) -> bool:
         """Whether only this node has an image, and there is a node that could still take it. Raises OSError."""
-        stored, state = await self._stored(), self._machine.state
+        stored, state = await self._stored(), self._fsm.state
         if all(node.draining for node in state.nodes.values() if node.id != self._node_id):
             return False
         return any(stored.issuperset(version.blobs) for _, version in collection.sole_copies(state, self._node_id))
 
     async def _forget(self) -> None:
         """Forget the images that nothing uses, if this is the node that does it."""
-        state, now_s = self._machine.state, self._now_s()
+        state, now_s = self._fsm.state, self._now_s()
         if not (collection.is_first(state, self._node_id) and collection.has_unused(state, now_s)):
             return
         images = list(state.cluster_images.values())
@@ -108,7 +108,7 @@ class RegistryUpkeep:
 
     async def _replace_copies(self) -> None:
         """Copy images that too few nodes have."""
-        state, now_s = self._machine.state, self._now_s()
+        state, now_s = self._fsm.state, self._now_s()
         waiting = {key: at_s for key, at_s in self._refused_at_s.items() if now_s - at_s < RETRY_COPY_S}
         copies = await trio.to_thread.run_sync(lambda: list(collection.copies(state, self._node_id, now_s)))
         refused = await self._copy(copy for copy in copies if _offer(copy) not in waiting)
@@ -150,9 +150,9 @@ class RegistryUpkeep:
 
     async def _look_at_disk(self) -> None:
         """Get the blobs that this node should have and lost, and report which images are here after all, or not."""
-        if not self._machine.state.cluster_images:
+        if not self._fsm.state.cluster_images:
             return
-        stored, state = await self._stored(), self._machine.state
+        stored, state = await self._stored(), self._fsm.state
         found = await trio.to_thread.run_sync(lambda: list(collection.found_again(state, self._node_id, stored)))
         if found:
             log.info("images_found_again", count=len(found))
@@ -163,7 +163,7 @@ class RegistryUpkeep:
             try:
                 await self._content.hold(sorted(missing), self._node_id)
             except GatewayError:
-                stored, state = await self._stored(), self._machine.state
+                stored, state = await self._stored(), self._fsm.state
                 # Images that were pushed since the first look may have arrived after this one.
                 gone = collection.without_holder(state, self._node_id, stored)
                 if corrected := [each for each in gone if each.digest in missing]:
@@ -190,7 +190,7 @@ class RegistryUpkeep:
             if kept_at_s < before_s
         ]
         # Only now, so that an image that came meanwhile counts.
-        needed = await trio.to_thread.run_sync(collection.blobs_to_keep, self._machine.state, self._node_id)
+        needed = await trio.to_thread.run_sync(collection.blobs_to_keep, self._fsm.state, self._node_id)
         unneeded = set(old) - needed
         if unneeded:
             log.info("blobs_removed", count=len(unneeded))

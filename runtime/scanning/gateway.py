@@ -14,7 +14,7 @@ from consensus.model.container_access import EngineTrouble, GatewayError
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ScannerMissing, ScanReport, ScanRequest
 from consensus.model.node import NodeStatus
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
@@ -31,11 +31,11 @@ ARCHIVE_SERVICE = "scan.archive"
 class ScanGateway:
     """Chooses the node of a scan, and serves the scans of this node. All methods raise GatewayErrors."""
 
-    def __init__(self, nodes: Nodes, local: NodeScans, machine: Machine) -> None:
+    def __init__(self, nodes: Nodes, local: NodeScans, fsm: StateMachine) -> None:
         self._nodes = nodes
         self._node_id = nodes.node_id
         self._local = local
-        self._machine = machine
+        self._fsm = fsm
         local.fetch = self.archive
         nodes.serve(OFFER, local.offer)
         nodes.serve(SCAN, local.scan)
@@ -51,7 +51,7 @@ class ScanGateway:
         if not (offers[self._node_id].able and offers[self._node_id].image_id):
             # A node that has the image need not pull it.
             offers.update(await self._offers(request))
-        is_held = self._machine.state.find_held_image(image, namespace) is not None
+        is_held = self._fsm.state.find_held_image(image, namespace) is not None
         node_id, source = _chosen(offers, in_registry=is_held or bool(digest_in(image)))
         if source:
             request = replace(request, source=source, image_id=offers[source].image_id)
@@ -67,7 +67,7 @@ class ScanGateway:
                 offers[node_id] = Offer(False, str(error), "")
 
         async with trio.open_nursery() as nursery:
-            for node in self._machine.state.nodes.values():
+            for node in self._fsm.state.nodes.values():
                 if node.status is NodeStatus.READY and node.id != self._node_id:
                     nursery.start_soon(ask, node.id)
         return offers

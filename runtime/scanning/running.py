@@ -14,7 +14,7 @@ from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan, ScannerMissing, ScanRequest, scan_key
 from consensus.model.node import NodeStatus
 from consensus.queries.image_policy import list_images
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.scanning.database import VulnerabilityDatabase
 from runtime.scanning.node import NodeScans
@@ -75,14 +75,14 @@ class RunningScans:
         self,
         scans: NodeScans,
         database: VulnerabilityDatabase,
-        machine: Machine,
+        fsm: StateMachine,
         *,
         node_id: str,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         self._scans = scans
         self._database = database
-        self._machine = machine
+        self._fsm = fsm
         self._node_id = node_id
         self._caught_up = caught_up
         self._unscanned_since_s: dict[str, float] = {}
@@ -99,9 +99,9 @@ class RunningScans:
 
     async def look(self) -> None:
         """Scan the images that are due, one after the other. Raises ScannerMissing."""
-        if self._machine.state.feature_level < get_first_level(ImageScan) or self._scans.obstacle:
+        if self._fsm.state.feature_level < get_first_level(ImageScan) or self._scans.obstacle:
             return
-        state, now_s = self._machine.state, trio.current_time()
+        state, now_s = self._fsm.state, trio.current_time()
         images = await trio.to_thread.run_sync(running_images, state, self._node_id)
         if not images:
             return
@@ -117,7 +117,7 @@ class RunningScans:
             waited_s=lambda key: now_s - self._unscanned_since_s[key],
         ):
             key = scan_key(running.image)
-            if self._machine.state.image_scans.get(key) is not state.image_scans.get(key):
+            if self._fsm.state.image_scans.get(key) is not state.image_scans.get(key):
                 # Another node, or a user, was faster.
                 continue
             request = ScanRequest(image=running.image, namespace=running.namespace, confirmed=True)

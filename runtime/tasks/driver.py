@@ -1,4 +1,4 @@
-"""Feeds this node's task machines and performs the effects that they return."""
+"""Feeds this node's task lifecycles and performs the effects that they return."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ from runtime.tasks.inputs import (
     Seen,
     Unassigned,
 )
-from runtime.tasks.lifecycle import TaskMachine
+from runtime.tasks.lifecycle import TaskLifecycle
 from runtime.tasks.operations import Operations
 from runtime.tasks.replicas import Replicas
 from runtime.tasks.status_reporter import StatusReporter
@@ -67,7 +67,7 @@ RETRY_AFTER_ERROR_S = 5.0
 class TaskDriver:
     """Holds one machine for each task that is assigned to this node or has a container here.
 
-    Operations, probes and timers run in `nursery`. The machines' clock is trio's.
+    Operations, probes and timers run in `nursery`. The lifecycles' clock is trio's.
     """
 
     def __init__(
@@ -82,11 +82,11 @@ class TaskDriver:
         self._turns = turns
         self._unwanted_changed = trio.Event()
         self._awaiting_volume: set[str] = set()
-        self._retrying: set[TaskMachine] = set()
+        self._retrying: set[TaskLifecycle] = set()
         self._operations = operations
         self._prober = prober
         self._reporter = reporter
-        self._machines: dict[str, TaskMachine] = {}
+        self._lifecycles: dict[str, TaskLifecycle] = {}
         self._scopes: dict[tuple[str, int], trio.CancelScope] = {}
         self._permitted = Permitted(start=False, remove=False)
         self._listed = False
@@ -94,109 +94,109 @@ class TaskDriver:
         self._replicas = Replicas(nursery, self, operations, reporter)
         nursery.start_soon(self._replicas.run)
 
-    def __iter__(self) -> Iterator[TaskMachine]:
-        return iter(list(self._machines.values()))
+    def __iter__(self) -> Iterator[TaskLifecycle]:
+        return iter(list(self._lifecycles.values()))
 
     def __contains__(self, task_id: str) -> bool:
-        return task_id in self._machines
+        return task_id in self._lifecycles
 
-    def get(self, task_id: str) -> TaskMachine | None:
-        return self._machines.get(task_id)
+    def get(self, task_id: str) -> TaskLifecycle | None:
+        return self._lifecycles.get(task_id)
 
     def feed(self, task_id: str, item: Input) -> None:
         """Feed an input to the task's machine, which is created if there is none, and perform its effects."""
-        machine = self._machines.get(task_id)
-        if machine is None:
-            machine = self._machines[task_id] = TaskMachine(task_id)
-            self._feed(machine, self._permitted)
+        lifecycle = self._lifecycles.get(task_id)
+        if lifecycle is None:
+            lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)
+            self._feed(lifecycle, self._permitted)
             if self._engine_problem is not None:
-                self._feed(machine, EngineAway(self._engine_problem))
-            self._feed(machine, item)
+                self._feed(lifecycle, EngineAway(self._engine_problem))
+            self._feed(lifecycle, item)
             if self._listed and not isinstance(item, Seen):
                 # The first listing showed no container of this task, and none was created since.
-                self._feed(machine, Seen(None))
+                self._feed(lifecycle, Seen(None))
         else:
-            self._feed(machine, item)
+            self._feed(lifecycle, item)
         if isinstance(item, Desired | Unassigned) and not labels.is_beside(task_id):
             with contained(f"container {task_id}"):
                 self._replicas.follow(task_id, item)
 
     def run_again(self, task_id: str, desired: Desired) -> None:
         """Replace the machine of a container that has ended by one that starts the container again."""
-        before = self._machines[task_id]
-        machine = self._machines[task_id] = TaskMachine(task_id)
+        before = self._lifecycles[task_id]
+        lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)
         # Nothing is permitted before the machine knows all.
-        self._feed(machine, Seen(before.container))
-        self._feed(machine, desired)
+        self._feed(lifecycle, Seen(before.container))
+        self._feed(lifecycle, desired)
         if self._engine_problem is not None:
-            self._feed(machine, EngineAway(self._engine_problem))
-        self._feed(machine, self._permitted)
+            self._feed(lifecycle, EngineAway(self._engine_problem))
+        self._feed(lifecycle, self._permitted)
 
-    def feed_known(self, machine: TaskMachine, item: Input) -> None:
+    def feed_known(self, lifecycle: TaskLifecycle, item: Input) -> None:
         """Feed an input to `machine`, unless it was forgotten in the meantime."""
-        if self._machines.get(machine.task_id) is machine:
-            self._feed(machine, item)
+        if self._lifecycles.get(lifecycle.task_id) is lifecycle:
+            self._feed(lifecycle, item)
 
     def permit(self, permitted: Permitted) -> None:
         self._permitted = permitted
-        for machine in self:
-            self._feed(machine, permitted)
+        for lifecycle in self:
+            self._feed(lifecycle, permitted)
 
     def engine_away(self, reason: str) -> None:
         """Begin no operations until `engine_back`."""
         self._engine_problem = reason
-        for machine in self:
-            self._feed(machine, EngineAway(reason))
+        for lifecycle in self:
+            self._feed(lifecycle, EngineAway(reason))
 
     def engine_back(self) -> None:
         self._engine_problem = None
-        for machine in self:
-            self._feed(machine, EngineBack())
+        for lifecycle in self:
+            self._feed(lifecycle, EngineBack())
 
     def retry_pulls(self) -> None:
         """Repeat failed pulls at once, because a login to a registry may have changed."""
-        for machine in self:
-            if machine.status.state is TaskState.FAILED:
-                self._feed(machine, LoginsChanged())
+        for lifecycle in self:
+            if lifecycle.status.state is TaskState.FAILED:
+                self._feed(lifecycle, LoginsChanged())
 
     def listed(self) -> None:
         """The engine's containers were listed: from now on, a task without a known container has none."""
         self._listed = True
 
-    def _feed(self, machine: TaskMachine, item: Input) -> None:
-        before = machine.status
+    def _feed(self, lifecycle: TaskLifecycle, item: Input) -> None:
+        before = lifecycle.status
         try:
-            effects = machine.handle(item, trio.current_time())
+            effects = lifecycle.handle(item, trio.current_time())
         except Exception as error:
-            contain(f"container {machine.task_id}", error)
-            effects = machine.salvage(explain(error))
-            if machine not in self._retrying:
-                self._retrying.add(machine)
-                self._nursery.start_soon(self._retry, machine)
+            contain(f"container {lifecycle.task_id}", error)
+            effects = lifecycle.salvage(explain(error))
+            if lifecycle not in self._retrying:
+                self._retrying.add(lifecycle)
+                self._nursery.start_soon(self._retry, lifecycle)
         for effect in effects:
             try:
-                self._perform(machine, effect)
+                self._perform(lifecycle, effect)
             except Exception as error:
-                contain(f"container {machine.task_id}", error)
-        if machine.status.state is TaskState.FAILED and machine.status != before:
-            log.warning("task_failed", task=machine.task_id, reason=machine.status.message)
-        if not machine.wanted:
+                contain(f"container {lifecycle.task_id}", error)
+        if lifecycle.status.state is TaskState.FAILED and lifecycle.status != before:
+            log.warning("task_failed", task=lifecycle.task_id, reason=lifecycle.status.message)
+        if not lifecycle.wanted:
             self._unwanted_changed.set()
             self._unwanted_changed = trio.Event()
-        self._replicas.note_change(machine.task_id)
+        self._replicas.note_change(lifecycle.task_id)
 
-    def _perform(self, machine: TaskMachine, effect: Effect) -> None:
-        task_id = machine.task_id
+    def _perform(self, lifecycle: TaskLifecycle, effect: Effect) -> None:
+        task_id = lifecycle.task_id
         match effect:
             case EnsureImage() | Create() | Start() | Inspect() | Stop() | Remove():
                 scope = self._scopes[task_id, effect.number] = trio.CancelScope()
-                self._nursery.start_soon(self._operate, machine, effect, scope)
+                self._nursery.start_soon(self._operate, lifecycle, effect, scope)
             case Cancel(number):
                 self._scopes[task_id, number].cancel()
             case RetryAt(at_s):
-                self._nursery.start_soon(self._wake_at, machine, at_s)
+                self._nursery.start_soon(self._wake_at, lifecycle, at_s)
             case StartProbes():
-                self._start_probes(machine, effect)
+                self._start_probes(lifecycle, effect)
             case StopProbes():
                 self._prober.stop(task_id)
             case StopServiceProbes(service):
@@ -209,51 +209,51 @@ class TaskDriver:
                 self._replicas.report_removed(task_id)
             case Forget():
                 # A late timer can make a forgotten machine return Forget again, when its task has a new machine.
-                if self._machines.get(task_id) is machine:
-                    del self._machines[task_id]
+                if self._lifecycles.get(task_id) is lifecycle:
+                    del self._lifecycles[task_id]
                     self._operations.ended(labels.replica_of(task_id))
                     self._prober.forget(task_id)
                     self._reporter.drop(task_id)
             case _:
                 assert_never(effect)
 
-    def _start_probes(self, machine: TaskMachine, effect: StartProbes) -> None:
+    def _start_probes(self, lifecycle: TaskLifecycle, effect: StartProbes) -> None:
         run, service = effect.restart_count, effect.service
         if effect.checks is None:
-            self._prober.note(machine.task_id, effect.health, "running; no health check is set")
+            self._prober.note(lifecycle.task_id, effect.health, "running; no health check is set")
             return
         self._prober.start(
             self._nursery,
-            machine.task_id,
+            lifecycle.task_id,
             effect.checks,
             since=Verdict(effect.health, effect.message),
-            changed=lambda new: self._feed(machine, Probed(run, new.health, new.message, service)),
+            changed=lambda new: self._feed(lifecycle, Probed(run, new.health, new.message, service)),
             service=service,
         )
 
-    async def _operate(self, machine: TaskMachine, operation: Operation, scope: trio.CancelScope) -> None:
+    async def _operate(self, lifecycle: TaskLifecycle, operation: Operation, scope: trio.CancelScope) -> None:
         answer: Input = Cancelled(operation.number)
         with scope:
             try:
-                answer = await self._take_turn(machine, operation) or answer
+                answer = await self._take_turn(lifecycle, operation) or answer
             except Exception as error:
-                contain(f"container {machine.task_id}", error)
-                self._awaiting_volume.discard(machine.task_id)
+                contain(f"container {lifecycle.task_id}", error)
+                self._awaiting_volume.discard(lifecycle.task_id)
                 # The fault is not the container's, so its restart policy must not give it up.
                 answer = Failed(operation.number, explain(error), unready=True)
-        del self._scopes[machine.task_id, operation.number]
-        self._feed(machine, answer)
+        del self._scopes[lifecycle.task_id, operation.number]
+        self._feed(lifecycle, answer)
 
-    async def _take_turn(self, machine: TaskMachine, operation: Operation) -> Input | None:
+    async def _take_turn(self, lifecycle: TaskLifecycle, operation: Operation) -> Input | None:
         """Wait until the operation may be performed, and perform it. None if the task is no longer wanted."""
-        turn = await self._replicas.turn(machine, operation)
+        turn = await self._replicas.turn(lifecycle, operation)
         if isinstance(turn, Stop) and turn.pre_stop is not None:
-            turn = await self._run_pre_stop(machine.task_id, turn, turn.pre_stop)
+            turn = await self._run_pre_stop(lifecycle.task_id, turn, turn.pre_stop)
         if turn is None or isinstance(turn, Failed):
             return turn
-        if isinstance(turn, Start) and not await self._await_volumes(machine, operation.number):
+        if isinstance(turn, Start) and not await self._await_volumes(lifecycle, operation.number):
             return None
-        return await self._operations.perform(turn, lambda progress: self._feed(machine, progress))
+        return await self._operations.perform(turn, lambda progress: self._feed(lifecycle, progress))
 
     async def _run_pre_stop(self, task_id: str, stop: Stop, action: Action) -> Stop:
         """Run the action, and return the stop with the rest of its time. A failure does not prevent the stop."""
@@ -265,25 +265,25 @@ class TaskDriver:
         rest_s = stop.grace_s - (trio.current_time() - started_at_s)
         return replace(stop, grace_s=max(rest_s, min(stop.grace_s, LEAST_GRACE_S)), pre_stop=None)
 
-    async def _await_volumes(self, machine: TaskMachine, number: int) -> bool:
+    async def _await_volumes(self, lifecycle: TaskLifecycle, number: int) -> bool:
         """Wait until the task may write to its volumes. False if the task is no longer wanted."""
-        self._awaiting_volume.add(machine.task_id)
-        while machine.wanted and (other := self._turns.before(machine, self._possible_writers())) is not None:
+        self._awaiting_volume.add(lifecycle.task_id)
+        while lifecycle.wanted and (other := self._turns.before(lifecycle, self._possible_writers())) is not None:
             wait = AwaitsWriter(labels.replica_of(other.task_id))
-            self._feed(machine, Progressed(number, sentence(wait), wait))
+            self._feed(lifecycle, Progressed(number, sentence(wait), wait))
             await self._unwanted_changed.wait()
-        self._awaiting_volume.discard(machine.task_id)
-        return machine.wanted
+        self._awaiting_volume.discard(lifecycle.task_id)
+        return lifecycle.wanted
 
-    def _possible_writers(self) -> list[TaskMachine]:
-        """The machines whose containers may write to volumes: all but those that wait for others."""
-        return [machine for task_id, machine in self._machines.items() if task_id not in self._awaiting_volume]
+    def _possible_writers(self) -> list[TaskLifecycle]:
+        """The lifecycles whose containers may write to volumes: all but those that wait for others."""
+        return [lifecycle for task_id, lifecycle in self._lifecycles.items() if task_id not in self._awaiting_volume]
 
-    async def _retry(self, machine: TaskMachine) -> None:
+    async def _retry(self, lifecycle: TaskLifecycle) -> None:
         await trio.sleep(RETRY_AFTER_ERROR_S)
-        self._retrying.discard(machine)
-        self.feed_known(machine, Due())
+        self._retrying.discard(lifecycle)
+        self.feed_known(lifecycle, Due())
 
-    async def _wake_at(self, machine: TaskMachine, at_s: float) -> None:
+    async def _wake_at(self, lifecycle: TaskLifecycle, at_s: float) -> None:
         await trio.sleep_until(at_s)
-        self._feed(machine, Due())
+        self._feed(lifecycle, Due())

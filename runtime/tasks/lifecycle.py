@@ -64,7 +64,7 @@ from runtime.tasks.restarts import Restarts
 _ALIVE = ("running", "paused", "restarting")
 
 
-class TaskMachine:
+class TaskLifecycle:
     """The state of one task. Only `handle` changes it.
 
     Attributes:
@@ -454,7 +454,7 @@ class TaskMachine:
         return None if self.container is None else former_container(self.task_id, self.container)
 
     def _drained(self, now_s: float) -> bool:
-        """Whether the drain timeout is over since the task left its service's endpoints.
+        """Return whether the drain timeout is over since the task left its service's endpoints.
 
         Until then the container runs on, so that requests in flight can complete. A task that serves no requests, or
         that is unknown to the cluster, has nothing to drain.

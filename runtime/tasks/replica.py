@@ -1,6 +1,6 @@
 """Decides when each container of one replica may start and stop. Pure.
 
-A replica can have init containers and sidecars beside its main container. Each has a `TaskMachine` of its own, which
+A replica can have init containers and sidecars beside its main container. Each has a `TaskLifecycle` of its own, which
 pulls, starts, probes and restarts it. This module only says whose turn it is. The containers start in this order, and
 stop in reverse:
 

@@ -15,7 +15,7 @@ from runtime.engine.base import ContainerState
 from runtime.supervision.containment import contained
 from runtime.tasks.effects import Create, Operation, Remove, Report, Start, Stop
 from runtime.tasks.inputs import ContainerEvent, Desired, Failed, Input, Progressed, Succeeded, Unassigned
-from runtime.tasks.lifecycle import TaskMachine
+from runtime.tasks.lifecycle import TaskLifecycle
 from runtime.tasks.operations import Operations
 from runtime.tasks.replica import MAIN, Halt, Network, Replica, RunAgain
 from runtime.tasks.side_specs import needs_holder
@@ -25,9 +25,9 @@ log = structlog.get_logger()
 
 
 class Machines(Protocol):
-    """The machines of all containers of this node, by their task ids; see `TaskDriver`."""
+    """The lifecycles of all containers of this node, by their task ids; see `TaskDriver`."""
 
-    def get(self, task_id: str) -> TaskMachine | None: ...
+    def get(self, task_id: str) -> TaskLifecycle | None: ...
     def feed(self, task_id: str, item: Input) -> None: ...
     def run_again(self, task_id: str, desired: Desired) -> None:
         """Replace the machine of a container that has ended by one that starts the container again."""
@@ -49,10 +49,10 @@ class Replicas:
     """Replicas with one container, which need no holder, are not known here, and cost nothing."""
 
     def __init__(
-        self, nursery: trio.Nursery, machines: Machines, operations: Operations, reporter: StatusReporter
+        self, nursery: trio.Nursery, lifecycles: Machines, operations: Operations, reporter: StatusReporter
     ) -> None:
         self._nursery = nursery
-        self._machines = machines
+        self._lifecycles = lifecycles
         self._operations = operations
         self._reporter = reporter
         self._kept: dict[str, _Kept] = {}
@@ -62,7 +62,7 @@ class Replicas:
         self._halting: set[str] = set()
 
     def follow(self, task_id: str, item: Desired | Unassigned) -> None:
-        """Feed the machines of the further containers after the main one's machine got `item`."""
+        """Feed the lifecycles of the further containers after the main one's machine got `item`."""
         kept = self._kept.get(task_id)
         if isinstance(item, Desired):
             if kept is None:
@@ -73,19 +73,19 @@ class Replicas:
             self._feed_desired(kept)
         elif kept is not None:
             for name in kept.replica.specs:
-                if self._machines.get(kept.replica.id_of(name)) is not None:
-                    self._machines.feed(kept.replica.id_of(name), item)
+                if self._lifecycles.get(kept.replica.id_of(name)) is not None:
+                    self._lifecycles.feed(kept.replica.id_of(name), item)
             self.note_change(task_id)
 
     def _feed_desired(self, kept: _Kept) -> None:
-        replica, main = kept.replica, self._machines.get(kept.replica.desired.task.id)
+        replica, main = kept.replica, self._lifecycles.get(kept.replica.desired.task.id)
         kept.ended = main is not None and main.status.final
         for name in replica.specs:
-            machine = self._machines.get(replica.id_of(name))
-            if machine is None and replica.desired.task.desired_state is not DesiredState.RUNNING:
+            lifecycle = self._lifecycles.get(replica.id_of(name))
+            if lifecycle is None and replica.desired.task.desired_state is not DesiredState.RUNNING:
                 continue
             desired = replica.desired_of(name, main_ended=kept.ended)
-            self._machines.feed(desired.task.id, desired)
+            self._lifecycles.feed(desired.task.id, desired)
 
     def note_change(self, task_id: str) -> None:
         """Note that the machine of one of the node's containers got an input."""
@@ -117,7 +117,7 @@ class Replicas:
                     status = TaskStatus(restart_count=members[name].status.restart_count + 1)
                     desired = kept.replica.desired_of(name, main_ended=False)
                     desired = replace(desired, task=replace(desired.task, status=status))
-                    self._machines.run_again(desired.task.id, desired)
+                    self._lifecycles.run_again(desired.task.id, desired)
                 case Halt(name, engine_id) if engine_id not in self._halting:
                     self._halting.add(engine_id)
                     self._nursery.start_soon(self._halt, kept.replica.id_of(name), engine_id)
@@ -129,9 +129,9 @@ class Replicas:
             if kept.removed or main is None:
                 del self._kept[task_id]
 
-    def _members(self, replica: Replica) -> dict[str, TaskMachine]:
-        machines = {name: self._machines.get(replica.id_of(name)) for name in (*replica.specs, MAIN)}
-        return {name: machine for name, machine in machines.items() if machine is not None}
+    def _members(self, replica: Replica) -> dict[str, TaskLifecycle]:
+        lifecycles = {name: self._lifecycles.get(replica.id_of(name)) for name in (*replica.specs, MAIN)}
+        return {name: lifecycle for name, lifecycle in lifecycles.items() if lifecycle is not None}
 
     async def _halt(self, task_id: str, engine_id: str) -> None:
         """Stop a container whose network is gone. Its machine then restarts it."""
@@ -140,40 +140,40 @@ class Replicas:
         with contained(f"container {task_id}"):
             answer = await self._operations.perform(Stop(0, engine_id, None), lambda _: None)
         self._halting.discard(engine_id)
-        if isinstance(answer, Succeeded) and self._machines.get(task_id) is not None:
-            self._machines.feed(task_id, ContainerEvent(engine_id, "die"))
+        if isinstance(answer, Succeeded) and self._lifecycles.get(task_id) is not None:
+            self._lifecycles.feed(task_id, ContainerEvent(engine_id, "die"))
 
     # -- turns
 
-    async def turn(self, machine: TaskMachine, operation: Operation) -> Operation | Failed | None:
+    async def turn(self, lifecycle: TaskLifecycle, operation: Operation) -> Operation | Failed | None:
         """Wait until the operation may be performed.
 
         Returns the operation, completed with the network to join; None if the container is no longer wanted; `Failed`
         if a container that must start before this one has failed for good.
         """
-        kept = self._kept.get(labels.replica_of(machine.task_id))
+        kept = self._kept.get(labels.replica_of(lifecycle.task_id))
         if kept is None or not isinstance(operation, Create | Start | Stop):
             return operation
-        replica, name = kept.replica, machine.task_id.removeprefix(kept.replica.id_of(MAIN))[1:]
+        replica, name = kept.replica, lifecycle.task_id.removeprefix(kept.replica.id_of(MAIN))[1:]
         if isinstance(operation, Stop):
-            while not machine.wanted and replica.outlasts(name, self._members(replica)):
+            while not lifecycle.wanted and replica.outlasts(name, self._members(replica)):
                 await self._looked.wait()
             return operation
         last = ""
-        while machine.wanted:
+        while lifecycle.wanted:
             awaited = replica.before_start(name, self._members(replica))
             if awaited is None:
-                return await self._joined(machine, operation, replica, name)
+                return await self._joined(lifecycle, operation, replica, name)
             if awaited.final:
                 return Failed(operation.number, awaited.message, final=True)
             if awaited.message != last:
                 last = awaited.message
-                self._machines.feed(machine.task_id, Progressed(operation.number, last))
+                self._lifecycles.feed(lifecycle.task_id, Progressed(operation.number, last))
             await self._looked.wait()
         return None
 
     async def _joined(
-        self, machine: TaskMachine, operation: Create | Start, replica: Replica, name: str
+        self, lifecycle: TaskLifecycle, operation: Create | Start, replica: Replica, name: str
     ) -> Operation | Failed:
         """The operation with the network that the container joins.
 
@@ -185,12 +185,12 @@ class Replicas:
             return operation
         if isinstance(operation, Create):
             return replace(operation, network_of=network.engine_id, address=network.address)
-        if machine.container is None or _fits(machine.container, network):
+        if lifecycle.container is None or _fits(lifecycle.container, network):
             return operation
         number, desired = operation.number, replica.desired
         if name != MAIN:
             desired = replica.desired_of(name, main_ended=False)
-        log.info("container_recreated", container=machine.task_id, reason="its network or address has changed")
+        log.info("container_recreated", container=lifecycle.task_id, reason="its network or address has changed")
         removed = await self._operations.perform(Remove(number, operation.engine_id), lambda _: None)
         if isinstance(removed, Failed) and not removed.container_gone:
             return removed
@@ -204,7 +204,7 @@ class Replicas:
     # -- reports
 
     def report(self, task_id: str, report: Report) -> None:
-        """Report the status of a replica after one of its containers' machines returned `report`."""
+        """Report the status of a replica after one of its containers' lifecycles returned `report`."""
         kept = self._kept.get(labels.replica_of(task_id))
         if kept is None:
             self._reporter.put(task_id, report.status, report.waits_for)
@@ -231,7 +231,7 @@ class Replicas:
             kept.removed = True
             self.note_change(task_id)
         elif labels.is_beside(task_id):
-            self._machines.feed(task_id, Unassigned())
+            self._lifecycles.feed(task_id, Unassigned())
         else:
             self._reporter.put_removed(task_id)
 

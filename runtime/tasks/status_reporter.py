@@ -16,7 +16,7 @@ from consensus.model.task import HOLDER, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 log = structlog.get_logger()
 
@@ -44,7 +44,7 @@ class StatusReporter:
     def __init__(
         self,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         *,
         batch_s: float,
@@ -52,7 +52,7 @@ class StatusReporter:
         noted: Callable[[str, TaskStatus], None] | None = None,
     ) -> None:
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._batch_s = batch_s
         self._progress_batch_s = progress_batch_s
@@ -89,7 +89,7 @@ class StatusReporter:
 
     def _has_new_network(self, task_id: str, containers: Mapping[str, TaskStatus]) -> bool:
         """Whether init containers are about to start. They get no names until the cluster knows their address."""
-        task = self._machine.state.tasks.get(task_id)
+        task = self._fsm.state.tasks.get(task_id)
         return HOLDER in containers and task is not None and task.addresses[0] != containers[HOLDER].ip_address
 
     def _is_urgent(self, task_id: str, status: TaskStatus) -> bool:
@@ -134,7 +134,7 @@ class StatusReporter:
         """Send up to `MAX_BATCH` reports of each kind. True if the cluster accepted them and no more were waiting."""
         waiting = dict(list(self._reports.items())[:MAX_BATCH])
         removed = list(self._removed)[:MAX_BATCH]
-        index, state = self._machine.watch.index, self._machine.state
+        index, state = self._fsm.watch.index, self._fsm.state
         node = state.nodes.get(self._node_id)
         reports = list(waiting.values())
         if state.feature_level < FIELDS_SINCE[TaskReport, "waits_for"]:
@@ -145,12 +145,12 @@ class StatusReporter:
         except ConsensusError as error:
             log.info("report_delayed", tasks=len(waiting) + len(removed), reason=str(error))
             with trio.move_on_after(_RETRY_S):
-                await self._machine.watch.wait_past(index)
+                await self._fsm.watch.wait_past(index)
             return False
         if isinstance(committed.outcome, Refusal):
             log.info("report_refused", tasks=len(waiting) + len(removed), reason=committed.outcome.message)
-            while self._machine.state.nodes.get(self._node_id) is node:
-                index = await self._machine.watch.wait_past(index)
+            while self._fsm.state.nodes.get(self._node_id) is node:
+                index = await self._fsm.watch.wait_past(index)
             return False
         for task_id, report in waiting.items():
             # Keep a newer report that arrived while this one was being sent.

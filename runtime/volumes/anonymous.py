@@ -31,7 +31,7 @@ from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import find_live_copy
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.anonymous_volumes import find_slot_volumes, list_anonymous_mounts
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine, VolumeState
@@ -61,7 +61,7 @@ class AnonymousVolumes:
         self,
         engine: Engine,
         volumes: VolumeProvider,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         *,
         cluster_id: str,
@@ -70,7 +70,7 @@ class AnonymousVolumes:
     ) -> None:
         self._engine = engine
         self._volumes = volumes
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._node_id = node_id
         self._own = labels.own_labels(cluster_id, node_id)
@@ -85,14 +85,14 @@ class AnonymousVolumes:
     def claimed(self, task_id: str) -> list[AnonymousMount]:
         """The anonymous volumes that the containers of the replica have got so far."""
         task = self._replica(task_id)
-        return [] if task is None else list_anonymous_mounts(self._machine.state, task)
+        return [] if task is None else list_anonymous_mounts(self._fsm.state, task)
 
     async def claim(self, container_id: str, image_paths: Sequence[str]) -> None:
         """Get the volumes of a container whose image has `image_paths` as `VOLUME`. `claimed` then has them.
 
         A container without any, in a slot without any, costs no request.
         """
-        state, task, name = self._machine.state, self._replica(container_id), labels.name_beside(container_id)
+        state, task, name = self._fsm.state, self._replica(container_id), labels.name_beside(container_id)
         if task is None or state.feature_level < ANONYMOUS_VOLUMES:
             return
         paths = anonymous_paths(state.specs[task.app, task.revision], name, image_paths)
@@ -115,7 +115,7 @@ class AnonymousVolumes:
         Raises VolumeBusy if the task is no longer wanted, or if the data cannot be copied.
         """
         while True:
-            index, state = self._machine.watch.index, self._machine.state
+            index, state = self._fsm.watch.index, self._fsm.state
             adoption = next(filter(None, map(state.volume_adoptions.get, volumes)), None)
             if adoption is None or adoption.node_id != self._node_id:
                 return
@@ -131,7 +131,7 @@ class AnonymousVolumes:
                 wait = AwaitsWriter(labels.replica_of(holder.labels.get(labels.TASK, "")))
                 waiting(sentence(wait), wait)
             with trio.move_on_after(_LOOK_AGAIN_S):
-                await self._machine.watch.wait_past(index)
+                await self._fsm.watch.wait_past(index)
 
     # -- containers with volumes that only the engine knows
 
@@ -144,7 +144,7 @@ class AnonymousVolumes:
         await self._adopt(container)
         if not container.image_volumes:
             return True
-        state = self._machine.state
+        state = self._fsm.state
         task = state.tasks.get(labels.replica_of(container.labels.get(labels.TASK, "")))
         sources = set(container.image_volumes.values())
         if any(adoption.source in sources for adoption in state.volume_adoptions.values()):
@@ -157,30 +157,30 @@ class AnonymousVolumes:
     def note_start(self, container: ContainerState) -> None:
         """Note a started container, which may have been created just before the cluster's feature level was raised."""
         task = self._replica(container.labels.get(labels.TASK, "")) if container.image_volumes else None
-        if task is not None and keeps_image_volumes(self._machine.state.specs[task.app, task.revision]):
+        if task is not None and keeps_image_volumes(self._fsm.state.specs[task.app, task.revision]):
             self._due.set()
 
     def note_removal(self) -> None:
         """Note that a container is gone, whose data may now be copied."""
-        if self._machine.state.volume_adoptions:
+        if self._fsm.state.volume_adoptions:
             self._due.set()
 
     def awaits_data(self, volume: str) -> bool:
         """Whether the data of a volume is still to be copied into it."""
-        return volume in self._machine.state.volume_adoptions
+        return volume in self._fsm.state.volume_adoptions
 
     def is_adopted(self, source: str) -> bool:
         """Whether a volume of the engine has data that is still to be copied."""
-        return any(adoption.source == source for adoption in self._machine.state.volume_adoptions.values())
+        return any(adoption.source == source for adoption in self._fsm.state.volume_adoptions.values())
 
     async def run(self, *, pause_s: float) -> None:
         """Adopt volumes and copy their data until cancelled, at least every `pause_s`.
 
         Call it once the replica of the cluster's state has caught up, and the engine's containers were listed.
         """
-        index = self._machine.watch.index
-        while self._machine.state.feature_level < ANONYMOUS_VOLUMES:
-            index = await self._machine.watch.wait_past(index)
+        index = self._fsm.watch.index
+        while self._fsm.state.feature_level < ANONYMOUS_VOLUMES:
+            index = await self._fsm.watch.wait_past(index)
         while True:
             self._due, complete = trio.Event(), True
             try:
@@ -188,7 +188,7 @@ class AnonymousVolumes:
             except VolumeBusy as error:
                 log.info("volumes_not_adopted", reason=str(error))
                 complete = False
-            for _, adoption in sorted(self._machine.state.volume_adoptions.items()):
+            for _, adoption in sorted(self._fsm.state.volume_adoptions.items()):
                 if adoption.node_id == self._node_id and self._holder(adoption) is None:
                     complete = await self._try_to_copy(adoption) and complete
             with trio.move_on_after(pause_s if complete else min(pause_s, _RETRY_S)):
@@ -201,7 +201,7 @@ class AnonymousVolumes:
 
     async def _adopt(self, container: ContainerState) -> None:
         container_id = container.labels.get(labels.TASK, "")
-        state, task, name = self._machine.state, self._replica(container_id), labels.name_beside(container_id)
+        state, task, name = self._fsm.state, self._replica(container_id), labels.name_beside(container_id)
         if not container.writes or task is None or state.feature_level < ANONYMOUS_VOLUMES:
             return
         spec = state.specs[task.app, task.revision]
@@ -237,7 +237,7 @@ class AnonymousVolumes:
         if any(adoption.source in container.writes for container in listed if labels.TASK in container.labels):
             raise VolumeBusy("a container still has it")
         # If the volume does not exist, a user has deleted it, and with it the data.
-        if name in self._machine.state.volumes:
+        if name in self._fsm.state.volumes:
             source = await self._source(adoption) if self._is_unchanged(adoption) else None
             with self._volumes.uses.starting([name]):
                 if source is None or not self._is_unchanged(adoption):
@@ -255,7 +255,7 @@ class AnonymousVolumes:
 
     def _is_unchanged(self, adoption: VolumeAdoption) -> bool:
         """Whether no user has restored, reset or moved the volume since its adoption."""
-        copy = find_live_copy(self._machine.state, adoption.volume, self._node_id)
+        copy = find_live_copy(self._fsm.state, adoption.volume, self._node_id)
         return copy is not None and copy.line == adoption.line
 
     async def _source(self, adoption: VolumeAdoption) -> VolumeState:
@@ -272,7 +272,7 @@ class AnonymousVolumes:
 
     def _replica(self, container_id: str) -> Task | None:
         """The task of a container, if it is a replica on this node."""
-        task = self._machine.state.tasks.get(labels.replica_of(container_id))
+        task = self._fsm.state.tasks.get(labels.replica_of(container_id))
         return task if task is not None and task.node_id == self._node_id and not task.run else None
 
     def _paths(self, container_id: str) -> set[str]:

@@ -15,7 +15,7 @@ from consensus.commands import ReportPaths
 from consensus.log.features import COMMANDS_SINCE
 from consensus.model.node import MOST_HOST_PATHS, Node
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
@@ -32,8 +32,8 @@ class HostPaths:
     not.
     """
 
-    def __init__(self, machine: Machine, engine: Engine, *, local: bool) -> None:
-        self._machine = machine
+    def __init__(self, fsm: StateMachine, engine: Engine, *, local: bool) -> None:
+        self._fsm = fsm
         self._engine = engine
         self._local = local
         self._sees_files: bool | None = None if local else False
@@ -43,15 +43,15 @@ class HostPaths:
         """Return when containers mount other paths, or a path appears or vanishes."""
         before = self.found
         while True:
-            index, state, began_at_s = self._machine.watch.index, self._machine.state, trio.current_time()
+            index, state, began_at_s = self._fsm.watch.index, self._fsm.state, trio.current_time()
             self.found = await self._look(state)
             if self.found != before:
                 return
             # While thousands of apps are deployed, looks at all of them take a tenth of the time at most.
             await trio.sleep(min(1.0, 9 * (trio.current_time() - began_at_s)))
             with trio.move_on_after(LOOK_INTERVAL_S if self.found else math.inf):
-                while _sources(self._machine.state) == _sources(state):
-                    index = await self._machine.watch.wait_past(index)
+                while _sources(self._fsm.state) == _sources(state):
+                    index = await self._fsm.watch.wait_past(index)
 
     async def _look(self, state: State) -> Mapping[str, bool]:
         paths = await trio.to_thread.run_sync(_mounted, state) if state.specs else []
@@ -96,12 +96,12 @@ def _exists(path: str) -> bool:
     return True
 
 
-def path_reporter(node_id: str, boot_id: str, machine: Machine, proposer: Proposer, paths: HostPaths) -> NodeReporter:
+def path_reporter(node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, paths: HostPaths) -> NodeReporter:
     """Reports changes of `paths` to the cluster."""
 
     def due(node: Node) -> ReportPaths | None:
-        if node.host_paths == paths.found or machine.state.feature_level < COMMANDS_SINCE[ReportPaths]:
+        if node.host_paths == paths.found or fsm.state.feature_level < COMMANDS_SINCE[ReportPaths]:
             return None
         return ReportPaths(node_id, boot_id=boot_id, found=dict(paths.found))
 
-    return NodeReporter(node_id, boot_id, machine, proposer, what="path", due=due, changed=paths.changed)
+    return NodeReporter(node_id, boot_id, fsm, proposer, what="path", due=due, changed=paths.changed)

@@ -50,7 +50,7 @@ def cluster() -> Cluster:
 def serve(port: int) -> None:
     async def run() -> None:
         dead: frozenset[str] = frozenset()
-        resolver = Resolver(cluster().machine, dead=lambda: dead, upstream=Upstream(ResolvConf))
+        resolver = Resolver(cluster().fsm, dead=lambda: dead, upstream=Upstream(ResolvConf))
         await resolver.run(HOST, port=port)
 
     trio.run(run)

@@ -45,8 +45,8 @@ def read_cpu_s(process: psutil.Process) -> float:
 
 async def measure(node: Node, apps: int, idle_s: float) -> None:
     cluster = make_cluster(apps)
-    async with node.daemon(cluster.machine):
-        standby = await node.wait_standby(cluster.machine)
+    async with node.daemon(cluster.fsm):
+        standby = await node.wait_standby(cluster.fsm)
         start_s = read_cpu_s(standby)
         await trio.sleep(idle_s)
         asleep_s, memory = read_cpu_s(standby), standby.memory_full_info()

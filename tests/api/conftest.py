@@ -54,7 +54,7 @@ from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.usage import Usage, UsageQuery, UsageSeries
 from consensus.model.user import Role, User
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.certificates.uploads import Uploads
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
@@ -563,8 +563,8 @@ class World:
 
     def __init__(self, *, session: str = "local", **settings: Any) -> None:
         self.clock = Clock()
-        self.machine = Machine()
-        self.proposer = LocalProposer(self.machine, now_s=self.clock, session=session)
+        self.fsm = StateMachine()
+        self.proposer = LocalProposer(self.fsm, now_s=self.clock, session=session)
         self.cluster = FakeCluster()
         self.containers = FakeContainers()
         self.keys = FakeKeys()
@@ -577,7 +577,7 @@ class World:
         self.upkeep = FakeUpkeep(self.cluster)
         self.nodes = FakeNodes(self)
         self.hasher = PlainHasher()
-        self.scans = FakeScans(self.machine, self.proposer)
+        self.scans = FakeScans(self.fsm, self.proposer)
         self.registry = FakeRegistry()
         self.token_key = bytes(range(32))
         self.previous_token_key: bytes | None = None
@@ -586,9 +586,9 @@ class World:
             "requests_per_user_per_hour": None,
             "leader_wait_s": 0.2,
         }
-        self.data_keys = DataKeys(lambda: self.machine.state, MemberKeys(lambda: [bytes(32)]), self.clock)
+        self.data_keys = DataKeys(lambda: self.fsm.state, MemberKeys(lambda: [bytes(32)]), self.clock)
         self.deps = Deps(
-            replica=self.machine,
+            replica=self.fsm,
             proposer=self.proposer,
             cluster=self.cluster,
             containers=self.containers,
@@ -668,7 +668,7 @@ class World:
             disk_bytes=100 << 30,
             labels={"zone": "zone1"},
             overlay_reason="it is turned off",
-            feature_level=self.machine.state.feature_level,
+            feature_level=self.fsm.state.feature_level,
         )
         await self.propose(commands.AddNode(node_id=node_id, facts=facts))
         await self.propose(commands.StartNode(node_id=node_id, boot_id="b1", facts=facts))

@@ -6,7 +6,7 @@ from consensus.commands import RecordImageScan
 from consensus.model.container_access import GatewayError
 from consensus.model.image_scan import ImageScan, ScanReport, Vulnerability, findings_of, pack, scan_key
 from consensus.replica.proposer import UserProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 SCANNED_S = 1_750_000_000.0
 
@@ -14,10 +14,10 @@ SCANNED_S = 1_750_000_000.0
 class FakeScans:
     """`found`: name without digest → vulnerabilities, or the error of the scan. Other images have none."""
 
-    def __init__(self, machine: Machine, proposer: UserProposer) -> None:
+    def __init__(self, fsm: StateMachine, proposer: UserProposer) -> None:
         self.found: dict[str, list[Vulnerability] | GatewayError] = {}
         self.asked: list[tuple[str, str, bool]] = []
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
 
     async def scan(self, image: str, namespace: str, *, confirmed: bool = False) -> ScanReport:

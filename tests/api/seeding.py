@@ -72,7 +72,7 @@ class Seeded:
         deleted = f"{namespace}-passing"
         await world.deploy(deleted, namespace=namespace)
         await self._propose(commands.DeleteApp(self.key(deleted)))
-        gone = list(world.machine.state.task_ids_by_app.get(self.key(deleted), ()))
+        gone = list(world.fsm.state.task_ids_by_app.get(self.key(deleted), ()))
         await self._propose(commands.ReportTasks("node-1", [], gone))
         return self
 
@@ -86,7 +86,7 @@ class Seeded:
         await self._propose(commands.DeleteKeptCopy(copy_id(names[2])))
         key = f"{namespace}/{volume}"
         await self._propose(commands.ReportCopies("node-1", absent=(CopyName(key, names[1]), CopyName(key, names[3]))))
-        if key in self.world.machine.state.volumes:
+        if key in self.world.fsm.state.volumes:
             await self._propose(commands.ResetVolume(key))
             await self._propose(commands.DeleteVolume(key))
 

@@ -134,7 +134,7 @@ async def test_api_keys(world: Any, make_client: Any) -> None:
     status, made = await olga.send("POST", "/auth/api-keys", {"name": "ci", "role": "viewer", "expires_in": "1h"})
     assert status == 201
     assert made["key"].startswith(api_keys.PREFIX)
-    assert made["key"].encode() not in world.machine.freeze()()
+    assert made["key"].encode() not in world.fsm.freeze()()
     by_key = make_client(world, {"Authorization": f"Bearer {made['key']}"})
     await by_key.get("/apps")
     assert (await by_key.send("POST", "/restart", {"name": "x"}))[0] == 403
@@ -195,7 +195,7 @@ async def test_credentials_made_at_another_node_are_known_at_once(world: Any, ma
     assert world.cluster.catch_ups == 1
 
     async def catch_up() -> None:
-        if "ann" not in world.machine.state.users:
+        if "ann" not in world.fsm.state.users:
             await world.propose(commands.CreateUser(user=ann))
 
     world.cluster.lag(catch_up)
@@ -206,7 +206,7 @@ async def test_a_user_who_arrives_while_the_password_is_checked_is_known(world: 
     check = world.hasher.verify
 
     async def verify(password_hash: str, password: str) -> bool:
-        if "ann" not in world.machine.state.users:
+        if "ann" not in world.fsm.state.users:
             await world.propose(commands.CreateUser(user=user("ann", Role.VIEWER)))
         return bool(await check(password_hash, password))
 

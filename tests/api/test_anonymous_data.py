@@ -93,18 +93,18 @@ async def test_a_stack_deletes_its_anonymous_volumes_only_if_asked(world: Any, a
     assert await warnings(admin, "PUT", "/stacks/shop", {**STACK, "dry_run": True})
     for query, left in (("", 1), ("?volumes=true", 0)):
         assert await warnings(admin, "PUT", "/stacks/shop", STACK)
-        state = world.machine.state
+        state = world.fsm.state
         assert anonymous_paths(state.apps["shop/notes"].spec, "") == ["/notes"]
         (task_id,) = state.unplaced_task_ids
         await world.run([task_id])
         await world.propose(c.ClaimAnonymousVolumes("node-1", task_id, "", ["/notes"]))
         assert (await admin.send("DELETE", f"/stacks/shop{query}"))[0] == 200
-        assert len(world.machine.state.volumes) == left
+        assert len(world.fsm.state.volumes) == left
 
 
 async def test_pods_have_no_anonymous_volumes(world: Any, admin: Any) -> None:
     assert not await warnings(admin, "POST", "/manifests", MANIFESTS)
-    assert anonymous_paths(world.machine.state.apps["cache"].spec, "", ["/data"]) == []
+    assert anonymous_paths(world.fsm.state.apps["cache"].spec, "", ["/data"]) == []
 
 
 def test_specs_of_released_versions_are_known_by_their_labels() -> None:
@@ -117,4 +117,4 @@ async def test_stacks_and_manifests_are_deployed_during_the_upgrade(world: Any, 
     (warning,) = await warnings(admin, "PUT", "/stacks/shop", STACK)
     assert "Until all nodes are upgraded" in warning
     assert (await admin.send("POST", "/manifests", MANIFESTS))[0] < 300
-    assert anonymous_paths(world.machine.state.apps["shop/notes"].spec, "") == ["/notes"]
+    assert anonymous_paths(world.fsm.state.apps["shop/notes"].spec, "") == ["/notes"]

@@ -37,7 +37,7 @@ def app(**more: Any) -> dict[str, Any]:
 async def test_only_a_plain_domain_is_accepted(world: World, admin: Any, value: object) -> None:
     status, error = await admin.send("PUT", SETTING, {"value": value})
     assert (status, error["message"].startswith("domains.api: expected a domain")) == (400, True)
-    assert get_api_domain(world.machine.state) is None
+    assert get_api_domain(world.fsm.state) is None
 
 
 @pytest.mark.parametrize("level", [2, 3])
@@ -77,10 +77,10 @@ async def test_the_domain_is_listed_and_gets_a_certificate(world: World, admin: 
     assert (await admin.get(f"/domains/{DOMAIN}"))["routes"] == []
     assert (await (await scoped(world, ("*", "*", "namespace/ours"))).get("/domains"))["domains"] == []
 
-    (request,) = agenda(world.machine.state, NOW_S).commands
+    (request,) = agenda(world.fsm.state, NOW_S).commands
     assert request == c.RequestCertificate(DOMAIN, "default", "acme")
     await world.propose(request)
-    state = world.machine.state
+    state = world.fsm.state
     assert list_used_keys(state, CertificateChoice(state.certificates)) == {DOMAIN}
     status, error = await admin.send("DELETE", f"/certificates/{DOMAIN}")
     assert (status, "used by the dashboard and the API" in error["message"]) == (409, True)
@@ -88,7 +88,7 @@ async def test_the_domain_is_listed_and_gets_a_certificate(world: World, admin: 
 
 async def test_only_admins_choose_the_certificate(world: World, admin: Any) -> None:
     def is_obtained() -> bool:
-        state = world.machine.state
+        state = world.fsm.state
         return DOMAIN in map_wanted_domains(state, CertificateChoice(state.certificates))
 
     await admin.send("PUT", SETTING, {"value": DOMAIN})

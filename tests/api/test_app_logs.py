@@ -42,7 +42,7 @@ async def test_following_includes_replicas_created_later(world: Any) -> None:
     query = LogQuery(tail=0, since_s=None, until_s=None, follow=True)
     seen: list[str] = []
     with trio.fail_after(5):
-        async with merge_logs(world.machine, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
+        async with merge_logs(world.fsm, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
             seen.append((await anext(lines))[0].source)
             outcome = await world.propose(commands.ScaleApp("web", 2))
             await world.run(outcome.created)
@@ -58,10 +58,10 @@ async def test_following_goes_on_when_a_container_starts_again(world: Any) -> No
     world.containers.live_send.close()
     query = LogQuery(tail=None, since_s=None, until_s=None, follow=True)
     with trio.fail_after(5):
-        async with merge_logs(world.machine, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
+        async with merge_logs(world.fsm, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
             assert [line.text for line in await anext(lines)] == [b"first"]
             world.containers.lines += [LogLine("stdout", 2.0, b"second"), LogLine("stdout", 2.0, b"same timestamp")]
-            (task,) = world.machine.state.tasks.values()
+            (task,) = world.fsm.state.tasks.values()
             report = commands.TaskReport(task.id, replace(task.status, restart_count=1))
             await world.propose(commands.ReportTasks("node-1", [report]))
             assert [line.text for line in await anext(lines)] == [b"second", b"same timestamp"]
@@ -74,10 +74,10 @@ async def test_following_reports_no_error_for_a_replica_that_is_removed(world: A
     world.containers.live_send.close()
     query = LogQuery(tail=None, since_s=None, until_s=None, follow=True)
     with trio.fail_after(5):
-        async with merge_logs(world.machine, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
+        async with merge_logs(world.fsm, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
             assert [line.text for line in await anext(lines)] == [b"only line"]
             world.containers.fault = ContainerGone("it is gone")
-            (task,) = world.machine.state.tasks.values()
+            (task,) = world.fsm.state.tasks.values()
             report = commands.TaskReport(task.id, replace(task.status, restart_count=1))
             await world.propose(commands.ReportTasks("node-1", [report]))
             await trio.testing.wait_all_tasks_blocked()
@@ -92,7 +92,7 @@ async def test_following_ends_when_the_app_is_deleted(world: Any) -> None:
         ended = trio.Event()
 
         async def read() -> None:
-            async with merge_logs(world.machine, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
+            async with merge_logs(world.fsm, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
                 async for _ in lines:
                     pass
             ended.set()
@@ -121,7 +121,7 @@ async def test_logs_as_server_sent_events(world: Any) -> None:
 
 async def test_removed_replicas_are_read_when_asked_for(admin: Any, world: Any) -> None:
     await world.deploy("web", replicas=1)
-    (task,) = world.machine.state.tasks.values()
+    (task,) = world.fsm.state.tasks.values()
     gone = replace(task, id="web.1.0000000000")
     world.containers.removed["node-1"] = [FormerContainer(task=gone, namespace="default")]
     world.containers.lines = [LogLine("stdout", 1.0, b"up")]
@@ -151,14 +151,14 @@ async def test_nodes_search_for_a_text(admin: Any, world: Any) -> None:
 async def test_replicas_that_are_removed_while_the_nodes_answer(admin: Any, world: Any) -> None:
     """Their node has no kept log yet when it is asked, and the replica has no task any more afterwards."""
     await world.deploy("web", replicas=1)
-    (task,) = world.machine.state.tasks.values()
+    (task,) = world.fsm.state.tasks.values()
     await world.propose(commands.DeleteApp("web"))
     world.containers.lines = [LogLine("stdout", 1.0, b"bye")]
     usual = world.containers.former
 
     async def former(node_id: str, **asked: Any) -> list[FormerContainer]:
         found: list[FormerContainer] = await usual(node_id, **asked)
-        if task.id in world.machine.state.tasks:
+        if task.id in world.fsm.state.tasks:
             world.containers.removed[task.node_id] = [FormerContainer(task=task, namespace="default")]
             await world.propose(commands.ReportTasks(task.node_id, removed=[task.id]))
         return found

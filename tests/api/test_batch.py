@@ -14,7 +14,7 @@ async def test_the_example_of_the_api_reference(admin: Any, world: Any) -> None:
     first, second = data["results"]
     assert first["success"] is True
     assert first["data"]["app_id"] == "web-server"
-    assert first["data"]["container_ids"] == list(world.machine.state.tasks)
+    assert first["data"]["container_ids"] == list(world.fsm.state.tasks)
     assert second == {
         "success": True,
         "status": 201,
@@ -44,14 +44,14 @@ async def test_each_operation_has_its_own_result_in_order(world: Any, make_clien
 
 
 async def test_an_atomic_batch_is_one_log_entry(admin: Any, world: Any) -> None:
-    index = world.machine.index
+    index = world.fsm.index
     scale = {"method": "POST", "path": "/scale", "body": {"name": "web-server", "replicas": 3}}
     status, data = await admin.send("POST", "/batch", {"atomic": True, "operations": [DEPLOY, VOLUME, scale]})
     assert status == 200
-    assert world.machine.index == index + 1
+    assert world.fsm.index == index + 1
     assert [r["status"] for r in data["results"]] == [201, 201, 200]
     assert data["results"][2]["data"]["previous_replicas"] == 1
-    assert len(set(world.machine.state.tasks)) == 3
+    assert len(set(world.fsm.state.tasks)) == 3
     assert (await admin.get("/audit"))["records"][0]["target"] == "POST /deploy, POST /volumes/create, POST /scale"
 
 
@@ -61,12 +61,12 @@ async def test_an_operation_of_an_atomic_batch_sees_what_earlier_ones_change(adm
     update = {"method": "PUT", "path": "/jobs/nightly", "body": {**job, "schedule": "@weekly"}}
     status, data = await admin.send("POST", "/batch", {"atomic": True, "operations": [create, update]})
     assert status == 200, data
-    (nightly,) = world.machine.state.jobs.values()
+    (nightly,) = world.fsm.state.jobs.values()
     assert (nightly.spec.namespace, nightly.spec.schedule) == ("shop", "@weekly")
 
 
 async def test_an_atomic_batch_does_all_or_nothing(admin: Any, world: Any) -> None:
-    events = world.machine.events.newest
+    events = world.fsm.events.newest
     cases = [
         ([DEPLOY, VOLUME, {"method": "POST", "path": "/restart", "body": {"name": "none"}}], 404, "operation 2: "),
         ([DEPLOY, DEPLOY], 409, "operation 1: "),
@@ -79,9 +79,9 @@ async def test_an_atomic_batch_does_all_or_nothing(admin: Any, world: Any) -> No
         assert status == expected
         assert error["message"].startswith(prefix)
         assert error["message"].endswith("nothing was done")
-    assert not world.machine.state.apps
-    assert not world.machine.state.volumes
-    assert world.machine.events.newest == events
+    assert not world.fsm.state.apps
+    assert not world.fsm.state.volumes
+    assert world.fsm.events.newest == events
     assert world.upkeep.left == []
 
 
@@ -93,7 +93,7 @@ async def test_a_retried_batch_acts_once(admin: Any, world: Any) -> None:
         answers = [await admin.request("POST", "/batch", body, **key) for _ in range(2)]
         assert answers[0][1] == answers[1][1]
         assert answers[0][1]["data"]["results"][0]["status"] == 201
-    assert len(world.machine.state.tasks) == 2
+    assert len(world.fsm.state.tasks) == 2
 
 
 async def test_limits(world: Any, make_client: Any, make_world: Any) -> None:

@@ -14,7 +14,7 @@ async def test_a_note_that_cannot_be_stored_costs_no_other_note(world):
     for target in ("first", "lone surrogate \ud800", "last"):
         journal.note(user_id="u1", address="127.0.0.1", action="probe", target=target, outcome="refused")
     await journal.flush()
-    stored = [record.target for _, record in sorted(world.machine.state.audit.items()) if record.action == "probe"]
+    stored = [record.target for _, record in sorted(world.fsm.state.audit.items()) if record.action == "probe"]
     assert (stored, errors) == (["first", "last"], [ValueError])
 
 

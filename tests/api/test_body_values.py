@@ -24,10 +24,10 @@ async def world(make_world: Any) -> Any:
 
 
 async def refusal(admin: Any, world: Any, method: str, path: str, body: Any) -> str:
-    state = world.machine.state
+    state = world.fsm.state
     status, error = await admin.send(method, path, body)
     assert status == 400, error
-    assert (world.machine.state.apps, world.machine.state.settings) == (state.apps, state.settings)
+    assert (world.fsm.state.apps, world.fsm.state.settings) == (state.apps, state.settings)
     return error["message"]
 
 

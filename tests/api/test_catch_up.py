@@ -34,10 +34,10 @@ async def seed() -> tuple[bytes, bytes, Seeded, dict[str, dict[str, str]]]:
     """Return snapshots from before and after all objects and a user were made, the objects, and two users' headers."""
     leader = World(session="leader")
     await leader.found(feature_level=LEVEL)
-    before = leader.machine.freeze()()
+    before = leader.fsm.freeze()()
     seeded = await InNamespace(leader, "ours").make()
     await scoped(leader, OURS)
-    return before, leader.machine.freeze()(), seeded, {name: await leader.login(name) for name in ("admin", "nora")}
+    return before, leader.fsm.freeze()(), seeded, {name: await leader.login(name) for name in ("admin", "nora")}
 
 
 def list_requests(seeded: Seeded) -> list[tuple[Any, str, Any]]:
@@ -79,14 +79,14 @@ async def test_every_route_responds_as_with_a_current_replica(user: str, has_rec
         world.containers.lines = []
 
     async def apply_missing() -> None:
-        lagging.machine.restore(after)
+        lagging.fsm.restore(after)
 
     wrong, succeeded = {}, 0
     for route, path, body in list_requests(seeded):
         if route.probe:
             continue
-        current.machine.restore(after)
-        lagging.machine.restore(before)
+        current.fsm.restore(after)
+        lagging.fsm.restore(before)
         lagging.cluster.lag(apply_missing, has_received=has_received)
         expected, found = [await send(world, headers[user], route, path, body) for world in (current, lagging)]
         succeeded += expected[0] < 300
@@ -105,7 +105,7 @@ async def test_a_run_begun_at_another_node_is_found_at_once(admin: Any, world: A
     await elsewhere.propose(TIDY)
     run_id = (await elsewhere.propose(trigger)).run_id
     await world.propose(TIDY)
-    assert run_id not in world.machine.state.runs
+    assert run_id not in world.fsm.state.runs
     world.cluster.lag(partial(world.propose, trigger))
     assert (await admin.get(f"/jobs/tidy/runs/{run_id}"))["id"] == run_id
 

@@ -40,7 +40,7 @@ async def test_the_container_list_shows_a_revision_as_soon_as_it_is_in_the_histo
     """The replica itself does not change at that moment, so a cached list entry must not hide the new number."""
     await world.deploy("web", replicas=1)
     await world.propose(c.CreateDeployment("web", Change(image="new"), BlueGreen(keep_old="1m"), execute=True))
-    (made,) = world.machine.state.deployments.values()
+    (made,) = world.fsm.state.deployments.values()
     await world.propose(c.CreateTasks("web", [1], made.new_revisions[0]))
 
     async def shown() -> list[int | None]:

@@ -76,7 +76,7 @@ async def test_a_retry_with_the_same_idempotency_key_acts_once_and_gets_the_same
     again = await admin.request("POST", "/deploy", deploy, **key)
     assert first[:2] == again[:2]
     assert first[0] == 201
-    assert len(world.machine.state.tasks) == 2
+    assert len(world.fsm.state.tasks) == 2
     status, body, _ = await admin.request("POST", "/deploy", {**deploy, "replicas": 3}, **key)
     assert (status, body["error"]["code"]) == (409, "resource_conflict")
     # Idempotency keys are separate for each user.
@@ -108,7 +108,7 @@ async def test_an_idempotency_key_that_is_too_long_is_refused(admin: Any) -> Non
 
 
 async def test_a_blocking_read_returns_after_the_next_change(admin: Any, world: Any) -> None:
-    index = world.machine.index
+    index = world.fsm.index
     answered: list[int] = []
 
     async def ask() -> None:
@@ -123,7 +123,7 @@ async def test_a_blocking_read_returns_after_the_next_change(admin: Any, world: 
     assert answered == [1]
     # A read returns at once if the change has already happened, and otherwise at its timeout.
     assert (await admin.get(f"/apps?wait={index}&timeout=20s"))["total"] == 1
-    assert (await admin.get(f"/apps?wait={world.machine.index}&timeout=10ms"))["total"] == 1
+    assert (await admin.get(f"/apps?wait={world.fsm.index}&timeout=10ms"))["total"] == 1
 
 
 async def test_a_change_during_an_answer_ends_the_next_wait(admin: Any, world: Any) -> None:
@@ -136,15 +136,15 @@ async def test_a_change_during_an_answer_ends_the_next_wait(admin: Any, world: A
         return rows
 
     world.usage.read = change_and_read
-    before = world.machine.index
+    before = world.fsm.index
     _, _, headers = await admin.request("GET", "/history")
-    assert int(headers["X-Hivemind-Index"]) == before < world.machine.index
+    assert int(headers["X-Hivemind-Index"]) == before < world.fsm.index
 
 
 async def test_a_blocking_read_with_if_none_match_waits_for_a_different_response(admin: Any, world: Any) -> None:
     """Changes to other resources do not end the wait."""
     _, _, headers = await admin.request("GET", "/volumes")
-    tag, index = headers["ETag"], world.machine.index
+    tag, index = headers["ETag"], world.fsm.index
     answered: list[Any] = []
 
     async def ask(timeout: str) -> None:

@@ -150,11 +150,11 @@ async def test_a_join_token_ends_with_the_key_or_user_that_created_it(world: Wor
     key, made = await make_key(world, admin, "machines", expires_in="1h")
     assert (await key.send("POST", "/cluster/join-tokens", {}))[1]["expires_at"] == made["expires_at"]
     await admin.send("DELETE", f"{KEYS}/{made['id']}")
-    assert not world.machine.state.join_tokens
+    assert not world.fsm.state.join_tokens
     ada = await scoped(world, ("*", "cluster", "*"), name="ada")
     assert (await ada.send("POST", "/cluster/join-tokens", {}))[0] == 201
     await admin.send("DELETE", "/users/ada")
-    assert not world.machine.state.join_tokens
+    assert not world.fsm.state.join_tokens
 
 
 # -- everything else that hands out access
@@ -306,7 +306,7 @@ async def test_a_command_is_refused_if_its_credentials_ended_on_the_way(world: W
         world.proposer.propose = revoke_first  # type: ignore[method-assign,assignment]
         code, error = await client.send("POST", KEYS, {"name": "survivor"})
         assert (code, error["message"]) == (403, "the credentials of this request were revoked meanwhile")
-    assert not world.machine.state.api_keys
+    assert not world.fsm.state.api_keys
 
 
 async def test_a_waiting_read_gets_no_answer_after_the_revocation(world: World, admin: Client) -> None:
@@ -314,7 +314,7 @@ async def test_a_waiting_read_gets_no_answer_after_the_revocation(world: World, 
     answers = []
 
     async def wait() -> None:
-        answers.append(await status(key, f"/apps?wait={world.machine.index}"))
+        answers.append(await status(key, f"/apps?wait={world.fsm.index}"))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wait)
@@ -328,7 +328,7 @@ async def test_a_download_ends_with_the_revocation(world: World, admin: Client) 
     backup = world.upkeep.backup
 
     def revoke_and_back_up() -> Any:
-        world.machine.state = replace(world.machine.state, api_keys=world.machine.state.api_keys.delete(made["id"]))
+        world.fsm.state = replace(world.fsm.state, api_keys=world.fsm.state.api_keys.delete(made["id"]))
         return backup()
 
     world.upkeep.backup = revoke_and_back_up  # type: ignore[method-assign]
@@ -363,7 +363,7 @@ async def test_downloads_and_reads_of_the_join_token_are_audited() -> None:
         answer = await world.app.test_client().head(f"/api{seeded.path(route)}{query}", headers=admin.headers)
         assert answer.status_code == 200, route.name
     await world.app.journal.flush()
-    assert {route.name for route in routes} <= {record.action for record in world.machine.state.audit.values()}
+    assert {route.name for route in routes} <= {record.action for record in world.fsm.state.audit.values()}
 
 
 # -- tenants
@@ -407,5 +407,5 @@ async def test_an_owner_does_not_delete_a_member_who_has_got_other_rights(world:
     sue, _ = await make_tenant(world, admin)
     await admin.send("PUT", "/users/joe/role", {"role": "admin"})
     assert (await sue.send("DELETE", "/tenants/ours/members/joe"))[0] == 200
-    state = world.machine.state
+    state = world.fsm.state
     assert (state.users["joe"].role, "joe" in state.tenants["ours"].members) == ("admin", False)

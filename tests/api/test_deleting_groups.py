@@ -36,13 +36,13 @@ async def test_a_volume_that_another_app_uses_is_not_deleted(admin: Any, world: 
     await admin.send("POST", "/volumes/create", {"name": "data", "namespace": "shop"})
     other = {"name": "reports", "namespace": "shop", "image": "x", "volumes": [{"name": "data", "mount_path": "/data"}]}
     assert (await admin.send("POST", "/deploy", other))[0] == 201
-    index = world.machine.index
+    index = world.fsm.index
     status, error = await admin.send(*request)
-    assert (status, world.machine.index) == (409, index)
+    assert (status, world.fsm.index) == (409, index)
     assert error["message"].startswith("volume 'shop/data' is also used by shop/reports")
     assert (await admin.send("DELETE", "/apps/reports"))[0] == 200
     assert (await admin.send(*request))[0] == 200
-    assert not world.machine.state.volumes
+    assert not world.fsm.state.volumes
 
 
 @pytest.mark.parametrize("source", [{"file": "services: {}"}, None])
@@ -52,7 +52,7 @@ async def test_a_volume_that_became_external_outlives_its_stack(admin: Any, worl
     _, answer = await put(admin, {**PROJECT, "volumes": {"data": {"external": True}}}, source=source)
     assert any("volume data" in warning for warning in answer["warnings"]) is (source is None)
     assert (await admin.send("DELETE", "/stacks/shop?volumes=true"))[0] == 200
-    assert list(world.machine.state.volumes) == ([] if source is None else ["shop/data"])
+    assert list(world.fsm.state.volumes) == ([] if source is None else ["shop/data"])
 
 
 async def test_a_release_deletes_no_secret_that_was_there_before(admin: Any, world: Any) -> None:
@@ -61,7 +61,7 @@ async def test_a_release_deletes_no_secret_that_was_there_before(admin: Any, wor
     assert (await admin.send("POST", "/security/secrets/create", secret))[0] == 201
     answer = await installed(admin)
     assert (await admin.send("DELETE", RELEASE))[0] == 200
-    assert {key: row.versions for key, row in world.machine.state.secrets.items() if "shop/" in key} == {
+    assert {key: row.versions for key, row in world.fsm.state.secrets.items() if "shop/" in key} == {
         "shop/login.password": [1, 2]
     }
     assert any(warning.startswith("secret login.password: ") for warning in answer["warnings"])
@@ -72,18 +72,18 @@ async def test_a_release_deletes_no_secret_of_another_one(admin: Any, world: Any
     await installed(admin, values={})
     assert (await admin.send("DELETE", "/apps/first?namespace=shop"))[0] == 200
     assert (await admin.send("DELETE", RELEASE))[0] == 200
-    assert "shop/login.password" in world.machine.state.secrets
+    assert "shop/login.password" in world.fsm.state.secrets
 
 
 async def test_a_release_of_an_earlier_version_is_deleted_with_its_data(admin: Any, world: Any) -> None:
     """Its secrets and config files lack the label of the release."""
     await installed(admin)
     for path, table in (("/security/secrets/login.password", "secrets"), ("/config-files/extra.a", "config_files")):
-        row = getattr(world.machine.state, table)[f"shop/{path.rpartition('/')[2]}"]
+        row = getattr(world.fsm.state, table)[f"shop/{path.rpartition('/')[2]}"]
         labels = {key: value for key, value in row.labels.items() if key != "hivemind.release"}
         assert (await admin.send("PUT", f"{path}?namespace=shop", {"labels": labels}))[0] == 200
     assert (await admin.send("DELETE", RELEASE))[0] == 200
-    state = world.machine.state
+    state = world.fsm.state
     assert not [key for key in (*state.secrets, *state.config_files) if key.startswith("shop/")]
 
 
@@ -92,7 +92,7 @@ async def test_a_release_deletes_no_app_that_only_has_the_name_of_an_earlier_one
     assert (await admin.send("PUT", RELEASE, {"chart": "bitnami/nginx", "values": {"extra": False}}))[0] == 200
     assert (await admin.send("POST", "/deploy", {"name": "extra", "namespace": "shop", "image": "x"}))[0] == 201
     assert (await admin.send("DELETE", RELEASE))[0] == 200
-    assert list(world.machine.state.apps) == ["shop/extra"]
+    assert list(world.fsm.state.apps) == ["shop/extra"]
 
 
 async def test_an_object_with_the_policy_keep_outlives_its_place_in_the_chart(
@@ -114,4 +114,4 @@ async def test_an_object_with_the_policy_keep_outlives_its_place_in_the_chart(
     for _ in range(KEPT_VERSIONS + 1):
         assert (await admin.send("PUT", RELEASE, {"chart": "bitnami/nginx", "values": {"extra": False}}))[0] == 200
     assert (await admin.send("DELETE", RELEASE))[0] == 200
-    assert (list(world.machine.state.apps), list(world.machine.state.jobs)) == (["shop/extra"], [])
+    assert (list(world.fsm.state.apps), list(world.fsm.state.jobs)) == (["shop/extra"], [])

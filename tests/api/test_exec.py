@@ -45,7 +45,7 @@ async def test_stdin_stdout_stderr_resize_and_the_exit_code(world: Any) -> None:
     command = world.containers.command
     assert (command.command, command.tty, command.sizes) == (["cat", "-u"], True, [(80, 24), (100, 50)])
     await world.app.journal.flush()
-    records = [r for r in world.machine.state.audit.values() if "exec" in r.action]
+    records = [r for r in world.fsm.state.audit.values() if "exec" in r.action]
     assert [(r.user_id, r.target, r.message) for r in records] == [("olga", f"/containers/{task_id}/exec", "cat -u")]
 
 
@@ -56,7 +56,7 @@ async def test_a_connection_to_a_port(world: Any) -> None:
         assert await socket.receive() == b"\x01hello"
     assert world.containers.command.command == ["5432"]
     await world.app.journal.flush()
-    records = [r for r in world.machine.state.audit.values() if "port-forward" in r.action]
+    records = [r for r in world.fsm.state.audit.values() if "port-forward" in r.action]
     assert [(r.user_id, r.target, r.message) for r in records] == [
         ("olga", f"/containers/{task_id}/port-forward", "port 5432")
     ]

@@ -46,10 +46,10 @@ class Chart:
 
     async def end(self, job: str, state: TaskState = TaskState.COMPLETED) -> None:
         """Waits until the job runs, and ends it."""
-        machine = self.world.machine
+        fsm = self.world.fsm
         with trio.fail_after(5):
-            while not (tasks := [each for each in machine.state.list_app_tasks(job) if each.wanted and not each.ended]):
-                await machine.watch.wait_past(machine.watch.index)
+            while not (tasks := [each for each in fsm.state.list_app_tasks(job) if each.wanted and not each.ended]):
+                await fsm.watch.wait_past(fsm.watch.index)
         placement = commands.Placement(tasks[0].id, "node-1")
         await self.world.propose(commands.PlaceTasks(placements=[placement]))
         await self.world.report(tasks[0].id, TaskStatus(state=TaskState.RUNNING, engine_id="e"))
@@ -66,11 +66,11 @@ class Chart:
 
     @property
     def jobs(self) -> list[str]:
-        return sorted(self.world.machine.state.jobs)
+        return sorted(self.world.fsm.state.jobs)
 
     @property
     def apps(self) -> list[str]:
-        return sorted(self.world.machine.state.apps)
+        return sorted(self.world.fsm.state.apps)
 
 
 async def test_hooks_run_one_after_the_other_around_the_change(admin: Any, world: Any) -> None:
@@ -134,9 +134,7 @@ async def test_clients_that_wait_get_the_error_of_the_hook(admin: Any, world: An
 async def test_a_release_whose_node_stopped_can_be_upgraded(admin: Any, world: Any) -> None:
     chart = Chart(admin, world, migrate="pre-install,pre-upgrade")
     await chart.install()
-    await world.propose(
-        commands.StartNode(node_id="node-1", boot_id="b2", facts=world.machine.state.nodes["node-1"].facts)
-    )
+    await world.propose(commands.StartNode(node_id="node-1", boot_id="b2", facts=world.fsm.state.nodes["node-1"].facts))
     release = await admin.get(PATH)
     assert (release["status"], release["message"]) == (
         "failed",

@@ -63,7 +63,7 @@ async def test_a_hidden_row_is_answered_as_a_missing_one(world: Any, route: Rout
     hidden, absent = await InDefault(world, "hidden").make(), Missing(world, "absent")
     clients = [await scoped(world, OURS), await scoped(world, OURS, ("*", "*", "namespace/b"), name="both")]
     await world.app.journal.flush()
-    before = world.machine.state
+    before = world.fsm.state
     requests = [(query, False) for query in ("", "?namespace=default", "?namespace=ours")]
     if route.permission != "logs:read":
         # Logs outlive containers, so that their handler answers for missing ids, which are random.
@@ -73,16 +73,16 @@ async def test_a_hidden_row_is_answered_as_a_missing_one(world: Any, route: Rout
             answers = []
             for names in (hidden, absent):
                 body = None if route.reads else {"wrong": 1} if is_wrong else names.body(route)
-                index = world.machine.index
+                index = world.fsm.index
                 got = await answer(client, route.method, names.path(route) + query, body, names)
                 await world.app.journal.flush()
-                growth = world.machine.index - index
+                growth = world.fsm.index - index
                 assert growth == 0 or route.need.access is not Access.VIEW, "a read has written"
                 answers.append((*got, growth))
             assert answers[0] == answers[1], (query, is_wrong)
             assert answers[0][0] == 404 or "unknown" in query or is_wrong, answers[0]
     for table in NAMESPACED_TABLES:
-        assert getattr(world.machine.state, table) == getattr(before, table)
+        assert getattr(world.fsm.state, table) == getattr(before, table)
 
 
 @pytest.mark.parametrize("prefix", ["", "default/", "ours/"])
@@ -154,7 +154,7 @@ async def test_logs_of_removed_containers_are_hidden_too(world: Any) -> None:
     """Also where an app of the same name runs elsewhere."""
     for namespace in ("default", "ours"):
         await world.deploy("web", namespace=namespace, replicas=1)
-    tasks = {task.app: task for task in world.machine.state.tasks.values()}
+    tasks = {task.app: task for task in world.fsm.state.tasks.values()}
     world.containers.removed["node-1"] = [
         FormerContainer(task=replace(tasks["web"], id="web.1.theirs"), namespace="default"),
         FormerContainer(task=replace(tasks["ours/web"], id="web.1.ours", app="web"), namespace="ours"),

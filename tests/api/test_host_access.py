@@ -56,7 +56,7 @@ async def test_an_operator_cannot_bring_back_access_that_an_admin_took(
     await admin.send("POST", "/deploy", {**APP, "binds": [BIND]})
     _, update = await admin.send("PUT", "/apps/web", APP)
     for move in (Move.PROMOTE, Move.COMPLETE):
-        deployment = world.machine.state.deployments[update["deployment_id"]]
+        deployment = world.fsm.state.deployments[update["deployment_id"]]
         await world.propose(AdvanceDeployment(deployment.id, deployment.version, move))
     for path, body in (("/apps/web/rollback", {}), (f"/deployments/{update['deployment_id']}/rollback", None)):
         status, error = await olga.send("POST", path, body)

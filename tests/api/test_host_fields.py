@@ -122,15 +122,15 @@ class Shop:
     sue: Any
 
     async def refuses(self, field: str, method: str, path: str, body: Any = None, status: int = 403) -> None:
-        before = self.world.machine.state
+        before = self.world.fsm.state
         got, error = await self.sue.send(method, path, body)
         assert (got, field in error.get("message", "")) == (status, True), (path, body, error)
-        after = self.world.machine.state
+        after = self.world.fsm.state
         for table in ("apps", "jobs", "volumes", "services", "deployments", "backup_schedules", "pipelines"):
             assert getattr(after, table) == getattr(before, table)
 
     async def add_process_node(self, node_id: str) -> None:
-        known = self.world.machine.state.nodes["node-1"].facts
+        known = self.world.fsm.state.nodes["node-1"].facts
         facts = msgspec.structs.replace(known, engine="process", address="10.0.0.1" + node_id[-1])
         await self.world.propose(commands.AddNode(node_id=node_id, facts=facts))
         await self.world.propose(commands.StartNode(node_id=node_id, boot_id="b2", facts=facts))
@@ -217,7 +217,7 @@ async def helm(shop: Shop, nursery: trio.Nursery) -> Shop:
 
 @pytest.mark.parametrize(("field", "pod"), RESTRICTED_PODS)
 async def test_charts_get_no_restricted_field(helm: Shop, field: str, pod: dict[str, Any]) -> None:
-    secrets = helm.world.machine.state.secrets
+    secrets = helm.world.fsm.state.secrets
     places = (("Deployment", ""), ("CronJob", ""), ("Job", "pre-{}"), ("Pod", "post-{}"))
     for kind, hook in places:
         for dry in (False, True) if field == "privileged" else (False,):
@@ -230,7 +230,7 @@ async def test_charts_get_no_restricted_field(helm: Shop, field: str, pod: dict[
         chart_object("Job", {}, "pre-upgrade"), chart_object("Deployment", pod) | {"metadata": {"name": "app"}}
     )
     await helm.refuses(field, "PUT", "/helm/releases/web?namespace=shop", after_a_hook)
-    assert helm.world.machine.state.secrets == secrets
+    assert helm.world.fsm.state.secrets == secrets
     await done(helm.admin, "PUT", "/helm/releases/web?namespace=shop", chart(chart_object("Deployment", pod)))
 
 
@@ -292,7 +292,7 @@ async def test_a_stored_bind_in_disguise_gets_no_new_users(shop: Shop) -> None:
 
 async def test_a_hard_tenant_gets_no_bind_in_disguise(shop: Shop) -> None:
     tenant = await done(shop.admin, "POST", "/tenants", {"name": "t", "namespaces": ["shop"]})
-    state = shop.world.machine.state
+    state = shop.world.fsm.state
     hard = msgspec.structs.replace(state.tenants[tenant["id"]], isolation_level="hard")
     author = Author(
         Identity(user_id="admin", username="admin", role="admin", grants=(), credentials_version=1), EVERYWHERE
@@ -379,7 +379,7 @@ async def test_the_process_engine_runs_commands_of_members_only_if_it_trusts_the
 
     def nodes() -> set[str | None]:
         spec = msgspec.convert(app, AppSpec)
-        plan: Any = dry_run(shop.world.machine.state, spec, NodeMetrics(), 0.0, reach=frozenset({"shop"}))
+        plan: Any = dry_run(shop.world.fsm.state, spec, NodeMetrics(), 0.0, reach=frozenset({"shop"}))
         return {each.placement.node_id for each in plan.replicas}
 
     assert nodes() == {"node-1"}
@@ -420,7 +420,7 @@ async def test_a_pipeline_does_not_deploy_an_app_that_has_got_power_since(shop: 
     await done(shop.sue, "POST", "/cicd/pipelines", pipeline)
     await done(shop.admin, "POST", "/deploy", {**APP, "privileged": True})
     await done(shop.sue, "POST", "/cicd/pipelines/web/trigger")
-    (run,) = shop.world.machine.state.pipeline_runs
+    (run,) = shop.world.fsm.state.pipeline_runs
     await shop.world.propose(commands.AssignPipelineRun(run_id=run, node_id="node-1"))
     image = BuiltImage(name="web:main", digest="sha256:" + "a" * 64, architectures=[])
     deploy = commands.DeployPipelineRun(run_id=run, attempt=1, image=image)

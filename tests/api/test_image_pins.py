@@ -33,10 +33,10 @@ async def _deployed(world: Any, admin: Any, **more: Any) -> Any:
 
 async def _finish(world: Any) -> None:
     """Advance the running deployment to its end, as the leader would."""
-    state = world.machine.state
+    state = world.fsm.state
     deployment = state.deployments[state.apps["web"].rollout]
     for move in [Move.COMPLETE] if deployment.promoted else [Move.PROMOTE, Move.COMPLETE]:
-        version = world.machine.state.deployments[deployment.id].version
+        version = world.fsm.state.deployments[deployment.id].version
         await world.propose(AdvanceDeployment(deployment.id, version, move))
 
 
@@ -96,7 +96,7 @@ async def test_invalid_digests_are_refused_before_the_registry_is_asked(world: A
     ):
         status, error = await admin.send("POST", "/deploy", APP | more)
         assert (status, field in error["message"]) == (400, True), error
-    assert (world.registry.asked, len(world.machine.state.apps)) == ([], 0)
+    assert (world.registry.asked, len(world.fsm.state.apps)) == ([], 0)
 
 
 async def test_an_unavailable_registry_causes_a_warning_but_no_failed_deploy(world: Any, admin: Any) -> None:

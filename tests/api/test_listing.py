@@ -157,7 +157,7 @@ async def test_long_lists_built_in_slices_are_complete_and_in_order(world: Any, 
     for first in range(1, 1204, 400):
         slots = list(range(first, min(first + 400, 1204)))
         await world.propose(commands.CreateTasks(app="web", slots=slots))
-    tasks = sorted(world.machine.state.tasks.values(), key=lambda task: task.slot)
+    tasks = sorted(world.fsm.state.tasks.values(), key=lambda task: task.slot)
     ids_by_slot = [task.id for task in tasks]
     for query in ("sort=created_at", "app=web", "app=web&sort=id&order=asc", "order=desc", ""):
         expected = list(ids_by_slot)

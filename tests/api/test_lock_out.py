@@ -17,7 +17,7 @@ class RecordingWorld(World):
     with_old_key: Cluster | None = None
 
     async def _rotate_member_key(self) -> str:
-        self.with_old_key = self.machine.state.cluster
+        self.with_old_key = self.fsm.state.cluster
         return await super()._rotate_member_key()
 
 
@@ -25,11 +25,11 @@ async def test_no_secret_that_the_old_member_key_sealed_stays_in_use(make_client
     world = RecordingWorld()
     await world.found(feature_level=LEVEL)
     await world.proposer.propose(AddNode("stolen", facts(9, feature_level=LEVEL)))
-    first = world.machine.state.cluster
+    first = world.fsm.state.cluster
     admin = make_client(world, await world.login())
     status, answer = await admin.send("POST", "/nodes/stolen/lock-out", {"force": True})
     assert status == 200, answer
-    old, new = world.with_old_key, world.machine.state.cluster
+    old, new = world.with_old_key, world.fsm.state.cluster
     assert first is not None
     assert old is not None
     assert new is not None

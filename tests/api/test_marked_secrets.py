@@ -227,7 +227,7 @@ def list_selections(field: Any, depth: int) -> Iterator[str]:
 
 async def read_everything(world: World, name: str) -> dict[str, str]:
     """Request → its answer to the user, for every GET route with each key that the state has, and all of GraphQL."""
-    client, headers, state = world.app.test_client(), await world.login(name), world.machine.state
+    client, headers, state = world.app.test_client(), await world.login(name), world.fsm.state
     ids = {"it", "job", "chart", "stack", "team", "it.test", NAMED, *RECEIVERS, *state.tasks, *state.deployments}
     runs = {*state.runs, *state.pipeline_runs}
     paths = {
@@ -271,11 +271,11 @@ async def test_viewers_read_no_variables_and_nobody_reads_secrets(world: World, 
 async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(
     world: World, planted: dict[str, str]
 ) -> None:
-    volume = next(volume for volume in world.machine.state.volumes.values() if volume.type == "network")
+    volume = next(volume for volume in world.fsm.state.volumes.values() if volume.type == "network")
     assert volume.mount_options == "username=ann,password=<hidden>"
     # The key of these tests seals nothing.
     assert list(sealed.list_values(volume)) == [f"username=ann,password={SECRET}".encode()]
-    assert volume in sealed.list_rows(world.machine.state)
+    assert volume in sealed.list_rows(world.fsm.state)
     olga = Client(world, await world.login("olga"))
     for password, expected in ((f"{SECRET} x", 400), ("<hidden>", 400), (f"{SECRET},,bind", 403)):
         body = {"name": "other", **CIFS, "mount_options": f"password={password}"}

@@ -42,7 +42,7 @@ async def world() -> World:
 
 def rows(world: Any, namespace: str) -> dict[tuple[str, str], Any]:
     """The rows stored in `namespace`."""
-    state = world.machine.state
+    state = world.fsm.state
     return {
         (table, key): row
         for table in NAMESPACED_TABLES
@@ -186,7 +186,7 @@ async def test_each_operation_of_a_batch_has_its_own_namespace(world: Any, admin
         {"method": "DELETE", "path": "/apps/web"},
     ]
     assert (await admin.send("POST", "/batch", {"operations": operations, "atomic": True}))[0] == 200
-    assert {key: app.spec.replicas for key, app in world.machine.state.apps.items()} == {"shop/web": 5}
+    assert {key: app.spec.replicas for key, app in world.fsm.state.apps.items()} == {"shop/web": 5}
 
 
 async def test_an_atomic_batch_can_name_rows_that_it_creates(world: Any, admin: Client) -> None:
@@ -195,7 +195,7 @@ async def test_an_atomic_batch_can_name_rows_that_it_creates(world: Any, admin: 
         return await admin.send("POST", "/batch", {"operations": parts, "atomic": True})
 
     def replicas() -> dict[str, int]:
-        return {key: app.spec.replicas for key, app in world.machine.state.apps.items()}
+        return {key: app.spec.replicas for key, app in world.fsm.state.apps.items()}
 
     deploy, scale = {"name": "web", "image": "x", "namespace": "shop"}, {"name": "web", "replicas": 3}
     status, answer = await batch(
@@ -205,7 +205,7 @@ async def test_an_atomic_batch_can_name_rows_that_it_creates(world: Any, admin: 
         ("DELETE", "/volumes/data", None),
     )
     assert (status, replicas()) == (200, {"shop/web": 3}), answer
-    assert not world.machine.state.volumes
+    assert not world.fsm.state.volumes
 
     status, error = await batch(
         ("POST", "/deploy?namespace=dev", {"name": "web", "image": "x"}), ("POST", "/scale", scale)

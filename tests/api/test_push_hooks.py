@@ -65,11 +65,11 @@ async def test_a_push_starts_a_run_with_its_commit_once(world: Any, admin: Any, 
     headers = {name.replace("_", "-"): text for name, text in headers.items()}
     status, answer = await _post(world, path, body, **headers)
     assert status == 202, answer
-    run = world.machine.state.pipeline_runs[answer["data"]["run_id"]]
+    run = world.fsm.state.pipeline_runs[answer["data"]["run_id"]]
     assert run.commit == Commit(FIRST, "Fix sums", "Ann")
     status, again = await _post(world, path, body, **headers)
     assert (status, again["data"]["run_id"]) == (202, None)
-    assert len(world.machine.state.pipeline_runs) == 1
+    assert len(world.fsm.state.pipeline_runs) == 1
 
 
 async def test_the_signing_token_of_gitlab(world: Any, admin: Any) -> None:
@@ -95,7 +95,7 @@ async def test_a_newer_push_replaces_the_run_that_waits(world: Any, admin: Any) 
     path, secret = await _hook(world, admin)
     for commit in (FIRST, SECOND):
         assert (await _post(world, path, json.dumps(_payload(commit)).encode(), x_gitlab_token=secret))[0] == 202
-    old, new = sorted(world.machine.state.pipeline_runs.values(), key=lambda run: run.number)
+    old, new = sorted(world.fsm.state.pipeline_runs.values(), key=lambda run: run.number)
     assert (old.status, old.message) == (RunState.CANCELED, f"a newer commit was pushed: {SECOND}")
     assert new.status is RunState.PENDING
 
@@ -115,7 +115,7 @@ async def test_other_events_start_nothing(world: Any, admin: Any, payload: Any, 
     path, secret = await _hook(world, admin)
     status, answer = await _post(world, path, json.dumps(payload).encode(), x_gitlab_token=secret)
     assert status == expected, answer
-    assert not world.machine.state.pipeline_runs
+    assert not world.fsm.state.pipeline_runs
 
 
 def _changing(*paths: str, **more: Any) -> dict[str, Any]:
@@ -182,7 +182,7 @@ async def test_only_the_present_secret_is_accepted(world: Any, admin: Any) -> No
         assert (await _post(world, path, body, **headers))[0] == 401, headers
     assert (await admin.send("POST", "/cicd/pipelines/web/webhook"))[0] == 201
     assert (await _post(world, path, body, x_gitlab_token=secret))[0] == 401, "the old one has ended"
-    assert not world.machine.state.pipeline_runs
+    assert not world.fsm.state.pipeline_runs
 
 
 async def test_every_tag_is_built_with_its_commit(world: Any, admin: Any) -> None:
@@ -192,7 +192,7 @@ async def test_every_tag_is_built_with_its_commit(world: Any, admin: Any) -> Non
         # An annotated tag has an id of its own.
         payload = {**_payload(SECOND, f"refs/tags/{tag}"), "commits": [], "head_commit": commit}
         assert (await _post(world, path, json.dumps(payload).encode(), x_gitlab_token=secret))[0] == 202
-    runs = sorted(world.machine.state.pipeline_runs.values(), key=lambda run: run.number)
+    runs = sorted(world.fsm.state.pipeline_runs.values(), key=lambda run: run.number)
     assert [run.status for run in runs] == [RunState.PENDING] * 2
     assert [run.commit for run in runs] == [Commit(FIRST, "Release", "Ann", tag=tag) for tag in ("v1", "v2")]
 

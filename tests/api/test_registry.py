@@ -56,7 +56,7 @@ async def registry(world: Any, tmp_path: Path) -> AsyncIterator[Any]:
         net = PeerNet(nursery)
         content = Content(
             folder=tmp_path,
-            machine=world.machine,
+            fsm=world.fsm,
             proposer=world.proposer,
             nodes=net.channel("node-1").nodes,
             now_s=world.clock,

@@ -68,4 +68,4 @@ async def test_a_batch_stops_when_its_answer_is_full(world: World, admin: Client
     _, answer = await admin.send("POST", "/batch", {"operations": operations})
     assert answer["results"][0]["success"]
     assert answer["results"][2]["error"]["message"] == "not run: the earlier results exceed the limit of 1 MiB"
-    assert "web" in world.machine.state.apps
+    assert "web" in world.fsm.state.apps

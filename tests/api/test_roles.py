@@ -97,12 +97,12 @@ async def test_the_audit_log_is_bounded_and_survives_a_snapshot(world: Any, admi
         for _ in range(400):
             world.app.journal.note(user_id="u", address="a", action="x", target="", outcome="done")
         await world.app.journal.flush()
-    audit = world.machine.state.audit
+    audit = world.fsm.state.audit
     assert len(audit) == REMEMBERED
-    number = world.machine.state.next_audit_number
-    world.machine.restore(world.machine.freeze()())
-    assert world.machine.state.audit == audit
-    assert world.machine.state.next_audit_number == number
+    number = world.fsm.state.next_audit_number
+    world.fsm.restore(world.fsm.freeze()())
+    assert world.fsm.state.audit == audit
+    assert world.fsm.state.next_audit_number == number
 
 
 async def test_the_last_use_of_an_api_key_is_shown(world: Any, admin: Any, make_client: Any) -> None:
@@ -116,7 +116,7 @@ async def test_the_last_use_of_an_api_key_is_shown(world: Any, admin: Any, make_
 async def test_token_keys_rotate(world: Any, admin: Any, make_client: Any) -> None:
     old = world.token_key
     assert (await admin.send("POST", "/auth/rotate-keys"))[0] == 200
-    cluster = world.machine.state.cluster
+    cluster = world.fsm.state.cluster
     world.token_key, world.previous_token_key = cluster.token_key_sealed, old
     assert len(world.token_key) == 32
     await admin.get("/apps")

@@ -35,7 +35,7 @@ async def test_a_deploy_responds_as_in_the_api_reference(admin: Any, world: Any)
     assert status == 201
     assert data == {
         "app_id": "web-server",
-        "container_ids": [task.id for task in world.machine.state.list_app_tasks("web-server")],
+        "container_ids": [task.id for task in world.fsm.state.list_app_tasks("web-server")],
         "service_id": "web.local",
         "message": "Application deployed successfully",
     }
@@ -131,7 +131,7 @@ async def test_a_deploy_updates_an_app_on_request(world: Any, admin: Any) -> Non
     assert (await admin.send("POST", "/deploy", spec))[0] == 409
     status, updated = await admin.send("POST", "/deploy?update=true", {**spec, "image": "y"})
     assert (status, updated["message"]) == (201, "Application update started")
-    assert world.machine.state.deployments[updated["deployment_id"]].image == "y"
+    assert world.fsm.state.deployments[updated["deployment_id"]].image == "y"
 
 
 async def test_settings_that_an_engine_ignores_are_named(admin: Any, world: Any) -> None:
@@ -143,7 +143,7 @@ async def test_settings_that_an_engine_ignores_are_named(admin: Any, world: Any)
         ("PUT", "/apps/web", spec),
     )
     for engine, expected in (("docker", []), ("process", ["cpuset has no effect on nodes with the process engine"])):
-        facts = replace(world.machine.state.nodes["node-1"].facts, engine=engine)
+        facts = replace(world.fsm.state.nodes["node-1"].facts, engine=engine)
         await world.propose(ReportFacts(node_id="node-1", boot_id="b1", facts=facts))
         for request in requests:
             _, answer = await admin.send(*request)

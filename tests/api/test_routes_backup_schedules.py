@@ -56,7 +56,7 @@ async def test_secrets_are_stored_and_never_returned(admin: Any, volume: None, w
     assert "horse" not in json.dumps(shown)
 
     def stored_secrets() -> tuple[bytes | None, bytes | None]:
-        spec = world.machine.state.backup_schedules["nightly"].spec
+        spec = world.fsm.state.backup_schedules["nightly"].spec
         assert isinstance(spec.target, S3Target)
         return spec.target.secret_key_sealed, spec.passphrase_sealed
 

@@ -40,7 +40,7 @@ def body(certificate: Made, **more: str) -> dict[str, str]:
 
 async def test_a_certificate_is_uploaded_replaced_and_deleted(world: World, admin: Any) -> None:
     first, second = own("shop.example.com"), own("shop.example.com", "www.example.com")
-    served = ServedCertificates(world.machine, world.data_keys)
+    served = ServedCertificates(world.fsm, world.data_keys)
     assert await served.current() == {}
     assert (await admin.send("POST", PATH, body(first, name="shop")))[0] == 201
     with trio.fail_after(5):
@@ -61,7 +61,7 @@ async def test_a_certificate_is_uploaded_replaced_and_deleted(world: World, admi
 
     # The key is nowhere in the clear.
     secret = second.key_pem().splitlines()[1]
-    assert secret.encode() not in world.machine.freeze()()
+    assert secret.encode() not in world.fsm.freeze()()
     shown = json.dumps([await admin.get(each) for each in (PATH, f"{PATH}/shop", "/events", "/audit")])
     assert "certificate_issued" in shown
     assert secret not in shown
@@ -79,7 +79,7 @@ async def test_which_certificate_serves_a_domain(world: World, admin: Any) -> No
         ("other/wild", ("*.example.com", "*.example.org"), 90),
     ):
         assert (await admin.send("POST", PATH, body(own(*domains, days=days), name=name)))[0] == 201
-    choice = CertificateChoice(world.machine.state.certificates)
+    choice = CertificateChoice(world.fsm.state.certificates)
     expected = {
         ("default", "shop.example.com", "auto"): "new",
         ("default", "a.example.com", "auto"): "exact",
@@ -96,7 +96,7 @@ async def test_which_certificate_serves_a_domain(world: World, admin: Any) -> No
 
 async def test_any_node_answers_acme_servers_also_for_orders_that_it_gets_late(world: World) -> None:
     client, path = world.app.test_client(), "/.well-known/acme-challenge/the-token"
-    responder = ChallengeResponder(Challenges(world.machine), "127.0.0.1")
+    responder = ChallengeResponder(Challenges(world.fsm), "127.0.0.1")
 
     async def order() -> None:
         await trio.sleep(0.1)

@@ -34,8 +34,8 @@ async def world() -> World:
 
 async def _lead(world: World, phase: MachinePhase, message: str = "") -> None:
     """What the leader does once there is a pending machine."""
-    while not (rows := world.machine.state.cloud_machines):
-        await world.machine.watch.wait_past(world.machine.watch.index)
+    while not (rows := world.fsm.state.cloud_machines):
+        await world.fsm.watch.wait_past(world.fsm.watch.index)
     (row,) = rows.values()
     report = commands.ReportCloudMachine(
         name=row.name, operation=row.operation, phase=phase, instance_id="i-12345", message=message
@@ -71,7 +71,7 @@ async def test_invalid_providers_are_refused(world: Any, admin: Any, body: dict[
     status, error = await admin.send("POST", "/cloud/providers", {**AWS, **body})
     assert status == 400
     assert expected in error["message"]
-    assert not world.machine.state.cloud_providers
+    assert not world.fsm.state.cloud_providers
 
 
 async def test_a_machine_is_answered_once_the_provider_has_it(world: Any, admin: Any) -> None:
@@ -80,9 +80,9 @@ async def test_a_machine_is_answered_once_the_provider_has_it(world: Any, admin:
         nursery.start_soon(_lead, world, MachinePhase.CREATED)
         status, made = await admin.send("POST", "/cloud/instances", MACHINE)
     assert (status, made["id"], made["state"], made["zone"]) == (201, "i-12345", "pending", "us-west-2a")
-    (row,) = world.machine.state.cloud_machines.values()
+    (row,) = world.fsm.state.cloud_machines.values()
     assert row.joining.servers == ("http://10.0.0.1:4483",)
-    assert world.machine.state.join_tokens[row.joining.token_id].uses == 1
+    assert world.fsm.state.join_tokens[row.joining.token_id].uses == 1
 
     world.cloud.found.append(
         Instance(
@@ -106,8 +106,8 @@ async def test_a_refused_machine_leaves_nothing(world: Any, admin: Any) -> None:
         nursery.start_soon(_lead, world, MachinePhase.FAILED, words)
         status, error = await admin.send("POST", "/cloud/instances", MACHINE)
     assert (status, error["message"]) == (409, words)
-    assert not world.machine.state.cloud_machines
-    assert not world.machine.state.join_tokens
+    assert not world.fsm.state.cloud_machines
+    assert not world.fsm.state.join_tokens
 
 
 @pytest.mark.parametrize(
@@ -126,7 +126,7 @@ async def test_invalid_machines_are_refused(
     got, error = await admin.send("POST", "/cloud/instances", {**MACHINE, **change})
     assert got == status
     assert expected in error["message"]
-    assert not world.machine.state.cloud_machines
+    assert not world.fsm.state.cloud_machines
 
 
 async def test_a_dry_run_creates_nothing(world: Any, admin: Any) -> None:
@@ -134,7 +134,7 @@ async def test_a_dry_run_creates_nothing(world: Any, admin: Any) -> None:
     assert (await admin.send("POST", "/cloud/instances", {**MACHINE, "dry_run": True}))[0] == 200
     world.cloud.refuses = CloudRefusal("AWS: InvalidParameterValue")
     assert (await admin.send("POST", "/cloud/instances", {**MACHINE, "dry_run": True}))[0] == 400
-    assert not world.machine.state.cloud_machines
+    assert not world.fsm.state.cloud_machines
 
 
 async def test_a_silent_provider_is_named(world: Any, admin: Any) -> None:
@@ -202,4 +202,4 @@ async def test_invalid_node_pools_are_refused(
     got, error = await admin.send("POST", "/cloud/pools", {**POOL, **change})
     assert got == status
     assert expected in error["message"]
-    assert not world.machine.state.node_pools
+    assert not world.fsm.state.node_pools

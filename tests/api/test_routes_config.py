@@ -34,10 +34,10 @@ async def test_a_setting_is_changed_and_reset(admin: Any) -> None:
 
 async def test_an_invalid_value_never_enters_the_log(world: Any, admin: Any) -> None:
     """It may have a password."""
-    before = world.machine.index
+    before = world.fsm.index
     status, error = await admin.send("PUT", "/config/logging.endpoint", {"value": "http://me:pass@es:9200"})
     assert (status, error["message"].endswith("got 'http://…@es:9200'")) == (400, True), error
-    assert world.machine.index == before
+    assert world.fsm.index == before
 
 
 async def test_an_unknown_setting_is_not_found(admin: Any) -> None:

@@ -111,7 +111,7 @@ async def test_logs_of_a_replica_removed_by_a_failed_deployment(world: Any, admi
     await world.deploy("web", replicas=1)
     await world.propose(RaiseFeatureLevel(LEVEL))
     made = await world.propose(CreateDeployment("web", Change(image="bad"), execute=True))
-    version = world.machine.state.deployments[made.deployment_id].version
+    version = world.fsm.state.deployments[made.deployment_id].version
     failed = FailedReplica(container_id="web.1.gone", node_id="node-1", message="exited", last_lines=["no", "table"])
     await world.propose(
         AdvanceDeployment(made.deployment_id, version, Move.FAIL, "1 of 1 fail", failed_replicas=(failed,))
@@ -148,7 +148,7 @@ async def test_a_silent_log_sends_heartbeats(
     """Proxies close connections that are idle for a minute."""
     world.containers.lines = []
     (task_id,) = await world.deploy(replicas=1)
-    lines = world.containers.logs(world.machine.state.tasks[task_id], follow=True)
+    lines = world.containers.logs(world.fsm.state.tasks[task_id], follow=True)
     allowed = True
     async with LogBody(lines, form, Closing(), check_s=15, still_allowed=lambda: allowed) as body:
         assert [await anext(body) for _ in range(2)] == [heartbeat] * 2

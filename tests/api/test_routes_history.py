@@ -12,7 +12,7 @@ from consensus.model.usage import Usage, UsageSeries
 
 
 async def test_apps_are_added_up_over_nodes(admin: Any, world: Any) -> None:
-    nodes = len(world.machine.state.nodes)
+    nodes = len(world.fsm.state.nodes)
     data = await admin.get("/history?by=app&step=1m")
     assert data["step_s"] == 60
     assert [(row["name"], row["namespace"], row["cpu"]) for row in data["series"]] == [
@@ -20,7 +20,7 @@ async def test_apps_are_added_up_over_nodes(admin: Any, world: Any) -> None:
         ("db", "shop", [float(nodes), None]),
     ]
     rows = (await admin.get("/history"))["series"]
-    assert [row["node_id"] for row in rows] == sorted(world.machine.state.nodes)
+    assert [row["node_id"] for row in rows] == sorted(world.fsm.state.nodes)
     await world.deploy("web", replicas=1)
     await admin.get("/history?app=web&node=node-1")
     asked = world.usage.asked[-1]

@@ -35,7 +35,7 @@ async def keep(world: Any, namespace: str = "shop") -> str:
 
 async def filled(admin: Any, world: Any, node: str) -> CopyName:
     assert (await admin.send("POST", "/volumes/create", {"name": "shop/v", "node": node}))[0] == 201
-    name = CopyName("shop/v", world.machine.state.live_copies[f"shop/v@{node}"].engine_name)
+    name = CopyName("shop/v", world.fsm.state.live_copies[f"shop/v@{node}"].engine_name)
     await world.propose(commands.ReportCopies(node, present=(name,)))
     return name
 
@@ -100,7 +100,7 @@ async def test_missing_data_is_restored_on_any_node_while_its_app_waits(admin: A
     assert (await put(world, admin, path, b"rows"))[0] == 409
     await world.propose(commands.ReportCopies("node-1", absent=(name,)))
     assert (await put(world, admin, path, b"rows"))[0] == 200
-    state = world.machine.state
+    state = world.fsm.state
     assert (list(state.live_copies), waiting in state.tasks, len(state.unplaced_task_ids)) == (
         ["shop/v@node-2"],
         False,

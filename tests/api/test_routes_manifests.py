@@ -375,7 +375,7 @@ spec:
     assert status == 200, answer
     assert {f"{each['kind']} {each['name']}" for each in answer["objects"]} == {"app web", "app old", "job once"}
     assert [(await admin.get(f"/apps/{name}"))["replicas"] for name in ("web", "old")] == [1, 2]
-    assert world.machine.state.jobs["once"].spec.backoff_limit == 0
+    assert world.fsm.state.jobs["once"].spec.backoff_limit == 0
 
 
 async def test_what_kubernetes_made_for_other_objects_is_left_out(admin: Any) -> None:
@@ -436,5 +436,5 @@ async def test_services_are_deleted_without_their_apps(admin: Any, world: Any) -
     assert (status, [(each["name"], each["change"]) for each in answer["objects"]]) == (200, [("web", "update")]), (
         answer
     )
-    state = world.machine.state
+    state = world.fsm.state
     assert [port.host_port for port in find_coming_spec(state, state.apps["web"]).ports] == [None]

@@ -39,7 +39,7 @@ async def world() -> World:
 
 
 async def test_a_policy_is_not_shown_as_enforced_on_a_node_that_cannot_isolate(admin: Any, world: World) -> None:
-    facts = replace(world.machine.state.nodes["node-1"].facts, overlay=OverlayMode.VXLAN, overlay_reason="")
+    facts = replace(world.fsm.state.nodes["node-1"].facts, overlay=OverlayMode.VXLAN, overlay_reason="")
     await world.propose(StartNode(node_id="node-1", boot_id="b2", facts=facts))
     await admin.send("POST", PATH, WEB_TO_DB)
     await world.deploy("web", replicas=1)
@@ -59,9 +59,7 @@ async def test_users_learn_that_a_guarded_app_waits_or_runs_unguarded(admin: Any
     job = {"name": "sum", "namespace": "shop", "image": "x", "resolve_image": False, "internal": True}
     _, answer = await admin.send("POST", "/jobs", job)
     assert answer["warnings"] == ["sum may run on node-1, where no overlay enforces `internal`"]
-    await world.propose(
-        PlaceTasks([Placement(task.id, "node-1") for task in world.machine.state.list_app_tasks("web")])
-    )
+    await world.propose(PlaceTasks([Placement(task.id, "node-1") for task in world.fsm.state.list_app_tasks("web")]))
     warnings = (await admin.get("/apps/web"))["warnings"]
     assert warnings == ["its network policy is not enforced on node-1: the overlay is off there"]
 

@@ -13,7 +13,7 @@ _CANNOT = Capability("wireguard", False, "missing: wg")
 
 
 async def test_the_overlay_status_of_each_node_is_shown_with_its_reason(admin: Any, world: Any) -> None:
-    node = world.machine.state.nodes["node-1"]
+    node = world.fsm.state.nodes["node-1"]
     facts = replace(node.facts, overlay=OverlayMode.VXLAN, overlay_reason="")
     await world.propose(commands.StartNode(node_id="node-1", boot_id="b2", facts=facts))
     starting = {"subnet": "10.244.0.0/24", "overlay_status": "degraded", "overlay_message": "its daemon is starting"}
@@ -47,7 +47,7 @@ async def test_ranges_are_added_and_invalid_ones_refused(admin: Any, world: Any)
     assert (await admin.get("/overlay"))["subnets_total"] == 512
     status, error = await admin.send("POST", "/overlay/ranges", {"range": "10.246.0.0/20"})
     assert (status, error["message"]) == (400, "range: 10.246.0.0/20 overlaps with 10.246.0.0/16")
-    node = world.machine.state.nodes["node-1"]
+    node = world.fsm.state.nodes["node-1"]
     facts = replace(node.facts, address="172.20.3.4")
     await world.propose(commands.StartNode(node_id="node-1", boot_id="b2", facts=facts))
     status, error = await admin.send("POST", "/overlay/ranges", {"range": "172.20.0.0/16"})
@@ -56,7 +56,7 @@ async def test_ranges_are_added_and_invalid_ones_refused(admin: Any, world: Any)
 
 
 async def test_encryption_is_turned_on_or_refused_with_the_name_of_an_incapable_node(admin: Any, world: Any) -> None:
-    facts = replace(world.machine.state.nodes["node-1"].facts, overlay=OverlayMode.VXLAN, overlay_key="key")
+    facts = replace(world.fsm.state.nodes["node-1"].facts, overlay=OverlayMode.VXLAN, overlay_key="key")
     await world.propose(commands.StartNode(node_id="node-1", boot_id="b2", facts=facts))
     for capability in (_CANNOT, replace(_CANNOT, available=True)):
         report = OverlayReport(OverlayStatus.CONNECTED, "", (capability,))

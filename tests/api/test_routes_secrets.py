@@ -57,10 +57,10 @@ async def test_values_are_versions_that_can_be_opened_and_are_stored_sealed(worl
     assert (await admin.send("PUT", path, {"value": VALUE}))[1]["version"] == 1
     assert (await admin.send("PUT", path, {"value": VALUE + "!"}))[1]["version"] == 2
     assert (await admin.send("PUT", path, {"description": "new"}))[1]["version"] == 2
-    state, values = world.machine.state, world.deps.secret_values
+    state, values = world.fsm.state, world.deps.secret_values
     assert values.open(state, "shop/db-password", 1) == VALUE.encode()
     assert values.open(state, "shop/db-password", 2) == VALUE.encode() + b"!"
-    assert VALUE.encode() not in world.machine.freeze()()
+    assert VALUE.encode() not in world.fsm.freeze()()
     shown = json.dumps([await admin.get(each) for each in (PATH, path, f"{path}/versions", "/events", "/audit")])
     assert "db-password" in shown
     assert VALUE not in shown
@@ -74,10 +74,10 @@ async def test_a_secret_in_use_is_not_deleted_and_knows_when_it_was_used(world: 
     status, error = await admin.send("DELETE", f"{PATH}/token")
     assert (status, error["message"]) == (409, "secret 'shop/token' is used by shop/web")
     await world.propose(commands.DeleteApp("shop/web"))
-    gone = list(world.machine.state.tasks)
+    gone = list(world.fsm.state.tasks)
     await world.propose(commands.ReportTasks("node-1", [], gone))
     assert (await admin.send("DELETE", f"{PATH}/token"))[0] == 200
-    state = world.machine.state
+    state = world.fsm.state
     assert [*state.secrets, *state.secret_versions, *state.secret_accesses] == []
 
 
@@ -107,7 +107,7 @@ async def test_bad_values_are_refused_without_being_repeated(
 ) -> None:
     status, error = await admin.send("POST", f"{PATH}/create", {"name": "x", "value": VALUE, **change})
     assert (status, error["message"]) == (400, message)
-    assert not world.machine.state.secrets
+    assert not world.fsm.state.secrets
 
 
 async def test_using_a_secret_needs_the_permission_to_read_it(world: Any, admin: Any) -> None:
@@ -161,7 +161,7 @@ async def test_values_that_arrive_together_become_versions_of_their_own(world: A
         for value in ("a", "b", "c"):
             nursery.start_soon(change, value)
     assert sorted((status, answer["version"]) for status, answer in answers) == [(200, 2), (200, 3), (200, 4)]
-    state, values = world.machine.state, world.deps.secret_values
+    state, values = world.fsm.state, world.deps.secret_values
     assert sorted(values.open(state, "token", version) for version in (2, 3, 4)) == [b"a", b"b", b"c"]
 
 
@@ -171,13 +171,13 @@ async def test_an_atomic_batch_creates_and_changes_a_secret(world: Any, admin: A
         {"method": "PUT", "path": f"{PATH}/token", "body": {"value": "second"}},
     ]
     assert (await admin.send("POST", "/batch", {"operations": operations, "atomic": True}))[0] == 200
-    assert world.deps.secret_values.open(world.machine.state, "token", 2) == b"second"
+    assert world.deps.secret_values.open(world.fsm.state, "token", 2) == b"second"
 
 
 async def test_a_value_cannot_be_passed_off_as_that_of_another_secret(world: Any, admin: Any) -> None:
     for name in ("mine", "yours"):
         await admin.send("POST", f"{PATH}/create", {"name": name, "value": name})
-    state = world.machine.state
+    state = world.fsm.state
     stolen = replace(state.secret_versions["yours/1"], id="mine/1")
     state = replace(state, secret_versions=state.secret_versions.set("mine/1", stolen))
     with pytest.raises(SecretUnavailable):

@@ -56,7 +56,7 @@ def of(answer: Any) -> dict[str, str]:
 
 
 async def test_the_life_of_a_stack(admin: Any, world: Any) -> None:
-    index = world.machine.index
+    index = world.fsm.index
     status, answer = await put(admin, PROJECT)
     assert status == 200, answer
     assert of(answer) == {
@@ -66,7 +66,7 @@ async def test_the_life_of_a_stack(admin: Any, world: Any) -> None:
         "app db": "create",
         "app web": "create",
     }
-    assert world.machine.index == index + 1, "the whole stack is one log entry"
+    assert world.fsm.index == index + 1, "the whole stack is one log entry"
     web = (await admin.get("/apps/web?namespace=shop")) | {}
     assert (web["args"], web["depends_on"]) == (["-v"], [{"app": "db", "condition": "healthy"}])
 
@@ -113,7 +113,7 @@ async def test_a_deploy_starts_what_was_stopped(admin: Any, world: Any) -> None:
     await admin.send("POST", "/scale?namespace=shop", {"name": "web", "replicas": 0})
     status, answer = await put(admin, PROJECT)
     assert (status, of(answer)["app web"]) == (200, "update")
-    assert world.machine.state.apps["shop/web"].spec.replicas == 1
+    assert world.fsm.state.apps["shop/web"].spec.replicas == 1
 
 
 async def test_the_number_of_replicas_stays_unless_the_file_sets_it(admin: Any, world: Any) -> None:
@@ -166,7 +166,7 @@ async def test_what_would_not_work_is_refused_and_changes_nothing(service: Any, 
 
 
 async def test_what_an_engine_ignores_is_named(admin: Any, world: Any) -> None:
-    facts = replace(world.machine.state.nodes["node-1"].facts, engine="process")
+    facts = replace(world.fsm.state.nodes["node-1"].facts, engine="process")
     await world.propose(ReportFacts(node_id="node-1", boot_id="b1", facts=facts))
     _, answer = await put(admin, with_service("web", image="nginx:1", cpuset="0"))
     assert answer["warnings"] == ["cpuset has no effect on nodes with the process engine"]
@@ -329,9 +329,9 @@ async def test_the_files_of_the_last_deploy_are_kept(admin: Any, world: Any, mak
     assert kept == {**files, "environment": {}, "overrides": [], "files": {}}
     assert (await vera.send("GET", "/stacks/shop/file"))[0] == 403
 
-    index = world.machine.index
+    index = world.fsm.index
     assert (await put(olga, project, source=kept))[0] == 200
-    assert world.machine.index == index, "nothing has changed"
+    assert world.fsm.index == index, "nothing has changed"
     large = {"content": base64.b64encode(random.Random(1).randbytes(600 * 1024)).decode(), "encoding": "base64"}
     _, answer = await put(olga, project, source={**kept, "files": {"x": large}})
     assert "compressed, they exceed 500 KiB" in answer["warnings"][-1]

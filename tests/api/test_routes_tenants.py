@@ -50,7 +50,7 @@ async def test_an_owner_manages_the_namespaces_and_the_members(
     assert (await member.send("POST", "/scale?namespace=finance", {"name": "api", "replicas": 2}))[0] == 200
 
     assert (await owner.send("DELETE", "/tenants/finance/members/joe"))[0] == 200
-    assert "joe" not in world.machine.state.users, "the account was made for the tenant"
+    assert "joe" not in world.fsm.state.users, "the account was made for the tenant"
     assert (await owner.send("DELETE", "/tenants/finance/members/joe"))[0] == 404
     assert (await admin.send("DELETE", "/users/sue"))[0] == 409
 
@@ -102,6 +102,6 @@ async def test_a_tenant_ends_with_its_content_on_request(world: Any, admin: Any,
     # The command line sends such a header with each change.
     headers = {"Idempotency-Key": "k"}
     assert (await admin.request("DELETE", "/tenants/finance?cascade=true", **headers))[0] == 200
-    state = world.machine.state
+    state = world.fsm.state
     assert (list(state.apps), list(state.secrets), list(state.volumes)) == (["web"], [], ["finance/data"])
     assert not state.tenants

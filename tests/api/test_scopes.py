@@ -58,7 +58,7 @@ async def status_of(client: Client, route: Route, seeded: Seeded) -> tuple[int, 
 async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any, route: Route) -> None:
     ours, theirs = await Seeded(world, "ours").make(), await Seeded(world, "theirs").make()
     client = await scoped(world, OURS)
-    before = world.machine.state
+    before = world.fsm.state
     status, text = await status_of(client, route, theirs)
     if route.place is not None or not route.reads:
         # A row elsewhere is answered as a missing one. What would be created elsewhere is refused.
@@ -69,7 +69,7 @@ async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any
             refusal = f"this needs permission {route.permission} in namespace/theirs"
             assert message.removeprefix("volume: ").startswith(refusal if expected == 403 else "there is no "), message
         for table in NAMESPACED_TABLES:
-            assert getattr(world.machine.state, table) == getattr(before, table)
+            assert getattr(world.fsm.state, table) == getattr(before, table)
     else:
         assert status == 200
         assert "theirs" not in text
@@ -129,7 +129,7 @@ async def test_a_batch_checks_the_permission_of_each_operation(world: Any) -> No
     status, error = await client.send("POST", "/batch", {"operations": both, "atomic": True})
     assert (status, error["code"]) == (404, "resource_not_found")
     assert error["message"].startswith("operation 1: there is no app 'ours/theirs-app'")
-    assert "y" not in world.machine.state.apps
+    assert "y" not in world.fsm.state.apps
 
 
 async def test_an_atomic_batch_checks_permissions_on_objects_that_it_creates(world: Any) -> None:
@@ -144,7 +144,7 @@ async def test_an_atomic_batch_checks_permissions_on_objects_that_it_creates(wor
         403,
         "operation 1: this needs permission apps:update in namespace/ours",
     )
-    assert not world.machine.state.apps
+    assert not world.fsm.state.apps
 
 
 async def test_cached_responses_are_not_shared_between_users_of_different_scopes(world: Any, admin: Any) -> None:

@@ -49,9 +49,9 @@ async def test_an_app_is_the_page_of_all_paths_below_its_own(make_world: Any) ->
     for path, base in {"/": "./", "/apps": "./", "/apps/web": "../", "/apps/web/logs": "../../"}.items():
         answer = await client.get(path)
         assert (await answer.get_data(as_text=True)) == f'<base href="{base}"><p>hello', path
-    members = {f"ws://{node.facts.address}:{node.facts.api_port}" for node in world.machine.state.nodes.values()}
+    members = {f"ws://{node.facts.address}:{node.facts.api_port}" for node in world.fsm.state.nodes.values()}
     policy = answer.headers["Content-Security-Policy"]
-    assert len(members) == len(world.machine.state.nodes) > 0
+    assert len(members) == len(world.fsm.state.nodes) > 0
     assert all(member in policy for member in members)
     assert "'unsafe-inline'" not in policy
     policy = (await client.get("/frame.html")).headers["Content-Security-Policy"]
@@ -63,7 +63,7 @@ async def test_an_app_is_the_page_of_all_paths_below_its_own(make_world: Any) ->
 async def test_pages_of_other_nodes_may_use_the_api(make_world: Any) -> None:
     world = make_world()
     await world.found()
-    (node, *_) = world.machine.state.nodes.values()
+    (node, *_) = world.fsm.state.nodes.values()
     origin = f"http://{node.facts.address}:{node.facts.api_port}"
     answer = await world.app.test_client().get("/api/health", headers={"Origin": origin})
     assert answer.headers["Access-Control-Allow-Origin"] == origin

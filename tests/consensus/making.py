@@ -14,7 +14,7 @@ from consensus.model.resources import Resources
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.user import Role, User
 from consensus.outcomes import AnyOutcome, Refusal
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 
 CLUSTER = Cluster(
@@ -66,29 +66,29 @@ class Feed:
     `origin`: the user's request that all commands come from; by default they are the leader's.
     """
 
-    def __init__(self, machine: Machine | None = None, *, session: str = "test", origin: Origin | None = None) -> None:
+    def __init__(self, fsm: StateMachine | None = None, *, session: str = "test", origin: Origin | None = None) -> None:
         self.origin = origin
-        self.machine = machine or Machine()
+        self.fsm = fsm or StateMachine()
         self.session = session
         self.number = 0
         self.entries: list[bytes] = []
 
     @property
     def state(self) -> State:
-        return self.machine.state
+        return self.fsm.state
 
     def __call__(self, command: AnyCommand, *, time_s: float | None = None) -> AnyOutcome:
         """Apply one command. `time_s`: the proposer's clock, if it differs from the default."""
         self.number += 1
-        time_s = 1000.0 + self.machine.index if time_s is None else time_s
+        time_s = 1000.0 + self.fsm.index if time_s is None else time_s
         pieces = encode(
             Entry(id=CommandId(self.session, self.number), time_s=time_s, command=command, origin=self.origin)
         )
         outcome: Any = None
         for piece in pieces:
             self.entries.append(piece)
-            outcome = self.machine.apply(self.machine.index + 1, piece)
-        assert self.machine.fault is None, self.machine.fault
+            outcome = self.fsm.apply(self.fsm.index + 1, piece)
+        assert self.fsm.fault is None, self.fsm.fault
         return outcome
 
     def accepted(self, *commands: AnyCommand) -> AnyOutcome:

@@ -9,18 +9,18 @@ import sys
 
 import msgspec
 
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 
 
 def replayed(entries: list[bytes]) -> list[str]:
     """For each entry, the fingerprint after it and the events that it emitted."""
-    machine, results = Machine(), []
+    fsm, results = StateMachine(), []
     for index, entry in enumerate(entries, 1):
-        before = machine.events.newest
-        machine.apply(index, entry)
-        assert machine.fault is None, machine.fault
-        emitted = msgspec.json.encode(machine.events.read_after(before)).decode()
-        results.append(f"{machine.fingerprint.chain.hex()} {emitted}")
+        before = fsm.events.newest
+        fsm.apply(index, entry)
+        assert fsm.fault is None, fsm.fault
+        emitted = msgspec.json.encode(fsm.events.read_after(before)).decode()
+        results.append(f"{fsm.fingerprint.chain.hex()} {emitted}")
     return results
 
 

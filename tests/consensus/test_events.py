@@ -17,7 +17,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.replica.events import EventLog, Gap, History
 from consensus.replica.follow import follow, format_event_id, resume_position
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
 
 
@@ -26,7 +26,7 @@ def event(index: int, number: int = 0) -> Event:
 
 
 def types(feed: Feed, after: EventPosition) -> list[str]:
-    result = feed.machine.events.read_after(after)
+    result = feed.fsm.events.read_after(after)
     assert not isinstance(result, Gap)
     return [e.type.value for e in result]
 
@@ -70,7 +70,7 @@ def test_a_snapshot_keeps_the_newest_events_and_the_end_of_the_gap() -> None:
 def test_ids_name_epoch_index_and_number() -> None:
     feed = Feed()
     feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
-    text = format_event_id(feed.machine, EventPosition(7, 2))
+    text = format_event_id(feed.fsm, EventPosition(7, 2))
     assert text == "e1.7.2"
     assert str(EventId.parse(text)) == text
     for wrong in ("", "7.2", "e1.7", "e1.x.2", "e1.7.2.1", "e1.-1.0"):
@@ -82,12 +82,12 @@ def test_resuming_continues_after_the_id_and_starts_over_for_another_epoch() -> 
     feed = Feed()
     feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
     feed.add_nodes(2)
-    newest = feed.machine.events.newest
-    assert resume_position(feed.machine, None) == newest
-    assert resume_position(feed.machine, "e1.3.0") == EventPosition(3, 0)
-    assert resume_position(feed.machine, "e0.900.0") == EventPosition(0, 0)
+    newest = feed.fsm.events.newest
+    assert resume_position(feed.fsm, None) == newest
+    assert resume_position(feed.fsm, "e1.3.0") == EventPosition(3, 0)
+    assert resume_position(feed.fsm, "e0.900.0") == EventPosition(0, 0)
     with pytest.raises(ValueError, match="event id"):
-        resume_position(feed.machine, "yesterday")
+        resume_position(feed.fsm, "yesterday")
 
 
 async def test_following_yields_past_and_new_events_exactly_once() -> None:
@@ -96,15 +96,15 @@ async def test_following_yields_past_and_new_events_exactly_once() -> None:
     feed.add_nodes(2)
     got: list[EventPosition] = []
     with trio.fail_after(5):
-        async with aclosing(follow(feed.machine, EventPosition(0, 0))) as events:
+        async with aclosing(follow(feed.fsm, EventPosition(0, 0))) as events:
             async for item in events:
                 assert isinstance(item, Event)
                 got.append(item.position)
                 if len(got) in (2, 6):
                     feed.accepted(c.DeployApp(spec(f"app{len(got)}")), c.DeleteApp(f"app{len(got)}"))
-                if item.position == feed.machine.events.newest and len(got) >= 8:
+                if item.position == feed.fsm.events.newest and len(got) >= 8:
                     break
-    everything = feed.machine.events.read_after(EventPosition(0, 0))
+    everything = feed.fsm.events.read_after(EventPosition(0, 0))
     assert isinstance(everything, list)
     assert got == [e.position for e in everything]
 
@@ -114,16 +114,16 @@ async def test_a_client_can_resume_on_another_node() -> None:
     feed = Feed()
     feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
     feed.add_nodes(3)
-    other = Machine()
-    other.restore(feed.machine.freeze()())
+    other = StateMachine()
+    other.restore(feed.fsm.freeze()())
     seen = len(feed.entries)
     feed.accepted(c.DeployApp(spec("web", 2)), c.DeleteApp("web"), c.RemoveNode("n2"))
     for entry in feed.entries[seen:]:
         other.apply(other.index + 1, entry)
-    everything = feed.machine.events.read_after(EventPosition(0, 0))
+    everything = feed.fsm.events.read_after(EventPosition(0, 0))
     assert isinstance(everything, list)
     for i, last in enumerate(everything):
-        position = resume_position(other, format_event_id(feed.machine, last.position))
+        position = resume_position(other, format_event_id(feed.fsm, last.position))
         assert other.events.read_after(position) == everything[i + 1 :]
 
 
@@ -145,13 +145,13 @@ class TestEmittedEvents:
         feed = Feed()
         feed.add_nodes(1)
         assert types(feed, EventPosition(0, 0)) == ["node_joined", "node_health_changed"]
-        start = feed.machine.events.newest
+        start = feed.fsm.events.newest
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.RESTARTING))
         assert types(feed, start) == ["node_health_changed"]
-        start = feed.machine.events.newest
+        start = feed.fsm.events.newest
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.RESTARTING, NodeStatus.LOST))
         assert types(feed, start) == ["node_health_changed", "node_left"]
-        start = feed.machine.events.newest
+        start = feed.fsm.events.newest
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.LOST, NodeStatus.READY))
         assert types(feed, start) == ["node_joined", "node_health_changed"]
 
@@ -164,12 +164,12 @@ class TestEmittedEvents:
         feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
         feed.report(TaskStatus(state=TaskState.STARTING, engine_id="e"), task.id)
         crashed = TaskStatus(state=TaskState.FAILED, engine_id="e", started_at_s=5.0, exit_code=7)
-        start = feed.machine.events.newest
+        start = feed.fsm.events.newest
         feed.report(crashed, task.id)
         assert types(feed, start) == ["container_started", "container_stopped"]
-        (_, ended) = feed.machine.events.freeze().events[-2:]
+        (_, ended) = feed.fsm.events.freeze().events[-2:]
         assert (ended.data["status"], ended.data["exit_code"]) == ("failed", 7)
-        start = feed.machine.events.newest
+        start = feed.fsm.events.newest
         feed.report(replace(crashed, message="given up", final=True), task.id)
         assert types(feed, start) == []
         feed.report(replace(crashed, restart_count=1, started_at_s=6.0), task.id)
@@ -181,7 +181,7 @@ class TestEmittedEvents:
         feed.accepted(c.DeployApp(spec("web")))
         (task,) = feed.tasks()
         feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
-        start = feed.machine.events.newest
+        start = feed.fsm.events.newest
         feed.report(TaskStatus(state=TaskState.STARTING, engine_id="e"), task.id)
         feed.report(running(health=Health.STARTING), task.id)
         feed.report(running(), task.id)

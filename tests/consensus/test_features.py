@@ -20,7 +20,7 @@ from consensus.model.strategy import ABTesting, Variant
 from consensus.model.task import TaskStatus
 from consensus.outcomes import Done, Refusal
 from consensus.replica.proposer import ClusterProposer, NotAccepted
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.orchestrator.features import plan
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
 
@@ -103,12 +103,12 @@ def test_a_node_with_a_lower_feature_level_cannot_join() -> None:
 
 @pytest.mark.usefixtures("newer")
 async def test_commands_above_the_clusters_level_are_not_proposed() -> None:
-    machine = Machine()
+    fsm = StateMachine()
 
     async def submit(pieces: list[bytes], timeout_s: float) -> None:
         raise NotAccepted("it was proposed", ambiguous=False)
 
-    proposer = ClusterProposer(machine, submit, session="s", leader_wait_s=0)
+    proposer = ClusterProposer(fsm, submit, session="s", leader_wait_s=0)
     committed = await proposer.propose(ROTATE)
     assert isinstance(committed.outcome, Refusal)
     assert committed.outcome.message == (
@@ -124,11 +124,11 @@ def entry(number: int, command: Command, level: int) -> bytes:
 
 @pytest.mark.usefixtures("newer")
 def test_an_entry_above_the_clusters_level_is_refused_on_every_node() -> None:
-    machine = Machine()
-    outcome = machine.apply(1, entry(1, ROTATE, 2))
+    fsm = StateMachine()
+    outcome = fsm.apply(1, entry(1, ROTATE, 2))
     assert isinstance(outcome, Refusal)
-    assert machine.fault is None
-    assert machine.apply(2, entry(1, ROTATE, 2)) == outcome
+    assert fsm.fault is None
+    assert fsm.apply(2, entry(1, ROTATE, 2)) == outcome
 
 
 def test_an_entry_of_a_newer_version_stops_the_state_machine_with_instructions() -> None:
@@ -137,11 +137,11 @@ def test_an_entry_of_a_newer_version_stops_the_state_machine_with_instructions()
 
         where: str
 
-    machine = Machine()
-    machine.apply(1, entry(1, Teleport("mars"), 7))
-    assert machine.fault is not None
-    assert f"needs feature level 7, and this version knows {features.LEVEL}: upgrade this node" in machine.fault
-    assert machine.index == 0
+    fsm = StateMachine()
+    fsm.apply(1, entry(1, Teleport("mars"), 7))
+    assert fsm.fault is not None
+    assert f"needs feature level 7, and this version knows {features.LEVEL}: upgrade this node" in fsm.fault
+    assert fsm.index == 0
 
 
 def test_an_unknown_command_with_a_supported_level_also_stops_the_state_machine() -> None:
@@ -150,22 +150,22 @@ def test_an_unknown_command_with_a_supported_level_also_stops_the_state_machine(
 
         where: str
 
-    machine = Machine()
-    machine.apply(1, entry(1, Teleport("mars"), 1))
-    assert machine.fault is not None
-    assert "Teleport" in machine.fault
+    fsm = StateMachine()
+    fsm.apply(1, entry(1, Teleport("mars"), 1))
+    assert fsm.fault is not None
+    assert "Teleport" in fsm.fault
 
 
 async def test_a_snapshot_of_a_newer_level_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     feed = founded()
     node(feed, 1, 2)
     feed.accepted(c.RaiseFeatureLevel(2))
-    data = feed.machine.freeze()()
+    data = feed.fsm.freeze()()
     monkeypatch.setattr(features, "LEVEL", 1)
     with pytest.raises(ValueError, match="the snapshot needs feature level 2, and this version knows 1: upgrade"):
-        Machine().restore(data)
+        StateMachine().restore(data)
     monkeypatch.undo()
-    restored = Machine()
+    restored = StateMachine()
     restored.restore(data)
     assert restored.state.feature_level == 2
 

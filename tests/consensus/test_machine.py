@@ -20,7 +20,7 @@ from consensus.model.config_file import ConfigFile
 from consensus.model.origin import Origin
 from consensus.model.versions import MAX_BYTES
 from consensus.outcomes import Deployed, Done, Refusal
-from consensus.replica.state_machine import SESSION_TTL_S, Machine
+from consensus.replica.state_machine import SESSION_TTL_S, StateMachine
 from consensus.steps import run_steps
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.state import State, free_in_pieces
@@ -88,18 +88,18 @@ def assert_sound(state: State) -> None:
 @given(seeds, st.integers(1, 100))
 @settings(max_examples=60, deadline=None)
 def test_the_same_entries_give_the_same_state_events_and_snapshot(seed: int, steps: int) -> None:
-    feed, other = fed(seed, steps), Machine()
+    feed, other = fed(seed, steps), StateMachine()
     for index, entry in enumerate(feed.entries, 1):
         other.apply(index, entry)
-    assert other.freeze()() == feed.machine.freeze()()
+    assert other.freeze()() == feed.fsm.freeze()()
 
 
 @given(seeds, st.integers(0, 100), st.integers(0, 40))
 @settings(max_examples=60, deadline=None)
 def test_a_machine_restored_from_a_snapshot_behaves_like_the_original(seed: int, steps: int, more: int) -> None:
     feed = fed(seed, steps)
-    data = feed.machine.freeze()()
-    restored = Machine()
+    data = feed.fsm.freeze()()
+    restored = StateMachine()
     restored.restore(data)
     assert restored.freeze()() == data
     assert tables(restored.state) == tables(feed.state)
@@ -109,7 +109,7 @@ def test_a_machine_restored_from_a_snapshot_behaves_like_the_original(seed: int,
         outcome = feed(random_command(rng, feed.state))
         answers = [restored.apply(restored.index + 1, entry) for entry in feed.entries[first:]]
         assert answers[-1] == outcome
-    assert restored.freeze()() == feed.machine.freeze()()
+    assert restored.freeze()() == feed.fsm.freeze()()
 
 
 @given(seeds, st.integers(10, 100))
@@ -140,11 +140,11 @@ def test_a_repeated_command_id_is_applied_once_with_the_same_outcome(repeats: in
     feed = Feed()
     outcome = feed(c.DeployApp(spec("web", 2)))
     assert isinstance(outcome, Deployed)
-    state, position = feed.state, feed.machine.events.newest
+    state, position = feed.state, feed.fsm.events.newest
     for _ in range(repeats):
-        assert feed.machine.apply(feed.machine.index + 1, feed.entries[0]) == outcome
+        assert feed.fsm.apply(feed.fsm.index + 1, feed.entries[0]) == outcome
     assert feed.state is state
-    assert feed.machine.events.newest == position
+    assert feed.fsm.events.newest == position
 
 
 def test_a_repeated_command_gets_its_refusal_again() -> None:
@@ -153,7 +153,7 @@ def test_a_repeated_command_gets_its_refusal_again() -> None:
     refusal = feed(c.ScaleApp("web", 3))
     assert isinstance(refusal, Refusal)
     feed.accepted(c.DeployApp(spec("web", 1)))
-    assert feed.machine.apply(feed.machine.index + 1, feed.entries[0]) == refusal
+    assert feed.fsm.apply(feed.fsm.index + 1, feed.entries[0]) == refusal
     assert feed.state.apps["web"].spec.replicas == 1
 
 
@@ -162,22 +162,22 @@ def entry(session: str, number: int, command: c.AnyCommand, *, time_s: float = 1
 
 
 def test_acknowledged_outcomes_are_dropped_and_late_duplicates_are_refused() -> None:
-    machine = Machine()
+    fsm = StateMachine()
     (late,) = encode(entry("s", 1, c.DeployApp(spec("web"))))
-    machine.apply(1, late)
-    machine.apply(2, *encode(entry("s", 2, c.DeleteApp("web"), below=2)))
-    outcome = machine.apply(3, late)
+    fsm.apply(1, late)
+    fsm.apply(2, *encode(entry("s", 2, c.DeleteApp("web"), below=2)))
+    outcome = fsm.apply(3, late)
     assert isinstance(outcome, Refusal)
-    assert not machine.state.apps
+    assert not fsm.state.apps
 
 
 def test_a_session_expires_an_hour_after_its_last_command() -> None:
-    machine = Machine()
-    machine.apply(1, *encode(entry("old", 1, c.DeployApp(spec("a")), time_s=0.0)))
-    machine.apply(2, *encode(entry("new", 1, c.DeployApp(spec("b")), time_s=SESSION_TTL_S - 1)))
-    assert list(machine._sessions) == ["old", "new"]
-    machine.apply(3, *encode(entry("newer", 1, c.DeployApp(spec("c")), time_s=SESSION_TTL_S + 1)))
-    assert list(machine._sessions) == ["new", "newer"]
+    fsm = StateMachine()
+    fsm.apply(1, *encode(entry("old", 1, c.DeployApp(spec("a")), time_s=0.0)))
+    fsm.apply(2, *encode(entry("new", 1, c.DeployApp(spec("b")), time_s=SESSION_TTL_S - 1)))
+    assert list(fsm._sessions) == ["old", "new"]
+    fsm.apply(3, *encode(entry("newer", 1, c.DeployApp(spec("c")), time_s=SESSION_TTL_S + 1)))
+    assert list(fsm._sessions) == ["new", "newer"]
 
 
 class TestParts:
@@ -192,77 +192,77 @@ class TestParts:
         return pieces
 
     def test_the_last_part_applies_the_command(self) -> None:
-        machine = Machine()
+        fsm = StateMachine()
         *first, last = self.pieces()
         for i, piece in enumerate(first, 1):
-            assert machine.apply(i, piece) == Done()
-            assert not machine.state.apps
-        assert isinstance(machine.apply(9, last), Deployed)
-        assert machine.state.apps["big"].spec == self.BIG.spec
-        assert not machine._parts
+            assert fsm.apply(i, piece) == Done()
+            assert not fsm.state.apps
+        assert isinstance(fsm.apply(9, last), Deployed)
+        assert fsm.state.apps["big"].spec == self.BIG.spec
+        assert not fsm._parts
 
     def test_a_retry_sends_all_parts_again_and_an_interrupted_attempt_has_no_effect(self) -> None:
-        machine = Machine()
+        fsm = StateMachine()
         pieces = self.pieces()
-        outcomes = [machine.apply(i, p) for i, p in enumerate([*pieces[:2], pieces[3], *pieces, *pieces], 1)]
+        outcomes = [fsm.apply(i, p) for i, p in enumerate([*pieces[:2], pieces[3], *pieces, *pieces], 1)]
         deployed = [o for o in outcomes if isinstance(o, Deployed)]
         assert len(deployed) == 2
         assert deployed[0] == deployed[1]
-        assert len(machine.state.tasks) == 1
+        assert len(fsm.state.tasks) == 1
 
     def test_parts_of_different_commands_do_not_mix(self) -> None:
-        machine = Machine()
+        fsm = StateMachine()
         ours, theirs = self.pieces("a"), self.pieces("b")
         outcomes = [
-            machine.apply(i, p) for i, p in enumerate([x for pair in zip(ours, theirs, strict=True) for x in pair], 1)
+            fsm.apply(i, p) for i, p in enumerate([x for pair in zip(ours, theirs, strict=True) for x in pair], 1)
         ]
         assert isinstance(outcomes[-2], Deployed)
         assert isinstance(outcomes[-1], Refusal)
 
     def test_another_sessions_first_command_does_not_drop_the_parts_of_ours(self) -> None:
         """The parts belong to a session that has no applied command yet, and must survive the cleanup of sessions."""
-        machine = Machine()
+        fsm = StateMachine()
         *first, last = self.pieces("a")
         for i, piece in enumerate(first, 1):
-            machine.apply(i, piece)
-        machine.apply(20, *encode(entry("b", 1, c.DeployApp(spec("small")))))
-        assert isinstance(machine.apply(21, last), Deployed)
+            fsm.apply(i, piece)
+        fsm.apply(20, *encode(entry("b", 1, c.DeployApp(spec("small")))))
+        assert isinstance(fsm.apply(21, last), Deployed)
 
     def test_a_snapshot_between_two_parts_keeps_them(self) -> None:
-        machine, restored = Machine(), Machine()
+        fsm, restored = StateMachine(), StateMachine()
         *first, last = self.pieces()
         for i, piece in enumerate(first, 1):
-            machine.apply(i, piece)
-        restored.restore(machine.freeze()())
+            fsm.apply(i, piece)
+        restored.restore(fsm.freeze()())
         assert isinstance(restored.apply(9, last), Deployed)
 
     def test_a_snapshot_between_two_steps_of_the_last_part_keeps_the_others(self) -> None:
-        machine, restored = Machine(), Machine()
+        fsm, restored = StateMachine(), StateMachine()
         origin = Origin(user_id="u", address="a", action="POST /deploy")
         whole = Entry(id=CommandId("a", 1), time_s=1000.0, command=self.BIG, origin=origin)
         *first, last = encode(whole)
         for i, piece in enumerate(first, 1):
-            machine.apply(i, piece)
-        steps = machine.apply_in_steps(9, last)
+            fsm.apply(i, piece)
+        steps = fsm.apply_in_steps(9, last)
         next(steps)
-        restored.restore(machine.freeze()())
-        assert not machine.state.apps
+        restored.restore(fsm.freeze()())
+        assert not fsm.state.apps
         assert run_steps(steps) == restored.apply(9, last)
-        assert restored.freeze()() == machine.freeze()()
+        assert restored.freeze()() == fsm.freeze()()
 
     def test_a_stray_part_leaves_nothing_behind(self) -> None:
-        machine = Machine()
-        machine.apply(1, self.pieces()[2])
-        assert not machine._parts
+        fsm = StateMachine()
+        fsm.apply(1, self.pieces()[2])
+        assert not fsm._parts
 
 
 def test_an_unreadable_entry_stops_the_state_machine() -> None:
     feed = Feed()
     feed.accepted(c.DeployApp(spec("web")))
     state = feed.state
-    assert isinstance(feed.machine.apply(2, b"\x07junk"), Refusal)
-    assert feed.machine.fault is not None
-    assert isinstance(feed.machine.apply(3, feed.entries[0]), Refusal)
+    assert isinstance(feed.fsm.apply(2, b"\x07junk"), Refusal)
+    assert feed.fsm.fault is not None
+    assert isinstance(feed.fsm.apply(3, feed.entries[0]), Refusal)
     assert feed.state is state
 
 
@@ -272,7 +272,7 @@ def test_an_invalid_snapshot_is_refused_without_changes(data: bytes) -> None:
     feed.add_nodes(1)
     state = feed.state
     with pytest.raises(ValueError, match="snapshot"):
-        feed.machine.restore(data)
+        feed.fsm.restore(data)
     assert feed.state is state
 
 
@@ -282,9 +282,9 @@ def test_large_rows_are_in_small_pieces_of_a_snapshot() -> None:
     for name in ("a", "b", "c", "d", "e", "f"):
         row = ConfigFile(name=name, created_at_s=1.0, created_by="u", updated_at_s=1.0, updated_by="u")
         feed.accepted(c.CreateConfigFile(row, name.encode() * MAX_BYTES))
-    pieces = list(feed.machine.image()())
+    pieces = list(feed.fsm.image()())
     assert max(map(len, pieces)) < 4 * MAX_BYTES
-    restored = Machine()
+    restored = StateMachine()
     restored.restore(b"".join(pieces))
     assert restored.state == feed.state
 
@@ -295,26 +295,26 @@ def test_listeners_get_the_names_of_changed_apps() -> None:
     def listener(apps: Any) -> None:
         notified.append(set(apps))
 
-    feed.machine.on_touch(listener)
+    feed.fsm.on_touch(listener)
     feed.accepted(c.AddNode("n1", facts()), c.DeployApp(spec("web")), c.DeployApp(spec("api")), c.RestartApp("web"))
     feed(c.ScaleApp("none", 1))
     assert notified == [{"web"}, {"api"}, {"web"}]
     notified.clear()
-    feed.machine.restore(feed.machine.freeze()())
+    feed.fsm.restore(feed.fsm.freeze()())
     assert notified == [{"web", "api"}]
-    feed.machine.off_touch(listener)
+    feed.fsm.off_touch(listener)
     feed.accepted(c.DeleteApp("web"))
     assert len(notified) == 1
 
 
 def test_a_snapshot_changes_the_apps_that_it_no_longer_has() -> None:
     """Otherwise a node that was away would keep the packet rules of a deleted app."""
-    feed, behind, notified = Feed(), Machine(), list[set[str]]()
+    feed, behind, notified = Feed(), StateMachine(), list[set[str]]()
     feed.accepted(c.AddNode("n1", facts()), c.DeployApp(spec("web")), c.DeployApp(spec("api")))
-    behind.restore(feed.machine.freeze()())
+    behind.restore(feed.fsm.freeze()())
     behind.on_touch(lambda apps: notified.append(set(apps)))
     feed.accepted(c.DeleteApp("web"))
-    behind.restore(feed.machine.freeze()())
+    behind.restore(feed.fsm.freeze()())
     assert notified == [{"web", "api"}]
 
 

@@ -13,7 +13,7 @@ from consensus import commands as c
 from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.outcomes import Deployed, Refusal
 from consensus.replica.proposer import ClusterProposer, LocalProposer, NotAccepted
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import spec
 
 
@@ -22,37 +22,37 @@ def autojump_clock() -> trio.testing.MockClock:
     return trio.testing.MockClock(autojump_threshold=0)
 
 
-def proposer(machine: Machine, submit: Callable[[list[bytes], float], Awaitable[None]]) -> ClusterProposer:
-    return ClusterProposer(machine, submit, session="s", leader_wait_s=5.0)
+def proposer(fsm: StateMachine, submit: Callable[[list[bytes], float], Awaitable[None]]) -> ClusterProposer:
+    return ClusterProposer(fsm, submit, session="s", leader_wait_s=5.0)
 
 
-def apply_entries(machine: Machine, pieces: list[bytes]) -> None:
+def apply_entries(fsm: StateMachine, pieces: list[bytes]) -> None:
     for piece in pieces:
-        machine.apply(machine.index + 1, piece)
+        fsm.apply(fsm.index + 1, piece)
 
 
 async def test_a_proposal_is_retried_until_there_is_a_leader(autojump_clock: trio.testing.MockClock) -> None:
-    machine, tries = Machine(), 0
+    fsm, tries = StateMachine(), 0
 
     async def submit(pieces: list[bytes], timeout_s: float) -> None:
         nonlocal tries
         tries += 1
         if tries < 4:
             raise NotAccepted("no leader", ambiguous=False)
-        apply_entries(machine, pieces)
+        apply_entries(fsm, pieces)
 
-    committed = await proposer(machine, submit).propose(c.DeployApp(spec("web", 2)))
+    committed = await proposer(fsm, submit).propose(c.DeployApp(spec("web", 2)))
     assert isinstance(committed.outcome, Deployed)
     assert (committed.index, tries) == (1, 4)
 
 
 async def test_a_refusal_is_returned_as_the_outcome(autojump_clock: trio.testing.MockClock) -> None:
-    machine = Machine()
+    fsm = StateMachine()
 
     async def submit(pieces: list[bytes], timeout_s: float) -> None:
-        apply_entries(machine, pieces)
+        apply_entries(fsm, pieces)
 
-    assert isinstance((await proposer(machine, submit).propose(c.ScaleApp("none", 1))).outcome, Refusal)
+    assert isinstance((await proposer(fsm, submit).propose(c.ScaleApp("none", 1))).outcome, Refusal)
 
 
 @pytest.mark.parametrize(
@@ -64,78 +64,78 @@ async def test_a_refusal_is_returned_as_the_outcome(autojump_clock: trio.testing
     ],
 )
 async def test_a_command_that_no_node_could_decode_never_enters_the_log(command: c.AnyCommand, message: str) -> None:
-    machine = Machine()
+    fsm = StateMachine()
 
     async def submit(pieces: list[bytes], timeout_s: float) -> None:
-        apply_entries(machine, pieces)
+        apply_entries(fsm, pieces)
 
-    proposing = proposer(machine, submit)
+    proposing = proposer(fsm, submit)
     refusal = (await proposing.propose(command)).outcome
     assert isinstance(refusal, Refusal)
     assert refusal.message.startswith(message)
-    assert machine.index == 0
+    assert fsm.index == 0
     assert isinstance((await proposing.propose(c.DeployApp(spec("web", 1)))).outcome, Deployed)
 
 
 async def test_a_proposal_without_a_leader_is_unavailable_and_not_applied(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    machine = Machine()
+    fsm = StateMachine()
 
     async def submit(pieces: list[bytes], timeout_s: float) -> None:
         raise NotAccepted("no leader", ambiguous=False)
 
     start_s = trio.current_time()
     with pytest.raises(Unavailable, match="no leader"):
-        await proposer(machine, submit).propose(c.DeployApp(spec()), timeout_s=60)
+        await proposer(fsm, submit).propose(c.DeployApp(spec()), timeout_s=60)
     assert 5.0 <= trio.current_time() - start_s < 6.0
-    assert machine.index == 0
+    assert fsm.index == 0
 
 
 async def test_a_proposal_that_was_sent_has_an_unknown_outcome_at_the_deadline(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    machine = Machine()
+    fsm = StateMachine()
 
     async def submit(pieces: list[bytes], timeout_s: float) -> None:
         raise NotAccepted("the leader changed", ambiguous=True)
 
     start_s = trio.current_time()
     with pytest.raises(OutcomeUnknown, match="the leader changed"):
-        await proposer(machine, submit).propose(c.DeployApp(spec()), timeout_s=9)
+        await proposer(fsm, submit).propose(c.DeployApp(spec()), timeout_s=9)
     assert trio.current_time() - start_s == pytest.approx(9.0, abs=0.2)
 
 
 async def test_an_ambiguous_attempt_that_was_applied_is_not_applied_again(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    machine, tries = Machine(), 0
+    fsm, tries = StateMachine(), 0
 
     async def submit(pieces: list[bytes], timeout_s: float) -> None:
         nonlocal tries
         tries += 1
         if tries == 1:
-            apply_entries(machine, pieces)
+            apply_entries(fsm, pieces)
         raise NotAccepted("the connection broke", ambiguous=True)
 
-    committed = await proposer(machine, submit).propose(c.DeployApp(spec("web", 2)))
+    committed = await proposer(fsm, submit).propose(c.DeployApp(spec("web", 2)))
     assert isinstance(committed.outcome, Deployed)
-    assert (committed.index, len(machine.state.tasks)) == (1, 2)
+    assert (committed.index, len(fsm.state.tasks)) == (1, 2)
 
 
 async def test_a_proposal_waits_until_the_local_replica_has_applied_it(autojump_clock: trio.testing.MockClock) -> None:
-    machine = Machine()
+    fsm = StateMachine()
     async with trio.open_nursery() as nursery:
 
         async def replicate(pieces: list[bytes]) -> None:
             await trio.sleep(0.7)
-            apply_entries(machine, pieces)
+            apply_entries(fsm, pieces)
 
         async def submit(pieces: list[bytes], timeout_s: float) -> None:
             nursery.start_soon(replicate, pieces)
 
         start_s = trio.current_time()
-        committed = await proposer(machine, submit).propose(c.DeployApp(spec()))
+        committed = await proposer(fsm, submit).propose(c.DeployApp(spec()))
         assert isinstance(committed.outcome, Deployed)
         assert trio.current_time() - start_s == pytest.approx(0.7, abs=0.01)
 
@@ -145,7 +145,7 @@ async def test_each_command_applies_exactly_once_over_an_unreliable_connection(
     seed: int, autojump_clock: trio.testing.MockClock
 ) -> None:
     """Attempts are lost, repeated, delayed, or cut between the parts of a command."""
-    rng, machine = random.Random(seed), Machine()
+    rng, fsm = random.Random(seed), StateMachine()
     sent: list[list[bytes]] = []
 
     async def submit(pieces: list[bytes], timeout_s: float) -> None:
@@ -155,15 +155,15 @@ async def test_each_command_applies_exactly_once_over_an_unreliable_connection(
         if fate < 0.2:
             raise NotAccepted("not sent", ambiguous=False)
         if fate < 0.4:
-            apply_entries(machine, pieces[: rng.randint(0, len(pieces) - 1)])
+            apply_entries(fsm, pieces[: rng.randint(0, len(pieces) - 1)])
             raise NotAccepted("cut off", ambiguous=True)
-        apply_entries(machine, pieces)
+        apply_entries(fsm, pieces)
         if fate < 0.6:
-            apply_entries(machine, rng.choice(sent))
+            apply_entries(fsm, rng.choice(sent))
         if fate < 0.8:
             raise NotAccepted("no answer", ambiguous=True)
 
-    proposing = proposer(machine, submit)
+    proposing = proposer(fsm, submit)
     outcomes: list[object] = []
 
     async def client(number: int) -> None:
@@ -175,41 +175,41 @@ async def test_each_command_applies_exactly_once_over_an_unreliable_connection(
         for number in range(60):
             nursery.start_soon(client, number)
     assert all(isinstance(outcome, Deployed) for outcome in outcomes)
-    assert len(machine.state.apps) == len(machine.state.tasks) == len(outcomes) == 60
+    assert len(fsm.state.apps) == len(fsm.state.tasks) == len(outcomes) == 60
 
 
 async def test_a_cancelled_proposal_does_not_affect_the_next_one(autojump_clock: trio.testing.MockClock) -> None:
-    machine = Machine()
+    fsm = StateMachine()
 
     async def submit(pieces: list[bytes], timeout_s: float) -> None:
         await trio.sleep(1)
-        apply_entries(machine, pieces)
+        apply_entries(fsm, pieces)
 
-    proposing = proposer(machine, submit)
+    proposing = proposer(fsm, submit)
     with trio.move_on_after(0.5):
         await proposing.propose(c.DeployApp(spec("a")))
     assert isinstance((await proposing.propose(c.DeployApp(spec("b")))).outcome, Deployed)
-    assert set(machine.state.apps) == {"b"}
+    assert set(fsm.state.apps) == {"b"}
 
 
 async def test_the_local_proposer_has_the_same_interface() -> None:
-    machine = Machine()
-    local = LocalProposer(machine, now_s=lambda: 5.0)
+    fsm = StateMachine()
+    local = LocalProposer(fsm, now_s=lambda: 5.0)
     env = {f"K{i}": "x" * 1000 for i in range(300)}
     committed = await local.propose(c.DeployApp(spec("web", 1, env=env)))
     assert isinstance(committed.outcome, Deployed)
-    assert committed.index == machine.index > 1
-    assert machine.state.apps["web"].created_at_s == 5.0
+    assert committed.index == fsm.index > 1
+    assert fsm.state.apps["web"].created_at_s == 5.0
 
 
 async def test_watchers_wake_when_their_index_is_applied() -> None:
-    machine = Machine()
-    local = LocalProposer(machine, now_s=lambda: 5.0)
+    fsm = StateMachine()
+    local = LocalProposer(fsm, now_s=lambda: 5.0)
     reached: list[int] = []
     async with trio.open_nursery() as nursery:
 
         async def wait(index: int) -> None:
-            await machine.watch.wait_for(index)
+            await fsm.watch.wait_for(index)
             reached.append(index)
 
         for index in (2, 1, 3):
@@ -220,4 +220,4 @@ async def test_watchers_wake_when_their_index_is_applied() -> None:
             await local.propose(c.DeployApp(spec(name)))
             await trio.testing.wait_all_tasks_blocked()
     assert reached == [1, 2, 3]
-    assert await machine.watch.wait_past(2) == 3
+    assert await fsm.watch.wait_past(2) == 3

@@ -25,7 +25,7 @@ each_release = pytest.mark.parametrize("release", stored.RELEASES, ids=lambda pa
 def test_a_released_log_gives_the_same_fingerprint(tmp_path: Path, release: Path) -> None:
     replayed = replay_entries(*offline.read(stored.unpack_data_dir(release, tmp_path) / "raft"))
     assert replayed.failed == []
-    found = {"index": replayed.machine.index, "chain": replayed.machine.fingerprint.chain.hex()}
+    found = {"index": replayed.fsm.index, "chain": replayed.fsm.fingerprint.chain.hex()}
     assert found == json.loads((release / "fingerprint.json").read_text())
 
 

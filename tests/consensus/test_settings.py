@@ -14,7 +14,7 @@ from consensus.model.http_route import ascii_domain, valid_domain
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import Setting, kinds, section_of
 from consensus.outcomes import Refusal, RefusalCode
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
 
 
@@ -27,8 +27,8 @@ def test_every_setting_has_a_description_and_a_valid_default() -> None:
 def test_a_setting_applies_until_it_is_unset_and_survives_a_snapshot() -> None:
     feed = Feed()
     feed.accepted(c.SetSetting("scheduler.strategy", "BestFit"), c.SetSetting("scheduler.cpu_overcommit_ratio", 2))
-    again = Machine()
-    again.restore(feed.machine.freeze()())
+    again = StateMachine()
+    again.restore(feed.fsm.freeze()())
     for state in (feed.state, again.state):
         section = section_of(state.settings, SchedulerSettings)
         assert section == SchedulerSettings(strategy="BestFit", cpu_overcommit_ratio=2.0)

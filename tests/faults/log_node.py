@@ -33,7 +33,7 @@ from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
 from consensus.raft import OutcomeUnknown, RaftConfig, RaftError, RaftNode
 from consensus.replica.proposer import ClusterProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.forwarding import SERVICE, Forwarding
 from hivemind.node import heap
 from hivemind.observability.loop_lag import LoopLag
@@ -79,7 +79,7 @@ class LogNode:
         self.lag = LoopLag()
         rng = random.SystemRandom()
         self.channel = PeerChannel(identity, bind=self.peers[identity.node_id], resolve=self.peers.get, rng=rng)
-        self.machine = Machine()
+        self.fsm = StateMachine()
         settings = RaftConfig.local() if config.get("preset") == "local" else RaftConfig()
         for name, value in config.get("settings", {}).items():
             settings = _with(settings, name, value)
@@ -87,7 +87,7 @@ class LogNode:
             node_id=identity.node_id,
             data_dir=data_dir / "raft",
             links=self.channel,
-            machine=Values() if config.get("machine") == "values" else self.machine,
+            fsm=Values() if config.get("machine") == "values" else self.fsm,
             config=settings,
             rng=rng,
         )
@@ -98,7 +98,7 @@ class LogNode:
                 self.raft.learn(config["learn"])
         self.forwarding = Forwarding(self.raft, self.channel)
         session = f"{identity.node_id}-{secrets.token_hex(4)}"
-        self.proposer = ClusterProposer(self.machine, self.forwarding.submit, session=session, leader_wait_s=3.0)
+        self.proposer = ClusterProposer(self.fsm, self.forwarding.submit, session=session, leader_wait_s=3.0)
         self.channel.serve(SERVICE, self.forwarding.serve)
         self.channel.serve(_BARRIER, self._serve_barrier)
         self.channel.listen(self.raft)
@@ -122,9 +122,9 @@ class LogNode:
             seen = await self.raft.wait_leadership(seen)
 
     async def _watch_fault(self) -> None:
-        while self.machine.fault is None:
-            await self.machine.watch.wait_past(self.machine.watch.index)
-        raise RuntimeError(self.machine.fault)
+        while self.fsm.fault is None:
+            await self.fsm.watch.wait_past(self.fsm.watch.index)
+        raise RuntimeError(self.fsm.fault)
 
     async def _serve(self, stream: trio.SocketStream) -> None:
         unpacker = msgpack.Unpacker()
@@ -175,7 +175,7 @@ class LogNode:
     async def do_read(self, key: str) -> str | None:
         """A linearizable read: the leader confirms its leadership by heartbeats after the request has arrived."""
         await self._barrier()
-        node = self.machine.state.nodes.get(key)
+        node = self.fsm.state.nodes.get(key)
         return None if node is None else node.labels.get("value")
 
     async def do_add_key(self, key: str) -> int:
@@ -196,13 +196,13 @@ class LogNode:
 
     async def do_names(self) -> list[str]:
         await self._barrier()
-        return sorted(self.machine.state.volumes)
+        return sorted(self.fsm.state.volumes)
 
     async def do_local(self) -> dict[str, Any]:
         """The state of this replica, without a read barrier."""
-        state = self.machine.state
+        state = self.fsm.state
         values = {key: node.labels.get("value") for key, node in state.nodes.items()}
-        return {"index": self.machine.index, "names": sorted(state.volumes), "values": values}
+        return {"index": self.fsm.index, "names": sorted(state.volumes), "values": values}
 
     async def do_status(self) -> dict[str, Any]:
         raft, usage, lag = self.raft, resource.getrusage(resource.RUSAGE_SELF), self.lag.report()
@@ -214,7 +214,7 @@ class LogNode:
             "voters": list(raft.voters),
             "commit": raft.commit_index,
             "applied": raft.applied_index,
-            "fault": self.machine.fault,
+            "fault": self.fsm.fault,
             "cpu_s": usage.ru_utime + usage.ru_stime,
             "rss_kb": _resident_kb(),
             "peak_rss_kb": usage.ru_maxrss,

@@ -83,9 +83,9 @@ async def work_of_a_life(field: str, count: int, meter: Callable[[], AbstractCon
         assert status == 201 or (status == 400 and field in NEVER_LONG), str(answer)[:300]
         if status == 201:
             if noun == "app":
-                dry_run(world.machine.state, world.machine.state.apps["web"].spec, NodeMetrics(), 0.0, updates=True)
+                dry_run(world.fsm.state, world.fsm.state.apps["web"].spec, NodeMetrics(), 0.0, updates=True)
                 await world.run(answer["container_ids"])
-            work_on_a_node(world.machine.state)
+            work_on_a_node(world.fsm.state)
             for path in (f"{rows}/web", rows, "/containers", "/services", "/domains", "/volumes"):
                 await admin.get(path)
             if noun == "app":

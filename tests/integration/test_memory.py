@@ -23,7 +23,7 @@ BOUNDED = {
     "EventLog._events": "consensus.replica.events.REMEMBERED",
     "State.audit": "consensus.model.audit.REMEMBERED",
     "State.deployments": "consensus.apply.draft.REMEMBERED_DEPLOYMENTS",
-    "Machine.checkpoints": "consensus.replica.state_machine.CHECKPOINTS_KEPT",
+    "StateMachine.checkpoints": "consensus.replica.state_machine.CHECKPOINTS_KEPT",
     "Journal._entries": "RaftConfig.snapshot_after_entries",
     "Segment.ends": "RaftConfig.segment_bytes",
     "Frames._frames": "api.events.frames.REMEMBERED_BYTES",

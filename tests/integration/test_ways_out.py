@@ -72,7 +72,7 @@ def assert_equal_replicas(cluster: Cluster) -> None:
         for snapshot, entries in map(offline.read, folders)
     ]
     assert [each.failed for each in replays] == [[], [], []]
-    assert len({each.machine.fingerprint for each in replays}) == 1
+    assert len({each.fsm.fingerprint for each in replays}) == 1
     start_all(cluster)
 
 

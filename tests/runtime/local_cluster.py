@@ -20,7 +20,7 @@ from consensus.model.node import NodeFacts
 from consensus.model.task import Task, TaskState
 from consensus.outcomes import Deployed, Refusal
 from consensus.replica.proposer import Committed, LocalProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from tests.runtime.fake_engine import FakeEngine
@@ -34,10 +34,10 @@ class LocalCluster:
     """`proposed` are all commands of the agent. While `unavailable` is set, its proposals fail."""
 
     def __init__(self, session: str = "local") -> None:
-        self.machine = Machine()
+        self.fsm = StateMachine()
         self.proposed: list[AnyCommand] = []
         self.unavailable = False
-        self._proposer = LocalProposer(self.machine, now_s=trio.current_time, session=session)
+        self._proposer = LocalProposer(self.fsm, now_s=trio.current_time, session=session)
         self.caught_up_now = trio.Event()
         self.caught_up_now.set()
 
@@ -59,8 +59,8 @@ class LocalCluster:
 
     def learn_from(self, other: LocalCluster) -> None:
         """Install a snapshot of `other`, and continue its command numbers."""
-        self.machine.restore(other.machine.freeze()())
-        self._proposer = LocalProposer(self.machine, now_s=trio.current_time, session=other._proposer._session)
+        self.fsm.restore(other.fsm.freeze()())
+        self._proposer = LocalProposer(self.fsm, now_s=trio.current_time, session=other._proposer._session)
         self._proposer._number = other._proposer._number
 
     async def add_node(self, node_id: str = NODE) -> None:
@@ -76,7 +76,7 @@ class LocalCluster:
 
     async def place_all(self, node_id: str = NODE) -> None:
         """Place all tasks that have no node yet."""
-        await self.do(PlaceTasks([Placement(task_id, node_id) for task_id in self.machine.state.unplaced_task_ids]))
+        await self.do(PlaceTasks([Placement(task_id, node_id) for task_id in self.fsm.state.unplaced_task_ids]))
 
     async def replace(self, task_id: str, *, retire: bool) -> None:
         """Create the successor of an outdated replica; with `retire`, the replica is stopped at the same time."""
@@ -87,16 +87,16 @@ class LocalCluster:
         await self.place_all()
 
     def task(self, task_id: str) -> Task:
-        return self.machine.state.tasks[task_id]
+        return self.fsm.state.tasks[task_id]
 
     def in_state(self, state: TaskState) -> list[Task]:
-        return [task for task in self.machine.state.tasks.values() if task.status.state is state]
+        return [task for task in self.fsm.state.tasks.values() if task.status.state is state]
 
     def agent(self, engine: FakeEngine, config: AgentConfig | None = None, node_id: str = NODE) -> Agent:
         return Agent(
             node_id=node_id,
             cluster_id=CLUSTER,
-            machine=self.machine,
+            fsm=self.fsm,
             proposer=self,
             engine=engine,
             caught_up=self.caught_up,

@@ -31,7 +31,7 @@ class Place:
         return Agent(
             node_id=NODE,
             cluster_id=self.cluster_id,
-            machine=self.cluster.machine,
+            fsm=self.cluster.fsm,
             proposer=self.cluster,
             engine=self.engine,
             caught_up=self.cluster.caught_up,
@@ -40,11 +40,11 @@ class Place:
         )
 
     async def until(self, condition: Callable[[list[Task]], bool], timeout_s: float = 90.0) -> list[Task]:
-        watch = self.cluster.machine.watch
+        watch = self.cluster.fsm.watch
         tasks: list[Task] = []
         with trio.move_on_after(timeout_s):
             while True:
-                tasks = list(self.cluster.machine.state.tasks.values())
+                tasks = list(self.cluster.fsm.state.tasks.values())
                 if condition(tasks):
                     return tasks
                 await watch.wait_past(watch.index)

@@ -89,7 +89,7 @@ async def test_an_image_of_another_architecture_is_reported_and_not_started(
         status = cluster.task(task_id).status
         assert (status.state, status.image_architecture) == (TaskState.FAILED, "arm64")
         assert status.message == f"image busybox:local is made for arm64, and this machine is {FACTS.architecture}"
-        assert cluster.machine.state.apps["web"].architectures == {cluster.task(task_id).revision: "arm64"}
+        assert cluster.fsm.state.apps["web"].architectures == {cluster.task(task_id).revision: "arm64"}
         assert not engine.containers
         engine.image_architecture = "amd64"
         await trio.sleep(60)
@@ -125,7 +125,7 @@ async def test_starts_are_bounded_and_side_by_side(
         await cluster.deploy(AppSpec(name="many", image="i", replicas=20))
         start_s = trio.current_time()
         while len(cluster.in_state(TaskState.RUNNING)) < 20:
-            await cluster.machine.watch.wait_past(cluster.machine.watch.index)
+            await cluster.fsm.watch.wait_past(cluster.fsm.watch.index)
         assert engine.busiest == 4
         assert trio.current_time() - start_s < 0.8
 
@@ -137,14 +137,14 @@ async def test_a_new_daemon_adopts_running_containers_without_restarts(
         await cluster.deploy(WEB)
         await trio.sleep(1)
     before = {c.engine_id: c.started_at_s for c in engine.containers.values()}
-    state = cluster.machine.state
+    state = cluster.fsm.state
     engine.calls.clear()
     agent = cluster.agent(engine)
     async with running(agent):
         await trio.sleep(1)
         assert {method for method, _ in engine.calls} == {"ping", "events", "list", "list_volumes"}
         assert {c.engine_id: c.started_at_s for c in engine.containers.values()} == before
-        assert cluster.machine.state is state
+        assert cluster.fsm.state is state
         assert agent.container_count == 3
 
 
@@ -231,14 +231,14 @@ async def test_scaling_down_and_deleting_remove_containers_and_tasks(
         await trio.sleep(1)
         await cluster.do(ScaleApp(name="web", replicas=1))
         await trio.sleep(1)
-        assert len(engine.containers) == len(cluster.machine.state.tasks) == 1
+        assert len(engine.containers) == len(cluster.fsm.state.tasks) == 1
         engine.ignores_signal = True
         await cluster.do(DeleteApp(name="web"))
         await trio.sleep(1)
-        assert [task.status.state for task in cluster.machine.state.tasks.values()] == [TaskState.STOPPING]
+        assert [task.status.state for task in cluster.fsm.state.tasks.values()] == [TaskState.STOPPING]
         await trio.sleep(10)
         assert not engine.containers
-        assert not cluster.machine.state.tasks
+        assert not cluster.fsm.state.tasks
 
 
 async def test_a_returning_lost_node_removes_tasks_placed_elsewhere(

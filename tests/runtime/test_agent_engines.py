@@ -43,7 +43,7 @@ async def test_the_life_of_an_app(place: Place) -> None:
     place.engine = place.open_engine()
     async with running(place):
         await trio.sleep(1.0)
-        assert {task.id: task.status for task in place.cluster.machine.state.tasks.values()} == before
+        assert {task.id: task.status for task in place.cluster.fsm.state.tasks.values()} == before
         await place.cluster.do(DeleteApp(name="web"))
         await place.until(lambda tasks: not tasks)
         assert not await place.engine.list(labels.own_labels(place.cluster_id, NODE))
@@ -85,7 +85,7 @@ async def test_published_ports_lead_to_the_containers(place: Place) -> None:
         channel = PeerNet(nursery).channel(NODE)
         mesh = Mesh(
             node_id=NODE,
-            machine=place.cluster.machine,
+            fsm=place.cluster.fsm,
             peers=channel,
             rng=random.Random(1),
             config=MeshConfig(bind_address=bind),

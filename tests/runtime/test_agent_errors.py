@@ -26,7 +26,7 @@ async def start(nursery, engine):
 
 
 def read_status(cluster, app):
-    [task] = cluster.machine.state.list_app_tasks(app)
+    [task] = cluster.fsm.state.list_app_tasks(app)
     return task.status
 
 
@@ -46,7 +46,7 @@ async def test_no_field_of_one_spec_stops_the_agent(field, nursery, monkeypatch,
         await cluster.do(DeleteApp("bad"))
         await cluster.do(DeleteApp("good"))
         await trio.sleep(60)
-        assert not cluster.machine.state.list_app_tasks("good")
+        assert not cluster.fsm.state.list_app_tasks("good")
     assert all(unit.startswith("container bad") for unit in errors), errors
 
 

@@ -23,7 +23,7 @@ async def test_a_container_leaves_its_figures_and_its_log(place: Place, tmp_path
     async with running(place) as agent:
         usage = UsageSampler(
             NODE,
-            place.cluster.machine,
+            place.cluster.fsm,
             place.engine,
             lambda: agent.running,
             folder=tmp_path,

@@ -147,11 +147,11 @@ class Node:
 
     @property
     def state(self):
-        return self.world.machine.state
+        return self.world.fsm.state
 
     @asynccontextmanager
     async def run(self, engine):
-        world, machine, logins = self.world, self.world.machine, Logins()
+        world, fsm, logins = self.world, self.world.fsm, Logins()
         world.volumes.held = defaultdict(bytes)
         await world.found(feature_level=LEVEL)
         self.engine, self.users = engine, {"default": Client(world, await world.login())}
@@ -161,19 +161,19 @@ class Node:
             await self.do("default", "/tenants", {"name": name, "namespaces": namespaces, "owner_id": name})
             self.users[name] = Client(world, await world.login(name))
         node = {"node_id": "node-1", "caught_up": trio.lowlevel.checkpoint}
-        self.keeper = ImageCleaner(engine, logins, machine, folder=self.folder, local=False, now_s=world.clock, **node)
+        self.keeper = ImageCleaner(engine, logins, fsm, folder=self.folder, local=False, now_s=world.clock, **node)
         source = ClusterSource(
             lambda: self.state, SimpleNamespace(address=DOOR, problem="", login=DOOR_LOGIN), obstacle=""
         )
         self.pulls = ImagePulls(engine, logins, self.keeper, source, parallel_pulls=3)
-        values = DataValues(machine, world.deps.secret_values)
+        values = DataValues(fsm, world.deps.secret_values)
         agent = Agent(
             cluster_id=self.cluster_id,
-            machine=machine,
+            fsm=fsm,
             proposer=world.proposer,
             engine=engine,
             config=AgentConfig(report_batch_s=0.0, progress_batch_s=0.0),
-            data=DataDelivery(machine, engine, PlainFolder(self.folder / "run" / "tasks"), values),
+            data=DataDelivery(fsm, engine, PlainFolder(self.folder / "run" / "tasks"), values),
             images=self.pulls,
             **node,
         )
@@ -207,7 +207,7 @@ class Node:
             has_failed = any(status.restart_count or status.state.terminal for status in statuses)
             return task.wanted and (has_failed or all(status.state is TaskState.RUNNING for status in statuses))
 
-        watch = self.world.machine.watch
+        watch = self.world.fsm.watch
         with trio.move_on_after(120):
             while not all(map(is_settled, self.state.tasks.values())):
                 await watch.wait_past(watch.index)

@@ -124,7 +124,7 @@ class DataNode(Machinery):
         agent = Agent(
             node_id=self.id,
             cluster_id=CLUSTER.id,
-            machine=self.world.machine,
+            fsm=self.world.fsm,
             proposer=self.world.proposer,
             engine=self.engine,
             caught_up=trio.lowlevel.checkpoint,
@@ -164,7 +164,7 @@ class DataWorld(World):
         return lost
 
     def problems(self) -> list[str]:
-        state = self.machine.state
+        state = self.fsm.state
         wrong = [f"{app.name} is being changed" for app in state.apps.values() if app.rollout or app.standby]
         for app in state.apps.values():
             if len(state.list_app_tasks(app.name)) != app.spec.replicas:

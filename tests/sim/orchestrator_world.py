@@ -18,7 +18,7 @@ from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import AnyOutcome
 from consensus.queries.writers import find_contested_volume
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps
 from hivemind.orchestrator.loop import Orchestrator
@@ -187,7 +187,7 @@ class Machinery:
                     await self.world.newer_than(seen)
 
     async def _work(self, nursery: trio.Nursery) -> None:
-        state = self.world.machine.state
+        state = self.world.fsm.state
         share = {task.id: task for task in state.list_node_tasks(self.id)}
         for task in share.values():
             if task.wanted and not task.ended and task.id not in self.containers and task.id not in self._busy:
@@ -231,10 +231,10 @@ class Machinery:
             await self.world.newer_than(self.world.version)
             await self._resumed.wait()
         self._busy.discard(task_id)
-        task = self.world.machine.state.tasks.get(task_id)
+        task = self.world.fsm.state.tasks.get(task_id)
         if task is not None and task.wanted and task.node_id == self.id:
             self.containers[task_id] = self.world.first_status(task)
-            self.writes[task_id] = frozenset(self.world.machine.state.resolve_spec(task).written_volumes)
+            self.writes[task_id] = frozenset(self.world.fsm.state.resolve_spec(task).written_volumes)
             if task.run:
                 self.world.begun(task)
                 self.world.nursery.start_soon(self._end, task_id)
@@ -243,12 +243,12 @@ class Machinery:
     async def _report_awaited(self, task_id: str, other_id: str) -> None:
         wait = AwaitsWriter(other_id)
         status = TaskStatus(state=TaskState.STARTING, message=sentence(wait))
-        if self.world.machine.state.tasks[task_id].status != status:
+        if self.world.fsm.state.tasks[task_id].status != status:
             await self.world.propose(ReportTasks(self.id, [TaskReport(task_id, status)]))
 
     def _awaits_end(self, task_id: str) -> str:
         """As runtime.volumes.turns: another task that writes to the same volume, and must end first."""
-        state = self.world.machine.state
+        state = self.world.fsm.state
         task = state.tasks.get(task_id)
         if task is None or not task.wanted or task.node_id != self.id:
             return ""
@@ -277,7 +277,7 @@ class Machinery:
         await trio.sleep(self.world.rng.uniform(0.1, 1.0))
         await self._resumed.wait()
         self._busy.discard(task_id)
-        task, status = self.world.machine.state.tasks.get(task_id), self.containers.get(task_id)
+        task, status = self.world.fsm.state.tasks.get(task_id), self.containers.get(task_id)
         if task is None or task.node_id != self.id or task.desired_state is DesiredState.REMOVED:
             self.containers.pop(task_id, None)
         elif status is not None and not status.state.terminal:
@@ -291,7 +291,7 @@ class World:
     def __init__(self, rng: random.Random, nursery: trio.Nursery, *, nodes: int) -> None:
         self.rng = rng
         self.nursery = nursery
-        self.machine = Machine()
+        self.fsm = StateMachine()
         self.gossip = Gossip()
         self.raft = Leadership()
         self.commands: list[AnyCommand] = []
@@ -302,20 +302,20 @@ class World:
         self.duplicates: list[str] = []
         self.load = CpuLoad()
         self._changed = trio.Event()
-        self._proposer = LocalProposer(self.machine, now_s=self.wall_s)
+        self._proposer = LocalProposer(self.fsm, now_s=self.wall_s)
         self.nodes = {f"n{i}": Machinery(self, i) for i in range(nodes)}
-        self.machine.on_answer(lambda *_: self._answered())
+        self.fsm.on_answer(lambda *_: self._answered())
 
     def begun(self, task: Task) -> None:
         """Record the start of an attempt, and whether another attempt of the same slot of its run is still running."""
-        others = (one for one in self.machine.state.list_app_tasks(task.app) if one.run == task.run)
+        others = (one for one in self.fsm.state.list_app_tasks(task.app) if one.run == task.run)
         running = [one.id for one in others if one.slot == task.slot and not one.ended and one.id != task.id]
         self.duplicates += [f"{task.id} began beside {other}" for other in running]
 
     def first_status(self, task: Task) -> TaskStatus:
         """The state of a task's container after its start: it runs, unless its image is a bad one."""
         engine_id = f"e-{task.id}"
-        bad = self.bad_images.get(self.machine.state.resolve_spec(task).image)
+        bad = self.bad_images.get(self.fsm.state.resolve_spec(task).image)
         if bad is not None:
             return replace(bad, engine_id=engine_id)
         return TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, engine_id=engine_id)
@@ -327,7 +327,7 @@ class World:
         return (await self._proposer.propose(command)).outcome
 
     def _answered(self) -> None:
-        self.moved.update(self.machine.state.moves)
+        self.moved.update(self.fsm.state.moves)
         self.changed()
 
     def changed(self) -> None:
@@ -349,7 +349,7 @@ class World:
         await trio.sleep(self.rng.uniform(0.001, 0.02))
         node = self.nodes[node_id]
         present = [task_id for task_id in task_ids if node.answers and task_id in node.containers]
-        return self.load.read(self.machine.state, present, trio.current_time())
+        return self.load.read(self.fsm.state, present, trio.current_time())
 
     async def _last_lines(self, task: Task, count: int) -> Sequence[str]:
         await trio.lowlevel.checkpoint()
@@ -361,7 +361,7 @@ class World:
             await node.start()
         deps = Deps(
             self_id="n0",
-            machine=self.machine,
+            fsm=self.fsm,
             proposer=self._proposer,
             raft=self.raft,
             members=self.gossip,
@@ -374,7 +374,7 @@ class World:
 
     def problems(self) -> list[str]:
         """The differences between the actual and the wanted state."""
-        state, wrong = self.machine.state, []
+        state, wrong = self.fsm.state, []
         real = {(node.id, task_id) for node in self.nodes.values() for task_id in node.containers}
         kept = {(task.node_id, task.id) for task in state.tasks.values() if task.ended}
         wanted = {(task.node_id, task.id) for task in state.tasks.values() if task.wanted and not task.ended}
@@ -401,7 +401,7 @@ class World:
 
     def _misplaced(self) -> list[str]:
         """The global apps without exactly one replica on each node."""
-        state, wrong = self.machine.state, []
+        state, wrong = self.fsm.state, []
         nodes = sorted(node.id for node in state.nodes.values() if node.schedulable)
         for app in state.apps.values():
             where = sorted(str(task.node_id) for task in state.list_app_tasks(app.name) if task.wanted)
@@ -411,7 +411,7 @@ class World:
 
     def overfull(self) -> list[str]:
         """The nodes on which tasks request more resources than overcommitment allows."""
-        state, wrong = self.machine.state, []
+        state, wrong = self.fsm.state, []
         for node in state.nodes.values():
             specs = [state.resolve_spec(task) for task in state.list_node_tasks(node.id) if not task.ended]
             cpu = sum(spec.resources.cpu for spec in specs)
@@ -441,6 +441,6 @@ class World:
         quiet_since_s = trio.current_time()
         while trio.current_time() < quiet_since_s + 5:
             if problems := self.problems():
-                assert trio.current_time() < deadline_s, (problems, self.machine.state.alerts)
+                assert trio.current_time() < deadline_s, (problems, self.fsm.state.alerts)
                 quiet_since_s = trio.current_time()
             await trio.sleep(0.5)

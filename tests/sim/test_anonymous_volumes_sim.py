@@ -87,14 +87,14 @@ async def accept(world: DataWorld, command: c.AnyCommand) -> Any:
 
 async def update(world: DataWorld, strategy: Strategy | None = None, **change: Any) -> str:
     """Start a deployment, by default one that changes a variable, and return its id."""
-    change = change or {"environment": {"RELEASE": str(world.machine.index)}}
+    change = change or {"environment": {"RELEASE": str(world.fsm.index)}}
     recorded: Recorded = await accept(world, c.CreateDeployment("db", Change(**change), strategy, execute=True))
     return recorded.deployment_id
 
 
 def home(world: DataWorld) -> Any:
     """The node of the first replica."""
-    return world.nodes[world.machine.state.list_app_tasks("db")[0].node_id or ""]
+    return world.nodes[world.fsm.state.list_app_tasks("db")[0].node_id or ""]
 
 
 # -- the ways in which a replica is replaced, or starts again
@@ -111,14 +111,14 @@ def way(function: Way) -> Way:
 def _updating(strategy: Strategy, image: str) -> Way:
     async def run(world: DataWorld) -> None:
         tests = isinstance(strategy, ABTesting)
-        if tests and world.machine.state.apps["db"].spec.replicas < 2:
+        if tests and world.fsm.state.apps["db"].spec.replicas < 2:
             return await restart(world)
         deployment = await update(
             world, replace(strategy, progress_deadline="40s"), **({"image": image} if image else {})
         )
         await world.settle()
         ended = DeploymentStatus.ROLLED_BACK if image and not tests else DeploymentStatus.COMPLETED
-        assert world.machine.state.deployments[deployment].status is ended
+        assert world.fsm.state.deployments[deployment].status is ended
         return None
 
     return run
@@ -148,7 +148,7 @@ async def update_to_a_missing_image(world: DataWorld) -> None:
 
 @way
 async def update_to_an_image_without_volume_and_back(world: DataWorld) -> None:
-    image = world.machine.state.apps["db"].spec.image
+    image = world.fsm.state.apps["db"].spec.image
     await update(world, image="stateless")
     await world.settle()
     await _move_first(world)
@@ -157,7 +157,7 @@ async def update_to_an_image_without_volume_and_back(world: DataWorld) -> None:
 
 @way
 async def stop_and_start(world: DataWorld) -> None:
-    app = world.machine.state.apps["db"]
+    app = world.fsm.state.apps["db"]
     if app.spec.is_global:
         return await drain_and_return(world)
     await accept(world, c.ScaleApp("db", 0))
@@ -168,7 +168,7 @@ async def stop_and_start(world: DataWorld) -> None:
 
 @way
 async def preempt(world: DataWorld) -> None:
-    await accept(world, c.RemoveTasks([task.id for task in world.machine.state.list_app_tasks("db")], "other"))
+    await accept(world, c.RemoveTasks([task.id for task in world.fsm.state.list_app_tasks("db")], "other"))
 
 
 @way
@@ -211,7 +211,7 @@ async def rebalance(world: DataWorld) -> None:
 
 
 async def _move_first(world: DataWorld) -> None:
-    task = world.machine.state.list_app_tasks("db")[0]
+    task = world.fsm.state.list_app_tasks("db")[0]
     await accept(world, c.MoveTask(task.id, min(set(world.nodes) - {"n0", task.node_id}), "to share the load"))
     await world.settle()
 
@@ -240,7 +240,7 @@ async def _go(world: DataWorld, name: str) -> None:
     await WAYS[name](world)
     await world.settle()
     assert len(world.starts) > before or "failed update" in name, f"{name} has started no container"
-    assert not world.lost_rows(per_node=world.machine.state.apps["db"].spec.is_global), name
+    assert not world.lost_rows(per_node=world.fsm.state.apps["db"].spec.is_global), name
 
 
 def test_all_strategies_are_tried() -> None:
@@ -262,7 +262,7 @@ async def _upgrade(world: DataWorld) -> None:
         node.restart()
         node.facts = replace(node.facts, feature_level=LEVEL)
         await node.start()
-    while world.machine.state.feature_level < LEVEL:
+    while world.fsm.state.feature_level < LEVEL:
         await world.newer_than(world.version)
 
 
@@ -287,12 +287,12 @@ async def test_containers_of_released_versions_keep_their_data(
     shape: str, name: str, tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with running(tmp_path, RELEASED[shape], level=ANONYMOUS_VOLUMES - 1) as world:
-        assert not world.machine.state.volumes
+        assert not world.fsm.state.volumes
         await _upgrade(world)
         await trio.sleep(1)
         await _go(world, name)
         await _go(world, "restart")
-        state = world.machine.state
+        state = world.fsm.state
         assert not state.volume_adoptions
         assert sum(len(node.engine.volumes) for node in world.nodes.values()) == len(state.volumes)
 
@@ -313,11 +313,11 @@ async def test_a_copy_that_fails_starts_nothing_and_deletes_nothing(
             patch.setattr(engine_copy, "copy_contents", full_disk)
             await restart(world)
             await trio.sleep(120)
-            (task,) = world.machine.state.tasks.values()
+            (task,) = world.fsm.state.tasks.values()
             assert "No space left on device" in task.message
             assert (len(world.starts), world.stored_rows()) == (1, {"row-0"})
             if restored:
-                (copy,) = world.machine.state.live_copies.values()
+                (copy,) = world.fsm.state.live_copies.values()
                 await accept(world, c.RenewCopy(copy.volume, copy.node_id, copy.engine_name))
                 file = trio.Path(home(world).engine.volumes[copy.engine_name].path, "rows")
                 await file.write_text("restored")
@@ -350,7 +350,7 @@ async def test_an_update_before_the_first_start(
         await accept(world, c.SetMaintenance(home(world).id, enable=False))
         await world.settle()
         assert not world.lost_rows()
-        assert len(world.machine.state.volumes) == 1
+        assert len(world.fsm.state.volumes) == 1
 
 
 async def test_a_scale_down_keeps_the_oldest_data_in_use(
@@ -358,10 +358,10 @@ async def test_a_scale_down_keeps_the_oldest_data_in_use(
 ) -> None:
     """A released version may have left the only replica in slot 3."""
     async with running(tmp_path, RELEASED["image"], level=ANONYMOUS_VOLUMES - 1) as world:
-        first, second, _ = world.machine.state.list_app_tasks("db")
+        first, second, _ = world.fsm.state.list_app_tasks("db")
         for task in (first, second):
             world.nodes[task.node_id or ""].engine.die(task.status.engine_id or "")
-        while any(world.machine.state.tasks[task.id].serving for task in (first, second)):
+        while any(world.fsm.state.tasks[task.id].serving for task in (first, second)):
             await world.newer_than(world.version)
         await accept(world, c.ScaleApp("db", 1))
         await world.settle()
@@ -371,7 +371,7 @@ async def test_a_scale_down_keeps_the_oldest_data_in_use(
         for replicas in (3, 1, 0, 1, 3):
             await accept(world, c.ScaleApp("db", replicas))
             await world.settle()
-            assert replicas != 1 or [task.slot for task in world.machine.state.list_app_tasks("db")] == [3]
+            assert replicas != 1 or [task.slot for task in world.fsm.state.list_app_tasks("db")] == [3]
         assert not world.lost_rows()
 
 
@@ -379,7 +379,7 @@ async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with running(tmp_path, SHAPES["one replica"]) as world:
-        lost, (volume,) = home(world), world.machine.state.volumes
+        lost, (volume,) = home(world), world.fsm.state.volumes
         lost.stop(power=True)
         await trio.sleep(30)
         await world.settle()
@@ -390,12 +390,12 @@ async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
         await trio.sleep(300)
         assert world.stored_rows() == {start.added for start in world.starts}
         assert world.starts[-1].found == ["row-1"]
-        assert f"{volume} on {lost.id}" in world.machine.state.alerts["data-left-behind.db"].message
+        assert f"{volume} on {lost.id}" in world.fsm.state.alerts["data-left-behind.db"].message
         # The manual's way back to the earlier data.
         await update(world, spec=replace(SHAPES["one replica"], volumes=[VolumeMount(volume, DATA)]))
         await world.settle()
         assert (home(world), world.starts[-1].found) == (lost, ["row-0"])
-        assert not world.machine.state.alerts
+        assert not world.fsm.state.alerts
 
 
 @pytest.mark.parametrize("fields", [{"keep_lost": True}, {"reschedule_after": "10m"}])
@@ -406,7 +406,7 @@ async def test_a_replica_that_waits_for_its_node_finds_its_data(
         lost = home(world)
         lost.stop(power=True)
         await trio.sleep(30)
-        assert world.machine.state.nodes[lost.id].status is NodeStatus.LOST
+        assert world.fsm.state.nodes[lost.id].status is NodeStatus.LOST
         await restart(world)
         await trio.sleep(30)
         await lost.start()
@@ -419,7 +419,7 @@ async def test_a_drain_leaves_the_replica_with_its_data(tmp_path: Path, autojump
     async with running(tmp_path, SHAPES["one replica"]) as world:
         await accept(world, c.SetMaintenance(home(world).id, enable=True, drain=True))
         await trio.sleep(60)
-        state = world.machine.state
+        state = world.fsm.state
         progress = measure_drain_progress(state, state.nodes[home(world).id])
         assert progress is not None
         (remaining,) = progress.remaining
@@ -430,7 +430,7 @@ async def test_a_drain_leaves_the_replica_with_its_data(tmp_path: Path, autojump
 
 async def test_a_deleted_app_leaves_its_volumes(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
     async with running(tmp_path, SHAPES["one replica"]) as world:
-        (volume,) = world.machine.state.volumes
+        (volume,) = world.fsm.state.volumes
         assert isinstance(await world.propose(c.DeleteVolume(volume)), Refusal)
         await accept(world, c.DeleteApp("db"))
         await accept(world, c.DeployApp(SHAPES["one replica"]))
@@ -450,7 +450,7 @@ async def test_a_manual_blue_green_deployment_waits_for_its_promotion(
         assert len(world.starts) == 1
         await accept(world, c.PromoteDeployment(deployment))
         await world.settle()
-        assert world.machine.state.deployments[deployment].status is DeploymentStatus.COMPLETED
+        assert world.fsm.state.deployments[deployment].status is DeploymentStatus.COMPLETED
         assert world.starts[-1].found == ["row-0"]
 
 
@@ -460,11 +460,11 @@ async def test_apps_without_data_are_updated_without_a_gap(
 ) -> None:
     async with running(tmp_path, AppSpec(name="db", replicas=1, **fields)) as world:
         await update(world)
-        while world.machine.state.apps["db"].rollout:
-            assert any(task.serving for task in world.machine.state.list_app_tasks("db"))
+        while world.fsm.state.apps["db"].rollout:
+            assert any(task.serving for task in world.fsm.state.list_app_tasks("db"))
             await world.newer_than(world.version)
         await world.settle()
-        state = world.machine.state
+        state = world.fsm.state
         assert not any((state.volumes, state.app_volumes, state.task_volumes))
         assert all(not start.found for start in world.starts)
         assert len(world.stored_rows()) <= 1

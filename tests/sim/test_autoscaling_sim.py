@@ -32,16 +32,16 @@ async def test_the_number_of_replicas_follows_the_load_and_becomes_stable(
         await world.propose(DeployApp(spec("web", 2, autoscale=rule)))
 
         def replicas() -> int:
-            return world.machine.state.apps["web"].spec.replicas
+            return world.fsm.state.apps["web"].spec.replicas
 
         await world.settle()
         for cores, expected in ((3.9, 8), (1.2, 3), (20.0, 12), (0.0, 2)):
             world.load.cores["web"] = cores
             await trio.sleep(200)
             assert abs(replicas() - expected) <= (cores not in (0.0, 20.0)), (cores, replicas())
-            before, index = replicas(), world.machine.index
+            before, index = replicas(), world.fsm.index
             await trio.sleep(600)
-            assert (replicas(), world.machine.index) == (before, index), "the number of replicas must be stable"
+            assert (replicas(), world.fsm.index) == (before, index), "the number of replicas must be stable"
             await world.settle()
         world.load.cores["web"] = 2.0
         world.raft.new_term()
@@ -50,5 +50,5 @@ async def test_the_number_of_replicas_follows_the_load_and_becomes_stable(
         world.nodes["n3"].stop(power=True)
         await trio.sleep(300)
         assert replicas() == 4
-        assert len([task for task in world.machine.state.list_app_tasks("web") if task.serving]) == 4
+        assert len([task for task in world.fsm.state.list_app_tasks("web") if task.serving]) == 4
         nursery.cancel_scope.cancel()

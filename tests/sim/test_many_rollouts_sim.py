@@ -118,18 +118,18 @@ class Watch:
         self.seen: dict[str, Deployment] = {}
         self.wrong: list[str] = []
         self.event_counts: Counter[tuple[str, str]] = Counter()
-        self._position = world.machine.events.before_oldest
-        world.machine.on_answer(lambda *_: self.check())
+        self._position = world.fsm.events.before_oldest
+        world.fsm.on_answer(lambda *_: self.check())
 
     def check(self) -> None:
         self.wrong += self.world.overfull()
-        for deployment in self.world.machine.state.deployments.values():
+        for deployment in self.world.fsm.state.deployments.values():
             before = self.seen.get(deployment.id)
             if before is not deployment:
                 self._compare(before, deployment)
                 self.seen[deployment.id] = deployment
         self._check_duplicates()
-        events = self.world.machine.events.read_after(self._position)
+        events = self.world.fsm.events.read_after(self._position)
         assert isinstance(events, list)
         for event in events:
             self._position = event.position
@@ -139,7 +139,7 @@ class Watch:
     def missing_events(self) -> list[str]:
         """The deployments without exactly one event for their start and one for their end."""
         missing = []
-        for deployment in self.world.machine.state.deployments.values():
+        for deployment in self.world.fsm.state.deployments.values():
             begun = self.event_counts[deployment.id, EventType.DEPLOYMENT_STARTED]
             if begun != (deployment.started_at_s is not None):
                 missing.append(f"{deployment.id} began with {begun} events")
@@ -169,7 +169,7 @@ class Watch:
 
 
 async def _change(world: World, apps: list[AppSpec]) -> None:
-    rng, state = world.rng, world.machine.state
+    rng, state = world.rng, world.fsm.state
     app = rng.choice(sorted(state.apps))
     own = [one for one in state.deployments.values() if one.app == app]
     kinds = ["deploy", "deploy", "deploy", "scale", "load", "restart", "promote", "back", "put", "term", "renew"]
@@ -208,7 +208,7 @@ async def _change(world: World, apps: list[AppSpec]) -> None:
 async def _end_all(world: World) -> None:
     """Do the manual steps that deployments wait for, and then repair every app."""
     deadline_s = trio.current_time() + 1500
-    while active := [one for one in world.machine.state.deployments.values() if one.status.active]:
+    while active := [one for one in world.fsm.state.deployments.values() if one.status.active]:
         assert trio.current_time() < deadline_s, active
         for deployment in active:
             if deployment.status is DeploymentStatus.PAUSED:
@@ -217,7 +217,7 @@ async def _end_all(world: World) -> None:
                 await world.propose(c.PromoteDeployment(deployment.id))
         await trio.sleep(5)
     repair = RollingUpdate(on_failure="continue", progress_deadline="60s")
-    for app in sorted(world.machine.state.apps):
+    for app in sorted(world.fsm.state.apps):
         await world.propose(c.CreateDeployment(app, Change(image="good"), repair, execute=True))
 
 
@@ -246,7 +246,7 @@ async def test_all_rollouts_end_without_missing_or_duplicate_replicas(
         await TROUBLE.run(world, lambda _: _change(world, apps))
         await _end_all(world)
         await world.settle(timeout_s=1500)
-        state = world.machine.state
+        state = world.fsm.state
         assert not watch.wrong, watch.wrong[:3]
         assert not watch.missing_events(), watch.missing_events()[:3]
         images = {app: {state.resolve_spec(task).image for task in state.list_app_tasks(app)} for app in state.apps}

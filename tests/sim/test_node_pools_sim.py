@@ -91,11 +91,11 @@ class Cloud:
 
     @property
     def leaving(self) -> int:
-        return sum(not machine.counts for machine in self.world.machine.state.cloud_machines.values())
+        return sum(not machine.counts for machine in self.world.fsm.state.cloud_machines.values())
 
     async def _boot(self, instance: Instance, number: int) -> None:
         await trio.sleep(self.world.rng.uniform(40, 200))
-        machines = self.world.machine.state.cloud_machines.values()
+        machines = self.world.fsm.state.cloud_machines.values()
         row = next((each for each in machines if each.operation == instance.operation), None)
         if row is None or row.joining is None or instance.id not in self.instances_by_id:
             return
@@ -114,7 +114,7 @@ class Cloud:
         self.instances_by_id.pop(instance.id)
         node = self.world.nodes.get(self.nodes[instance.id])
         if node is not None and node.up:
-            state = self.world.machine.state
+            state = self.world.fsm.state
             running = [task_id for task_id in node.containers if task_id in state.tasks]
             if running:
                 self.faults.append(f"{node.id} was deleted with {running}")
@@ -141,13 +141,13 @@ async def begin(world: World, pool: NodePool) -> Cloud:
 
     class Proposer:
         async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
-            return Committed(world.machine.index, await world.propose(command))
+            return Committed(world.fsm.index, await world.propose(command))
 
     async def token(operation: str) -> str:
         return f"hm1.ca.{operation}"
 
     machines = CloudMachines(
-        world.machine,
+        world.fsm,
         Proposer(),
         world.raft,
         cloud.driver,
@@ -161,7 +161,7 @@ async def begin(world: World, pool: NodePool) -> Cloud:
         return OfferedTypes(await cloud.types(), cloud.price_problem)
 
     pools = NodePools(
-        world.machine,
+        world.fsm,
         Proposer(),
         world.raft,
         types,
@@ -176,11 +176,11 @@ async def begin(world: World, pool: NodePool) -> Cloud:
 
 
 def machines_of(world: World) -> list[CloudMachine]:
-    return [machine for machine in world.machine.state.cloud_machines.values() if machine.counts]
+    return [machine for machine in world.fsm.state.cloud_machines.values() if machine.counts]
 
 
 def serving(world: World) -> int:
-    return sum(task.serving for task in world.machine.state.list_app_tasks("web"))
+    return sum(task.serving for task in world.fsm.state.list_app_tasks("web"))
 
 
 async def until(world: World, cloud: Cloud, replicas: int) -> None:
@@ -191,9 +191,7 @@ async def until(world: World, cloud: Cloud, replicas: int) -> None:
         if (serving(world), len(machines_of(world)), len(cloud.instances_by_id)) == (replicas, fewest, fewest):
             return
         await trio.sleep(30)
-    raise AssertionError(
-        f"{serving(world)} of {replicas} on {len(machines_of(world))}: {world.machine.state.pool_reports}"
-    )
+    raise AssertionError(f"{serving(world)} of {replicas} on {len(machines_of(world))}: {world.fsm.state.pool_reports}")
 
 
 async def scale(world: World, replicas: int) -> None:
@@ -229,14 +227,14 @@ async def test_a_broken_image_does_not_create_machines_for_ever(autojump_clock: 
         await trio.sleep(12 * HOUR_S)
         assert len(cloud.nodes) == 3 + 4, "three at first, then one at a time"
         assert not cloud.instances_by_id
-        message = world.machine.state.alerts["node-pool.workers"].message
+        message = world.fsm.state.alerts["node-pool.workers"].message
         assert "did not join within 20 min" in message
         assert "after 5 tries, the next one is tomorrow, or when the pool is updated" in message
         cloud.broken = False
         await world.propose(c.UpdateNodePool(replace(pool, image="fixed")))
         await trio.sleep(600)
         assert len([each for each in machines_of(world) if each.node_id]) == 3
-        assert not world.machine.state.alerts
+        assert not world.fsm.state.alerts
         nursery.cancel_scope.cancel()
 
 
@@ -247,11 +245,11 @@ async def test_a_cost_limit_waits_for_the_price(autojump_clock: trio.testing.Moc
         cloud.price_problem = "the provider has not told them yet"
         await trio.sleep(15)
         assert not machines_of(world)
-        assert "the price of small is unknown" in world.machine.state.alerts["node-pool.workers"].message
+        assert "the price of small is unknown" in world.fsm.state.alerts["node-pool.workers"].message
         cloud.price_problem = ""
         await trio.sleep(60)
         assert len(machines_of(world)) == 1
-        assert not world.machine.state.alerts
+        assert not world.fsm.state.alerts
         nursery.cancel_scope.cancel()
 
 
@@ -264,7 +262,7 @@ async def test_the_machine_of_a_lost_node_is_replaced(autojump_clock: trio.testi
         assert len(machines_of(world)) == 2
         world.nodes[first.node_id].stop(power=True)
         await trio.sleep(500)
-        assert first.name in world.machine.state.cloud_machines, "it may come back"
+        assert first.name in world.fsm.state.cloud_machines, "it may come back"
         await trio.sleep(900)
         assert first.instance_id not in cloud.instances_by_id
         assert len([each for each in machines_of(world) if each.node_id]) == 2

@@ -59,16 +59,16 @@ def _job(rng: random.Random, number: int) -> JobSpec:
 
 async def _suspend_jobs(world: World) -> None:
     """Suspend all schedules, and check that none has started a run twice."""
-    for name in world.machine.state.jobs:
+    for name in world.fsm.state.jobs:
         await world.propose(SuspendJob(name, suspended=True))
     instants = [
-        (run.owner, run.scheduled_at_s) for run in world.machine.state.runs.values() if run.scheduled_at_s is not None
+        (run.owner, run.scheduled_at_s) for run in world.fsm.state.runs.values() if run.scheduled_at_s is not None
     ]
     assert len(set(instants)) == len(instants)
 
 
 async def _change(world: World, number: int) -> None:
-    rng, apps = world.rng, sorted(world.machine.state.apps)
+    rng, apps = world.rng, sorted(world.fsm.state.apps)
     kind = rng.choice(["deploy", "deploy", "scale", "restart", "delete", "term", "job", "job"]) if apps else "deploy"
     match kind:
         case "deploy":
@@ -101,7 +101,7 @@ async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
     async with trio.open_nursery() as nursery:
         world = World(rng, nursery, nodes=NODES)
         overfull: list[str] = []
-        world.machine.on_answer(lambda *_: overfull.extend(world.overfull()))
+        world.fsm.on_answer(lambda *_: overfull.extend(world.overfull()))
         await world.open()
         trouble = Trouble(times=60, per_s=0.3, changes=0.6, at_once=4, longest_s=40, longest_restart_s=80)
         await trouble.run(world, lambda number: _change(world, number))
@@ -111,8 +111,8 @@ async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
         await world.settle()
         assert not overfull
         assert len(world.raft.voters) == 5
-        for name in world.machine.state.apps:
-            on_node = Counter(task.node_id for task in world.machine.state.list_app_tasks(name))
+        for name in world.fsm.state.apps:
+            on_node = Counter(task.node_id for task in world.fsm.state.list_app_tasks(name))
             counts = [on_node[node_id] for node_id in world.nodes]
             assert max(counts) - min(counts) <= 1, (name, counts)
         nursery.cancel_scope.cancel()
@@ -123,7 +123,7 @@ async def test_a_deploy_is_placed_by_one_command_and_spread_evenly(autojump_cloc
         world = World(random.Random(1), nursery, nodes=3)
         await world.open()
         placements: list[int] = []
-        world.machine.on_touch(lambda _: placements.append(len(world.machine.state.unplaced_task_ids)))
+        world.fsm.on_touch(lambda _: placements.append(len(world.fsm.state.unplaced_task_ids)))
         await world.propose(DeployApp(spec("web", 30)))
         await world.settle()
         assert placements[:2] == [30, 0]
@@ -135,9 +135,7 @@ async def test_a_deploy_is_placed_by_one_command_and_spread_evenly(autojump_cloc
 def _watch_moves(world: World) -> list[int]:
     """Records after each entry how many replicas are being moved at the same time."""
     counts: list[int] = []
-    world.machine.on_answer(
-        lambda *_: counts.append(sum(move.under_way for move in world.machine.state.moves.values()))
-    )
+    world.fsm.on_answer(lambda *_: counts.append(sum(move.under_way for move in world.fsm.state.moves.values())))
     return counts
 
 
@@ -146,9 +144,9 @@ def _watch_serving(world: World, app: str) -> list[int]:
 
     def note(apps: Set[str]) -> None:
         if app in apps:
-            counts.append(sum(task.serving for task in world.machine.state.list_app_tasks(app)))
+            counts.append(sum(task.serving for task in world.fsm.state.list_app_tasks(app)))
 
-    world.machine.on_touch(note)
+    world.fsm.on_touch(note)
     return counts
 
 
@@ -160,11 +158,11 @@ async def test_a_restart_replaces_all_replicas_without_reducing_the_serving_ones
         await world.open()
         await world.propose(DeployApp(spec("web", 6)))
         await world.settle()
-        before = set(world.machine.state.tasks)
+        before = set(world.fsm.state.tasks)
         serving = _watch_serving(world, "web")
         await world.propose(RestartApp("web"))
         await world.settle()
-        assert not before & set(world.machine.state.tasks)
+        assert not before & set(world.fsm.state.tasks)
         assert min(serving) == 6
         assert max(serving) == 7
         assert [len(node.containers) for node in world.nodes.values()] == [2, 2, 2]
@@ -246,25 +244,25 @@ async def test_changing_the_rebalance_setting_of_an_app_replaces_no_replica(
         await world.settle()
         await world.propose(SetMaintenance("n2", enable=False))
         await world.wait_balanced()
-        before = set(world.machine.state.tasks)
+        before = set(world.fsm.state.tasks)
         await world.propose(CreateDeployment("web", Change(spec=spec("web", 6)), execute=True))
         await world.settle()
         await world.wait_balanced()
         assert [len(node.containers) for node in world.nodes.values()] == [2, 2, 2]
         assert len(world.moved) == 2
-        assert before - set(world.machine.state.tasks) == world.moved, "only moved tasks are replaced"
+        assert before - set(world.fsm.state.tasks) == world.moved, "only moved tasks are replaced"
         # Rebalancing is off again, so tasks stay unevenly spread.
-        before = set(world.machine.state.tasks)
+        before = set(world.fsm.state.tasks)
         await world.propose(CreateDeployment("web", Change(spec=spec("web", 6, rebalance=False)), execute=True))
         await world.settle()
-        assert set(world.machine.state.tasks) == before
+        assert set(world.fsm.state.tasks) == before
         world.moved.clear()
         await world.propose(SetMaintenance("n2", enable=True, drain=True))
         await world.settle()
         await world.propose(SetMaintenance("n2", enable=False))
         await world.wait_balanced()
         assert not world.moved
-        assert {deployment.status for deployment in world.machine.state.deployments.values()} == {
+        assert {deployment.status for deployment in world.fsm.state.deployments.values()} == {
             DeploymentStatus.COMPLETED
         }
         nursery.cancel_scope.cancel()
@@ -279,7 +277,7 @@ async def test_a_lost_node_is_replaced_within_seconds(autojump_clock: trio.testi
         world.nodes["n3"].stop(power=True)
         with trio.fail_after(8):
             await world.containers_reach(8)
-        assert world.machine.state.nodes["n3"].status is NodeStatus.LOST
+        assert world.fsm.state.nodes["n3"].status is NodeStatus.LOST
         assert set(world.pings) == {"n3"}
         nursery.cancel_scope.cancel()
 
@@ -295,14 +293,14 @@ async def test_a_restarting_daemon_keeps_its_tasks_during_the_grace_period(
         before = dict(world.nodes["n3"].containers)
         world.nodes["n3"].restart()
         await trio.sleep(55)
-        assert world.machine.state.nodes["n3"].status is NodeStatus.RESTARTING
+        assert world.fsm.state.nodes["n3"].status is NodeStatus.RESTARTING
         await world.nodes["n3"].start()
         await world.settle()
         assert world.nodes["n3"].containers == before
         world.nodes["n3"].restart()
         await trio.sleep(65)
-        assert world.machine.state.nodes["n3"].status is NodeStatus.LOST
-        assert not list(world.machine.state.list_node_tasks("n3"))
+        assert world.fsm.state.nodes["n3"].status is NodeStatus.LOST
+        assert not list(world.fsm.state.list_node_tasks("n3"))
         nursery.cancel_scope.cancel()
 
 
@@ -318,12 +316,12 @@ async def test_a_mass_node_loss_pauses_rescheduling_until_a_majority_is_stable(
         for node in victims:
             node.stop(power=False)
         await trio.sleep(8)
-        state = world.machine.state
+        state = world.fsm.state
         assert "mass-node-loss" in state.alerts
         assert sum(len(list(state.list_node_tasks(node.id))) for node in victims) == 12
         await victims[0].start()
         await trio.sleep(30)
-        state = world.machine.state
+        state = world.fsm.state
         assert set(state.alerts) == {f"node-lost.{node.id}" for node in victims[1:]}
         assert not any(list(state.list_node_tasks(node.id)) for node in victims[1:])
         assert len(list(state.list_node_tasks(victims[0].id))) >= 3

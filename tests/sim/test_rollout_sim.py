@@ -65,11 +65,11 @@ async def _deploy(world: World, strategy: Strategy, image: str = "new", app: str
 
 
 def _of(world: World, deployment_id: str) -> Deployment:
-    return world.machine.state.deployments[deployment_id]
+    return world.fsm.state.deployments[deployment_id]
 
 
 def _images(world: World, app: str = "web") -> set[str]:
-    state = world.machine.state
+    state = world.fsm.state
     return {state.resolve_spec(task).image for task in state.list_app_tasks(app)}
 
 
@@ -136,12 +136,12 @@ def _watch(world: World) -> list[tuple[int, frozenset[str]]]:
     seen: list[tuple[int, frozenset[str]]] = []
 
     def note(apps: Set[str]) -> None:
-        state = world.machine.state
+        state = world.fsm.state
         if "web" in apps:
             taking = [task for task in state.list_app_tasks("web") if state.takes_traffic(task)]
             seen.append((len(taking), frozenset(state.resolve_spec(task).image for task in taking)))
 
-    world.machine.on_touch(note)
+    world.fsm.on_touch(note)
     return seen
 
 
@@ -164,7 +164,7 @@ async def test_a_rolling_update_never_reduces_the_serving_replicas(autojump_cloc
         assert min(count for count, _ in seen) == 6
         assert max(count for count, _ in seen) <= 8
         assert _images(world) == {"new"}
-        history = world.machine.state.apps["web"].history
+        history = world.fsm.state.apps["web"].history
         assert [entry.number for entry in history] == [1, 2]
         nursery.cancel_scope.cancel()
 
@@ -217,7 +217,7 @@ async def test_simple_never_runs_old_and_new_replicas_together(autojump_clock: t
     async with trio.open_nursery() as nursery:
         world = await _world(nursery)
         both: list[set[str]] = []
-        world.machine.on_touch(lambda _: both.append(_images(world)))
+        world.fsm.on_touch(lambda _: both.append(_images(world)))
         await _ended(world, await _deploy(world, Simple()))
         await world.settle()
         assert max(map(len, both)) == 1
@@ -240,7 +240,7 @@ async def test_a_bad_image_is_rolled_back_automatically_without_reducing_the_ser
         await world.settle()
         assert min(count for count, _ in seen) == 6
         assert _images(world) == {"busybox"}
-        assert len(world.machine.state.specs) == 1
+        assert len(world.fsm.state.specs) == 1
         nursery.cancel_scope.cancel()
 
 
@@ -268,7 +268,7 @@ async def test_a_manual_canary_advances_one_step_per_promotion(autojump_clock: t
         deployment_id = await _deploy(world, strategy)
         for step, expected in ((1, 1), (2, 5), (3, 10)):
             await trio.sleep(100)
-            deployment, state = _of(world, deployment_id), world.machine.state
+            deployment, state = _of(world, deployment_id), world.fsm.state
             assert deployment.step == step
             new = [task for task in state.list_app_tasks("web") if state.resolve_spec(task).image == "new"]
             assert len(new) == expected
@@ -283,7 +283,7 @@ async def test_the_healthy_variant_wins(autojump_clock: trio.testing.MockClock) 
         world = await _world(nursery, 10)
         deployment_id = await _deploy(world, ABTesting(variants=VARIANTS, duration="60s"))
         await trio.sleep(30)
-        state = world.machine.state
+        state = world.fsm.state
         images = [state.resolve_spec(task).image for task in state.list_app_tasks("web")]
         assert {image: images.count(image) for image in images} == {"busybox": 3, "new": 3, "new-b": 4}
         await _ended(world, deployment_id)
@@ -306,11 +306,11 @@ async def test_a_new_number_of_replicas_applies_at_the_end_of_the_deployment(
         assert isinstance(outcome, Recorded)
         await _ended(world, outcome.deployment_id)
         await world.settle()
-        app = world.machine.state.apps["web"]
+        app = world.fsm.state.apps["web"]
         assert (app.spec.replicas, app.spec.env) == (7, {"A": "1"})
         # Only the number of replicas differs, so none is replaced.
-        before = set(world.machine.state.tasks)
+        before = set(world.fsm.state.tasks)
         await world.propose(CreateDeployment("web", Change(spec=spec("web", 8, env={"A": "1"})), execute=True))
         await world.settle()
-        assert before < set(world.machine.state.tasks)
+        assert before < set(world.fsm.state.tasks)
         nursery.cancel_scope.cancel()

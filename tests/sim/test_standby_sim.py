@@ -39,7 +39,7 @@ def _strategy(rng: random.Random) -> Strategy:
 
 def _command(world: World, rng: random.Random) -> c.AnyCommand:
     """What a user, or the leader, might do next."""
-    state = world.machine.state
+    state = world.fsm.state
     app = state.apps["web"]
     kind = rng.choice(["image", "back", "back", "back", "scale", "restart", "promote", "undo"])
     if kind == "image":
@@ -58,7 +58,7 @@ def _command(world: World, rng: random.Random) -> c.AnyCommand:
 
 async def _let_end(world: World) -> None:
     """Decide for the deployments that wait for a user, until none goes on."""
-    while (deployment := world.machine.state.find_deployment(world.machine.state.apps["web"])) is not None:
+    while (deployment := world.fsm.state.find_deployment(world.fsm.state.apps["web"])) is not None:
         if deployment.status is DeploymentStatus.PAUSED:
             await world.propose(c.RollbackDeployment(deployment.id))
         elif deployment.strategy.manual:
@@ -82,11 +82,11 @@ async def test_an_app_always_serves(seed: int, autojump_clock: Any) -> None:
         gaps: list[int] = []
 
         def look(apps: Set[str]) -> None:
-            state = world.machine.state
+            state = world.fsm.state
             if "web" in apps and not any(map(state.takes_traffic, state.list_app_tasks("web"))):
-                gaps.append(world.machine.index)
+                gaps.append(world.fsm.index)
 
-        world.machine.on_touch(look)
+        world.fsm.on_touch(look)
         for _ in range(30):
             await trio.sleep(rng.expovariate(0.3))
             await world.propose(_command(world, rng))
@@ -96,5 +96,5 @@ async def test_an_app_always_serves(seed: int, autojump_clock: Any) -> None:
             await _let_end(world)
         await world.settle()
         assert not gaps
-        assert not [one for one in world.machine.state.deployments.values() if "fail" in one.message]
+        assert not [one for one in world.fsm.state.deployments.values() if "fail" in one.message]
         nursery.cancel_scope.cancel()

@@ -88,7 +88,7 @@ def _strategy(rng: random.Random) -> Strategy | None:
 
 
 async def _change(world: World) -> None:
-    rng, state = world.rng, world.machine.state
+    rng, state = world.rng, world.fsm.state
     app = rng.choice(sorted(state.apps))
     match rng.choice(["deploy", "deploy", "restart", "restart", "back", "stop", "renew", "renew", "term"]):
         case "deploy":
@@ -115,9 +115,9 @@ async def _change(world: World) -> None:
 
 
 async def _repair_all(world: World) -> None:
-    while any(app.rollout for app in world.machine.state.apps.values()):
+    while any(app.rollout for app in world.fsm.state.apps.values()):
         await world.newer_than(world.version)
-    for app in sorted(world.machine.state.apps):
+    for app in sorted(world.fsm.state.apps):
         await world.propose(c.CreateDeployment(app, Change(image="good"), RollingUpdate(), execute=True))
 
 

@@ -23,7 +23,7 @@ _FRAMES = {CoroutineType: "cr_frame", GeneratorType: "gi_frame", AsyncGeneratorT
 
 
 def count_references(roots: Iterable[object], *, skipped: Container[str] = ()) -> Counter[str]:
-    """The number of references below each holder, such as `Machine._sessions` or `Agent.run:pending`.
+    """The number of references below each holder, such as `StateMachine._sessions` or `Agent.run:pending`.
 
     Builtin containers count for their holder. The walk enters neither the holders in `skipped`, nor
     deques and caches with a maximum size.

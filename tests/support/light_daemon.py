@@ -29,15 +29,15 @@ async def _select_engine(*_: Any, **__: Any) -> FakeEngine:
 
 def _watched(self: Daemon, *arguments: Any, **options: Any) -> None:
     _init(self, *arguments, **options)
-    machine, wanted = self.core.machine, int(os.environ["PLACED_TASKS"])
+    fsm, wanted = self.core.fsm, int(os.environ["PLACED_TASKS"])
     path = Path(os.environ["PLACED_FILE"].format(node=self.core.node_id))
 
     def check(apps: Set[str]) -> None:
-        state = machine.state
+        state = fsm.state
         if len(state.tasks) >= wanted and not state.unplaced_task_ids and not path.exists():
             path.write_text(repr(time.time()))
 
-    machine.on_touch(check)
+    fsm.on_touch(check)
 
 
 if __name__ == "__main__":

@@ -39,7 +39,7 @@ from consensus.store.state import State
 
 
 def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
-    """Checks `command`, whose specs must be valid.
+    """Check `command`, whose specs must be valid.
 
     Raises:
         PermissionDenied: it has a value that the user may not set.
@@ -58,7 +58,7 @@ def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
 def authorise_values(
     state: State, author: Author, namespace: str, value: Struct, before: Struct | None = None, *, prefix: str = ""
 ) -> None:
-    """Checks the restricted values that `value` has and `before` has not. Raises PermissionDenied, Conflict."""
+    """Check the restricted values that `value` has and `before` has not. Raises PermissionDenied, Conflict."""
     tenant = state.find_tenant(namespace)
     hard = tenant if tenant is not None and tenant.isolation_level == "hard" else None
     if author.may_change_nodes and hard is None:
@@ -78,7 +78,7 @@ def authorise_values(
 
 
 def _refused_by_cluster(value: Struct) -> set[str]:
-    """The fields that are refused in hard tenants when the command is applied, which the audit log records."""
+    """Return the fields that are refused in hard tenants when the command is applied, which the audit log records."""
     if isinstance(value, WorkloadSpec):
         return set(host_access(value))
     return {"type"} if isinstance(value, Volume) else set()
@@ -99,7 +99,7 @@ def _explain(findings: Iterable[Finding]) -> str:
 def authorise_spec(
     state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None, strategy: Strategy | None = None
 ) -> None:
-    """Checks a new app or job, or the change of a stored one. `strategy`: that of the deployment."""
+    """Check a new app or job, or the change of a stored one. `strategy`: that of the deployment."""
     authorise_values(state, author, spec.namespace, spec, before)
     if before is not None:
         authorise_program(state, author, spec, before, strategy)

@@ -234,7 +234,10 @@ class Finding(Struct, frozen=True):
 
 
 def find_restricted(value: Struct, scene: Scene, prefix: str = "") -> Iterator[Finding]:
-    """The restricted values in `value`, which must be valid. Raises KeyError for a struct or field without a rule."""
+    """Yield the restricted values in `value`, which must be valid.
+
+    Raises KeyError for a struct or field without a rule.
+    """
     rules = RULES[type(value)]
     for name in value.__struct_fields__:
         rule, inner = rules[name], getattr(value, name)
@@ -251,12 +254,12 @@ def find_restricted(value: Struct, scene: Scene, prefix: str = "") -> Iterator[F
 
 
 def _may_be_restricted(kind: type) -> bool:
-    """Whether the items of a list need a look. An app may have thousands of ports and routes."""
+    """Return whether the items of a list need a look. An app may have thousands of ports and routes."""
     return issubclass(kind, Struct) and kind not in (Port, ServicePort, HttpRoute)
 
 
 def describe_program(value: object, path: str = "") -> dict[str, object]:
-    """The values in a spec that decide what its containers run, by the paths of their fields."""
+    """Return the values in a spec that decide what its containers run, by the paths of their fields."""
     if isinstance(value, Struct):
         rules, prefix = RULES[type(value)], f"{path}." if path else ""
         parts = [(prefix + name, getattr(value, name)) for name in value.__struct_fields__ if rules[name].program]

@@ -54,7 +54,7 @@ def refuse_inherited_commands(state: State, author: Author, spec: WorkloadSpec, 
 
 
 def _find_services_with_commands(state: State, spec: AppSpec) -> set[str]:
-    """The keys of the app's services whose health checks run a command in its containers."""
+    """Return the keys of the app's services whose health checks run a command in its containers."""
     names = {spec.service or spec.name, *spec.aliases, *filter(None, spec.ports_by_service)}
     found = (
         state.services.get(find_or_make_key(map_homes(state, "services"), spec.namespace, short(name)))
@@ -64,7 +64,8 @@ def _find_services_with_commands(state: State, spec: AppSpec) -> set[str]:
 
 
 def _find_untrusting_node(state: State, spec: WorkloadSpec) -> Node | None:
-    """A node with the process engine that may get replicas of `spec`, although it does not trust their namespace."""
+    """Return a node with the process engine that may get replicas of `spec`, although it does not trust their
+    namespace."""
     if is_confined(state, spec.name) or state.is_isolated(spec.namespace) or process_lacks(spec):
         return None
     tenant = state.find_node_tenant(spec.namespace)
@@ -74,6 +75,6 @@ def _find_untrusting_node(state: State, spec: WorkloadSpec) -> Node | None:
 
 
 def _has_members(state: State, namespace: str) -> bool:
-    """Whether a tenant or a role gives rights that are limited to `namespace`."""
+    """Return whether a tenant or a role gives rights that are limited to `namespace`."""
     scopes = (permission.scope for role in state.roles.values() for permission in role.permissions)
     return state.find_tenant(namespace) is not None or f"namespace/{namespace}" in scopes

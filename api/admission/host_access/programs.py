@@ -46,13 +46,13 @@ class Author(Struct, frozen=True):
 
 
 def listed(paths: Iterable[str]) -> str:
-    """The first few of `paths`, each once."""
+    """Return the first few of `paths`, each once."""
     names = list(dict.fromkeys(paths))
     return ", ".join(names[:_SHOWN]) + (f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else "")
 
 
 def find_powers(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
-    """The paths of the settings that give the containers power over their node, by `Finding.key`."""
+    """Return the paths of the settings that give the containers power over their node, by `Finding.key`."""
     found = find_restricted(spec, Scene(state, spec.namespace, EVERYWHERE))
     return {finding.key: finding.path for finding in found if finding.is_power}
 
@@ -79,7 +79,7 @@ def authorise_program(
 
 
 def _approved(state: State, spec: WorkloadSpec, powers: dict[tuple[str, str], str]) -> Iterator[WorkloadSpec]:
-    """The app's earlier revisions that had the same power. Only who may give it can have written them."""
+    """Yield the app's earlier revisions that had the same power. Only who may give it can have written them."""
     app = state.apps.get(spec.name)
     for entry in () if app is None else app.history:
         earlier = state.specs.get((spec.name, entry.revision))
@@ -88,7 +88,7 @@ def _approved(state: State, spec: WorkloadSpec, powers: dict[tuple[str, str], st
 
 
 def _describe(state: State, spec: WorkloadSpec) -> dict[str, object]:
-    """The same for a stored spec, which has keys for names, and for the request that wrote it."""
+    """Return the same for a stored spec, which has keys for names, and for the request that wrote it."""
     written = as_written(state, spec)
     if isinstance(written, AppSpec):
         written = replace(written, service=written.service or short(spec.name))
@@ -142,7 +142,8 @@ def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str
 
 
 def explain_engines(state: State, namespaces: Collection[str]) -> str:
-    """What nodes with the process engine mean for the users of `namespaces`, as sentences; "" if there are none."""
+    """Return what nodes with the process engine mean for the users of `namespaces`, as sentences; "" if there are
+    none."""
     nodes = [
         node for node in state.nodes.values() if node.facts.engine == PROCESS and node.status is not NodeStatus.LEFT
     ]

@@ -34,7 +34,7 @@ def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
 
 
 def _count_missing(state: State, spec: AppSpec) -> int:
-    """How many volumes are yet to be created if the app has as many replicas as it may."""
+    """Return how many volumes are yet to be created if the app has as many replicas as it may."""
     names = {short(mount.name) for mount in spec.all_volumes if mount.per_replica}
     own = (short(name).rpartition("-") for name, row in state.volumes.items() if row.namespace == spec.namespace)
     present = sum(name in names and slot.isdecimal() and 1 <= int(slot) <= spec.most_replicas for name, _, slot in own)

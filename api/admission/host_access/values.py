@@ -68,7 +68,7 @@ class Scene(Struct, frozen=True):
     reach: Reach
 
     def is_foreign(self, namespace: str) -> bool:
-        """Whether `namespace` is neither the author's nor one of the same tenant."""
+        """Return whether `namespace` is neither the author's nor one of the same tenant."""
         if namespace == self.namespace or self.reach.holds(namespace):
             return False
         tenant = self.state.find_tenant(self.namespace)

@@ -72,7 +72,7 @@ def plan_changes(
     prune: bool = False,
     same_secrets: Collection[str] = (),
 ) -> Iterator[Planned]:
-    """The changes in the order in which they are made.
+    """Yield the changes in the order in which they are made.
 
     An app whose secrets or configs change is updated, too, so that the user sees its rollout.
 
@@ -127,7 +127,8 @@ def plan_changes(
 
 
 def _find_running_deployment(state: State, app: App) -> Deployment | None:
-    """The deployment that is changing the app, without those that only try variants or return to the present spec."""
+    """Return the deployment that is changing the app, without those that only try variants or return to the present
+    spec."""
     deployment = state.find_deployment(app)
     if deployment is None or isinstance(deployment.strategy, ABTesting):
         return None
@@ -135,13 +136,13 @@ def _find_running_deployment(state: State, app: App) -> Deployment | None:
 
 
 def find_coming_spec(state: State, app: App) -> AppSpec:
-    """The spec to which the running deployment leads, or else the present one."""
+    """Return the spec to which the running deployment leads, or else the present one."""
     deployment = _find_running_deployment(state, app)
     return app.spec if deployment is None else target_spec(app, deployment)
 
 
 def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: bool = False) -> Iterator[Planned]:
-    """Deletes the objects of `wanted` that exist, volumes only if asked."""
+    """Delete the objects of `wanted` that exist, volumes only if asked."""
     kinds: tuple[tuple[str, str, str, Iterable[str]], ...] = (
         ("app", "apps", "apps", wanted.apps),
         ("job", "jobs", "jobs", wanted.jobs),
@@ -244,7 +245,7 @@ def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Ite
 
 
 def _uses(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
-    """Whether replicas of `spec` get one of the new versions."""
+    """Return whether replicas of `spec` get one of the new versions."""
     return bool(renewed) and any(
         mount.version is None and mount.on_change != "none" and (kind, mount.name) in renewed
         for kind, table in (("secret", "secrets"), ("config-file", "config_files"))
@@ -290,7 +291,7 @@ def _plan_certificates(state: State, namespace: str, wanted: Wanted) -> Iterator
 
 
 def _split_pem_blocks(chain: str) -> frozenset[str]:
-    """The certificates in a chain, whatever their order and line breaks."""
+    """Return the certificates in a chain, whatever their order and line breaks."""
     return frozenset("".join(chain.split()).split("-----ENDCERTIFICATE-----")) - {""}
 
 
@@ -313,7 +314,7 @@ def _make_body(row: Struct) -> dict[str, Any]:
 
 
 def _sort_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:
-    """The names, each after the apps that it depends on."""
+    """Yield the names, each after the apps that it depends on."""
     started: set[str] = set()
     done: set[str] = set()
     # Without recursion, because a chain of dependencies may be long.
@@ -348,6 +349,6 @@ def _list_digests(spec: WorkloadSpec) -> list[str]:
 
 
 def _unpin(spec: W) -> W:
-    """`spec` without the digests of images."""
+    """Return `spec` without the digests of images."""
     spec = replace(spec, image_digest="", image_architectures=[])
     return spec.with_sides(lambda side: replace(side, image_digest="", image_architectures=[]))

@@ -125,7 +125,7 @@ async def deploy(
 
 
 async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:
-    """The secrets that have the wanted value already."""
+    """Return the secrets that have the wanted value already."""
     same = set()
     for name, content in wanted.secrets.items():
         row = call.state.secrets.get(find_or_make_key(map_homes(call.state, "secrets"), namespace, name))
@@ -139,7 +139,7 @@ async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[
 async def delete(
     call: Call, namespace: str, unwanted: Sequence[Wanted], *, volumes: bool = False, more: Mapping[str, Operation] = {}
 ) -> list[DeployedObject]:
-    """Deletes what exists of `unwanted`, all of it or nothing. Volumes stay unless asked."""
+    """Delete what exists of `unwanted`, all of it or nothing. Volumes stay unless asked."""
     if not call.identity.reach(_CHANGE_POLICIES).holds(None):
         unwanted = [replace(wanted, policies={}) for wanted in unwanted]
     planned = [each for wanted in unwanted for each in plan_deletions(call.state, namespace, wanted, volumes=volumes)]

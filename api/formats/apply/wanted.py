@@ -93,7 +93,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
 
 def convert_or_note(value: Any, kind: type[T], place: str, notes: list[Note]) -> T | None:
-    """`value` as `kind`. If that fails, the reason is added to `notes`."""
+    """Return `value` as `kind`. If that fails, the reason is added to `notes`."""
     try:
         return msgspec.convert(value, kind, strict=False)
     except msgspec.ValidationError as error:

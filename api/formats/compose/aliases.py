@@ -11,7 +11,7 @@ from consensus.model.namespace import NAME_PATTERN
 
 
 def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, list[str]]:
-    """The aliases of each service, by its name. What cannot be one is in `notes`.
+    """Return the aliases of each service, by its name. What cannot be one is in `notes`.
 
     As on Docker's networks, these are the name of the container, its host name, and the aliases in `networks` and
     `links`. The name of another service means that service alone.

@@ -23,7 +23,7 @@ class Networks:
         self._stack = stack
 
     def make_fields(self, service: ComposeService) -> dict[str, Any]:
-        """The fields of an app by which it is in the networks of `service`."""
+        """Return the fields of an app by which it is in the networks of `service`."""
         if service.network_mode not in (None, "", "bridge", "default"):
             # Those that join the network of another service become a part of its app.
             return {}
@@ -45,7 +45,7 @@ class Networks:
 
 
 def check_isolation(state: State, apps: Iterable[AppSpec]) -> Iterator[Note]:
-    """A note if the cluster cannot keep `apps` in networks that their file declares."""
+    """Yield a note if the cluster cannot keep `apps` in networks that their file declares."""
     chosen = [app for app in apps if app.internal or app.networks not in ([], [f"{app.namespace}_{_DEFAULT}"])]
     if chosen and not any(map(state.filters_packets, state.nodes)):
         yield Note("networks", "ignored: no node is in the overlay, so all containers reach each other")

@@ -58,8 +58,10 @@ def _note_on_build(place: str, image: str | None) -> Note:
 
 
 def check_keys(place: str, service: Mapping[str, Any], known: frozenset[str]) -> list[Note]:
-    """The notes on the keys of `service` that are not `known`, without extensions. Empty values are as if they were
-    missing."""
+    """Return the notes on the keys of `service` that are not `known`, without extensions.
+
+    Empty values are as if they were missing.
+    """
     notes = []
     for key, value in service.items():
         if key in known or key.startswith("x-") or value in (None, False, [], {}, ""):

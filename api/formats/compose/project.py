@@ -27,7 +27,10 @@ _NFS_OPTION = "addr="
 
 
 def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
-    """The objects that `project` describes. What cannot be honoured is in `notes`. `proxy` is as in `add_routes`."""
+    """Return the objects that `project` describes.
+
+    What cannot be honoured is in `notes`. `proxy` is as in `add_routes`.
+    """
     notes = list(check_drivers(project))
     apps: dict[str, AppSpec] = {}
     unsized, allowance = set(), Allowance("ranges of ports")
@@ -66,7 +69,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
 
 
 def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, ComposeService]:
-    """The services that have an image."""
+    """Return the services that have an image."""
     services = {}
     for name, given in project.services.items():
         place = f"services.{name}"
@@ -83,7 +86,7 @@ def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, Co
 
 
 def _apply_external_names(service: ComposeService, project: ComposeProject) -> ComposeService:
-    """`service` with the names that external volumes, secrets and configs have outside of the project."""
+    """Return `service` with the names that external volumes, secrets and configs have outside of the project."""
     for kind in ("volumes", "secrets", "configs"):
         declared: Mapping[str, ComposeVolume | ComposeContent | None] = getattr(project, kind)
         names = {key: item.name for key, item in declared.items() if item is not None and item.external and item.name}
@@ -121,7 +124,7 @@ def _translate_volumes(
 
 
 def _translate_mounted_volume(volume: Volume, place: str, options: Mapping[str, str], notes: list[Note]) -> Volume:
-    """A volume with the options of Docker's local driver, which are those of mount(8)."""
+    """Return a volume with the options of Docker's local driver, which are those of mount(8)."""
     kind, device = options.get("type", ""), options.get("device", "")
     mount_options = [option for option in options.get("o", "").split(",") if option]
     if kind == "none" and "bind" in mount_options:

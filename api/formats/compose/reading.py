@@ -63,7 +63,7 @@ def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collectio
 
 
 def _add_present(project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]) -> Project:
-    """`project` with the secrets and the built images that the stack has, where their sources are missing."""
+    """Return `project` with the secrets and the built images that the stack has, where their sources are missing."""
     secrets = {
         key: {"external": True}
         if _is_missing(item, project, given) and key.lower() in present.get("secrets", ())

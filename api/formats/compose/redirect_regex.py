@@ -22,7 +22,7 @@ _REPLACEMENT = re.compile(r"(?P<to>https?://[^$]*)(?P<group>\$1|\$\{1\})?")
 
 
 def translate_redirect(options: Mapping[str, str], domain: str) -> Redirect | None:
-    """How a middleware with `options` redirects the requests to `domain`; None if it does not.
+    """Return how a middleware with `options` redirects the requests to `domain`; None if it does not.
 
     Raises ValueError if no redirect of a route does the same.
     """

@@ -93,7 +93,7 @@ def add_routes(
 def _read_proxies(
     proxies: Mapping[str, ComposeService], contents: Mapping[str, ComposeContent]
 ) -> tuple[Static, list[Note]]:
-    """The configuration of the file's Traefik, and the refusals that apply if labels become routes."""
+    """Return the configuration of the file's Traefik, and the refusals that apply if labels become routes."""
     for name, service in proxies.items():
         try:
             if len(proxies) > 1:
@@ -117,14 +117,14 @@ def _translate_route(given: HttpRoute | str, place: str, notes: list[Note]) -> H
 
 
 def _attach_routes(app: AppSpec, routes: list[HttpRoute]) -> AppSpec:
-    """`app` with `routes`, and with the ports that only these name."""
+    """Return `app` with `routes`, and with the ports that only these name."""
     known = {port.container_port for port in app.ports if port.protocol == "tcp"}
     new = sorted({route.port for route in routes if isinstance(route.port, int)} - known)
     return replace(app, routes=routes, ports=[*app.ports, *map(Port, new)])
 
 
 def _drop_traefik(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
-    """The nodes answer the domains themselves, on the ports that Traefik would take."""
+    """Return the nodes answer the domains themselves, on the ports that Traefik would take."""
     for name in sorted(left_out):
         notes.append(Note(f"services.{name}", "left out: every node answers the domains in the labels itself"))
     names = {apps[name].name for name in left_out}

@@ -54,7 +54,7 @@ class ServiceMapping:
         self.notes.append(Note(f"services.{self._name}.{key}", message, refused))
 
     def _read(self, key: str, value: str | int | None, parse: Callable[[str | int], int]) -> int | None:
-        """The number that `value` means. Without one, None, which a note explains."""
+        """Return the number that `value` means. Without one, None, which a note explains."""
         try:
             return None if value is None else parse(value)
         except ValueError as error:
@@ -310,7 +310,7 @@ class ServiceMapping:
         return LifecycleAction(command=hooks[0].command) if hooks else None
 
     def _map_namespaces(self) -> dict[str, Any]:
-        """The settings of the network, processes and memory that the service shares with its node."""
+        """Return the settings of the network, processes and memory that the service shares with its node."""
         fields: dict[str, Any] = {}
         for name, field in (("network_mode", "network_mode"), ("pid", "pid"), ("ipc", "ipc")):
             mode = getattr(self._service, name)

@@ -43,7 +43,7 @@ def join_shared_networks(
 
 
 def _map_owners(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, str]:
-    """The service whose network each other one uses, by their names in the cluster."""
+    """Return the service whose network each other one uses, by their names in the cluster."""
     containers = {service.container_name: name for name, service in services.items() if service.container_name}
     given: dict[str, str] = {}
     for name, service in services.items():
@@ -64,7 +64,7 @@ def _map_owners(services: Mapping[str, ComposeService], notes: list[Note]) -> di
 
 
 def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
-    """The app of `members`, the first of which has the network."""
+    """Return the app of `members`, the first of which has the network."""
     needed = {name: [each.app for each in app.depends_on if each.app in members] for name, app in members.items()}
     owner = next(iter(members))
     for name in members:

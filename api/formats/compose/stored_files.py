@@ -34,7 +34,10 @@ def _find_secret(call: Call, stack: str) -> Secret | None:
 
 
 async def load_files(call: Call, stack: str) -> ComposeFiles | None:
-    """The files of the last deploy; None if it came without them. Raises Unavailable if this node cannot open them."""
+    """Return the files of the last deploy; None if it came without them.
+
+    Raises Unavailable if this node cannot open them.
+    """
     row = _find_secret(call, stack)
     if row is None:
         return None
@@ -46,7 +49,7 @@ async def load_files(call: Call, stack: str) -> ComposeFiles | None:
 
 
 def list_own_volumes(call: Call, stack: str) -> list[str]:
-    """The keys of the volumes that the stack created, without those that its last deploy declared external."""
+    """Return the keys of the volumes that the stack created, without those that its last deploy declared external."""
     row = _find_secret(call, stack)
     external = [] if row is None else row.labels.get(_EXTERNAL, "").split()
     return [key for key in _list_created_volumes(call, stack) if short(key) not in external]
@@ -60,7 +63,7 @@ def _list_created_volumes(call: Call, stack: str) -> list[str]:
 async def plan_storage(
     call: Call, stack: str, files: ComposeFiles | None, *, external: Collection[str] = ()
 ) -> tuple[Mapping[str, Operation], list[str]]:
-    """The operations that store `files`, or forget those of an earlier deploy, by their titles; and warnings.
+    """Return the operations that store `files`, or forget those of an earlier deploy, by their titles; and warnings.
 
     `external`: the names of the volumes that the files declare external.
     """

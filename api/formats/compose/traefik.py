@@ -68,7 +68,7 @@ class Backends(Struct, frozen=True):
     ports: tuple[int, ...]
 
     def choose(self, router: Options) -> Options:
-        """The options of the service that the router names, or else of the only one. Raises NotCarried."""
+        """Return the options of the service that the router names, or else of the only one. Raises NotCarried."""
         name = router.get("service", "").removesuffix("@docker")
         if "@" in name:
             raise NotCarried(f"service {name!r} is one of Traefik itself, or of another provider")
@@ -87,7 +87,10 @@ class Backends(Struct, frozen=True):
 def translate_labels(
     service: str, labels: Mapping[str, str], ports: Iterable[int], declared: Declared, static: Static, *, is_proxy: bool
 ) -> Labelled:
-    """The routes of `service`, whose containers have the TCP `ports`. Traefik itself (`is_proxy`) has only claims."""
+    """Return the routes of `service`, whose containers have the TCP `ports`.
+
+    Traefik itself (`is_proxy`) has only claims.
+    """
     result, place = Labelled(), f"services.{service}.labels"
     routers, middlewares = read_named(labels, "http.routers"), declared.middlewares
     if not is_enabled(labels, static):
@@ -169,7 +172,7 @@ def _add_routes(
 
 
 def _choose_entry_points(options: Options, static: Static) -> dict[str, EntryPoint]:
-    """The router's public entry points, by name. Raises NotCarried if it has none."""
+    """Return the router's public entry points, by name. Raises NotCarried if it has none."""
     names = [name.strip().lower() for name in options.get("entrypoints", "").split(",") if name.strip()]
     chosen = static.choose_entry_points(names)
     if not chosen and static.entry_points is None:
@@ -182,7 +185,7 @@ def _choose_entry_points(options: Options, static: Static) -> dict[str, EntryPoi
 def _choose_tls(
     options: Options, entry_points: Iterable[EntryPoint], middlewares: Middlewares, *, is_known: bool
 ) -> str | None:
-    """The `tls` of the router's routes; None if all its requests are redirected to HTTPS.
+    """Return the `tls` of the router's routes; None if all its requests are redirected to HTTPS.
 
     `is_known`: whether `has_tls` of the entry points counts.
     """
@@ -215,7 +218,7 @@ def _make_claim(
     *,
     is_routed: bool,
 ) -> Claim:
-    """The router's claim to all domains and paths."""
+    """Return the router's claim to all domains and paths."""
     guards = {name.removesuffix("@docker") for name in _expand_chain(options["middlewares"], middlewares)}
     guards = {name for name in guards if _may_refuse(middlewares.get(name, {}))}
     guards |= {name for name in options if not _ROUTER_OPTION.fullmatch(name)}
@@ -236,7 +239,7 @@ def _make_claim(
 
 
 def _list_claims(claim: Claim, rule: str, static: Static) -> list[Claim]:
-    """The parts of `claim` that the router may get; more than these if its rule is not understood."""
+    """Return the parts of `claim` that the router may get; more than these if its rule is not understood."""
     if not rule:
         # Traefik's own default is the name of the container, which is no public domain.
         return [replace(claim, priority=ALWAYS)] if static.has_default_rule else []
@@ -247,7 +250,7 @@ def _list_claims(claim: Claim, rule: str, static: Static) -> list[Claim]:
 
 
 def _list_tcp_claims(options: Options, static: Static, where: str) -> list[Claim]:
-    """A TCP router without TLS gets the plain connections of its entry points before any HTTP router."""
+    """Return a TCP router without TLS gets the plain connections of its entry points before any HTTP router."""
     try:
         lanes = frozenset((name, False) for name in _choose_entry_points(options, static))
     except NotCarried:
@@ -286,7 +289,10 @@ def _add(result: Labelled, route: HttpRoute, where: str) -> None:
 
 
 def _translate_settings(options: Options, middlewares: Middlewares, where: str, result: Labelled) -> dict[str, Any]:
-    """The fields of the router's routes. `strip` has the prefixes that are stripped, `hosts` lists of allowed ones."""
+    """Return the fields of the router's routes.
+
+    `strip` has the prefixes that are stripped, `hosts` lists of allowed ones.
+    """
     if "tls.options" in options:
         raise NotCarried("its `tls.options` may ask for client certificates")
     for name in options:
@@ -301,7 +307,7 @@ def _translate_settings(options: Options, middlewares: Middlewares, where: str, 
 def _find_domain_redirects(
     options: Options, middlewares: Middlewares, domains: Iterable[str], where: str, result: Labelled
 ) -> dict[str, Redirect]:
-    """The redirects of the router's domains by patterns. The first middleware that has one for a domain wins."""
+    """Return the redirects of the router's domains by patterns. The first middleware that has one for a domain wins."""
     found: dict[str, Redirect] = {}
     for name in _expand_chain(options.get("middlewares", ""), middlewares):
         chosen = middlewares.get(name.removesuffix("@docker"), {})
@@ -319,7 +325,7 @@ def _find_domain_redirects(
 
 
 def _redirects(options: Options, middlewares: Middlewares) -> bool:
-    """Whether the router redirects all requests to HTTPS."""
+    """Return whether the router redirects all requests to HTTPS."""
     names = _expand_chain(options.get("middlewares", ""), middlewares)
     chosen = (middlewares.get(name.removesuffix("@docker"), {}) for name in names)
     return any(
@@ -373,7 +379,7 @@ def _add_middleware(settings: dict[str, Any], name: str, options: Options, where
 
 
 def _intersect(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ...]:
-    """The ranges of the clients that pass both lists. Raises NotCarried."""
+    """Return the ranges of the clients that pass both lists. Raises NotCarried."""
     if first == second:
         return first
     try:

@@ -28,7 +28,7 @@ class Declared(Struct, frozen=True):
 
 
 def is_enabled(labels: Mapping[str, str], static: Static) -> bool:
-    """Whether Traefik reads these labels of a service."""
+    """Return whether Traefik reads these labels of a service."""
     given = [
         bool(value) and value.lower() in TRUE for label, value in labels.items() if label.lower() == "traefik.enable"
     ]
@@ -43,7 +43,7 @@ def check_labels(labels: Mapping[str, str]) -> None:
 
 
 def read_named(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]]:
-    """The options of a `kind` such as ``http.routers``, by name. Names that differ only in case are the same."""
+    """Return the options of a `kind` such as ``http.routers``, by name. Names that differ only in case are the same."""
     prefix = f"traefik.{kind}."
     names: dict[str, str] = {}
     found: dict[str, dict[str, str]] = {}

@@ -107,7 +107,7 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
 
 
 def _list_paths(claims: Iterable[Claim]) -> list[str]:
-    """A path of each kind of request that routers or routes tell apart."""
+    """Return a path of each kind of request that routers or routes tell apart."""
     paths = {claim.path.rstrip("/") for claim in claims}
     return sorted({path + end for path in paths for end in ("/", f"/{_OTHER}", *(("", _OTHER) if path else ()))})
 
@@ -118,7 +118,7 @@ def _choose_route(routes: Iterable[Translated], path: str) -> Translated | None:
 
 
 def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls: bool) -> tuple[Claim, str] | None:
-    """A router that Traefik may choose and that refuses more than `own`, with the difference in words."""
+    """Return a router that Traefik may choose and that refuses more than `own`, with the difference in words."""
     lanes = {lane for claim in matching for lane in claim.lanes if lane[1] == has_tls}
     if has_tls and not any(lane[1] for lane in own.lanes):
         # The route answers by HTTPS what the router answered by plain HTTP.
@@ -144,7 +144,7 @@ def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls:
 
 
 def _list_winners(matching: Sequence[Claim], lane: Lane) -> Iterator[Claim]:
-    """The routers that may get a request. Of equal priorities, Traefik may choose any."""
+    """Return the routers that may get a request. Of equal priorities, Traefik may choose any."""
     present = [claim for claim in matching if lane in claim.lanes]
     # Older versions of Traefik have no wildcards in Host(…).
     certain = [claim for claim in present if claim.is_certain]
@@ -154,6 +154,6 @@ def _list_winners(matching: Sequence[Claim], lane: Lane) -> Iterator[Claim]:
 
 
 def _redirect_to_folder(route: HttpRoute) -> HttpRoute:
-    """The route of `PathPrefix(/a/)` also has `/a`. This one takes that path away from the replicas."""
+    """Return the route of `PathPrefix(/a/)` also has `/a`. This one takes that path away from the replicas."""
     redirect = Redirect(to=f"{route.address}/", status=307)
     return HttpRoute(domain=route.domain, path=route.path, exact=True, tls=route.tls, redirect=redirect)

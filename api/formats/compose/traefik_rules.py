@@ -22,7 +22,7 @@ _EVERYTHING: Match = (None, "", False)
 
 
 def read_rule(rule: str) -> list[tuple[str, str, bool]]:
-    """The domains and paths of the requests for which `rule` holds. Raises NotCarried."""
+    """Return the domains and paths of the requests for which `rule` holds. Raises NotCarried."""
     tokens = list(_tokenise(rule))
     matches = _parse_either(tokens)
     if tokens or not matches:
@@ -36,7 +36,7 @@ def read_rule(rule: str) -> list[tuple[str, str, bool]]:
 
 
 def estimate_rule(rule: str) -> list[Match]:
-    """The requests for which `rule` holds, and more than these if it is not understood."""
+    """Return the requests for which `rule` holds, and more than these if it is not understood."""
     try:
         matches = _parse_either(list(_tokenise(rule, is_strict=False)))
     except NotCarried:
@@ -104,7 +104,7 @@ def _parse_one(tokens: list[str | list[Match]]) -> list[Match]:
 
 
 def _join_matches(one: Match, other: Match) -> Match | None:
-    """The match of what both match; None if that is nothing."""
+    """Return the match of what both match; None if that is nothing."""
     domain = one[0] or other[0]
     outer, inner = sorted((one[1:], other[1:]))
     if other[0] not in (None, domain) or (outer[1] and outer != inner) or not inner[0].startswith(outer[0]):

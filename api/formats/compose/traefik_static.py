@@ -59,7 +59,7 @@ class EntryPoint(Struct, frozen=True, kw_only=True):
     redirect_priority: int | None = None
 
     def redirects(self, priority: int) -> bool:
-        """Whether the plain requests of a router with `priority` are redirected."""
+        """Return whether the plain requests of a router with `priority` are redirected."""
         return self.redirect_priority is not None and self.redirect_priority >= priority
 
 
@@ -71,7 +71,7 @@ class Static(Struct, frozen=True):
     has_default_rule: bool = False
 
     def choose_entry_points(self, names: Sequence[str]) -> dict[str, EntryPoint]:
-        """The public entry points among `names`, or among the default ones if there are no names."""
+        """Return the public entry points among `names`, or among the default ones if there are no names."""
         known = self.entry_points
         if known is None:
             known = {"web": EntryPoint(), "websecure": EntryPoint(has_tls=True)}
@@ -86,7 +86,7 @@ class Static(Struct, frozen=True):
 
 
 def is_traefik(service: ComposeService) -> bool:
-    """Whether `service` runs Traefik. An image of the project's own is known by its flags or variables."""
+    """Return whether `service` runs Traefik. An image of the project's own is known by its flags or variables."""
     words = (*(service.entrypoint or ()), *(service.command or ()), *service.environment)
     return bool(IMAGE.fullmatch(service.image or "") or any(map(_PROVIDER.match, words)))
 
@@ -143,7 +143,7 @@ def _is_public(address: str, service: ComposeService) -> bool:
 
 
 def _read_flags(words: list[str]) -> Iterator[tuple[str, str]]:
-    """A flag that is repeated has the list of its values."""
+    """Return a flag that is repeated has the list of its values."""
     found: dict[str, list[str]] = {}
     for i, word in enumerate(words):
         if word.startswith("--"):
@@ -159,7 +159,7 @@ def _read_flags(words: list[str]) -> Iterator[tuple[str, str]]:
 def _read_file(
     service: ComposeService, contents: Mapping[str, ComposeContent], named: str | None
 ) -> dict[str, str] | None:
-    """The options in the configuration file; None if there is none."""
+    """Return the options in the configuration file; None if there is none."""
     for volume in service.volumes:
         if _FILE.fullmatch(volume.target) or volume.target.rstrip("/") in _FOLDERS:
             raise ValueError(f"its configuration in {volume.target} is not a part of the project")

@@ -160,7 +160,7 @@ class Change:
         self.warnings = list(dict.fromkeys(map(str, notes)))
 
     async def plan(self) -> None:
-        """Sets `objects` to what would become of them. Raises ApiError."""
+        """Set `objects` to what would become of them. Raises ApiError."""
         for group in (*self._hooks_before, *self._hooks_after):
             await self._rehearse_hooks(group)
         self.objects = (await self._rehearse_objects()).objects
@@ -193,7 +193,7 @@ class Change:
         return await plan(self._list_objects(), prune=True, follows_hooks=bool(self._hooks_before))
 
     async def run(self) -> None:
-        """Does all steps. Sets `error` instead of raising."""
+        """Do all steps. Sets `error` instead of raising."""
         try:
             await self._run()
         except HookFailed as failure:
@@ -233,7 +233,7 @@ class Change:
     # -- steps
 
     async def _run_hooks(self, groups: Iterable[Sequence[Hook]]) -> list[Hook]:
-        """Creates the hooks one group after the other, and waits for their jobs. Returns those that succeeded.
+        """Create the hooks one group after the other, and waits for their jobs. Returns those that succeeded.
 
         Raises HookFailed.
         """
@@ -308,7 +308,7 @@ class Change:
         await self._run_step(progress, end)
 
     async def _fail(self, message: str, hook: Hook | None = None) -> None:
-        """Ends the change as failed. The objects stay as they are."""
+        """End the change as failed. The objects stay as they are."""
         progress = replace(self._present if not self._installs else self._make_pending_progress(""), change="", node="")
         progress = replace(progress, message=message, status="failed" if self._is_removed else progress.status)
 
@@ -327,7 +327,7 @@ class Change:
             log.info("helm_failure_not_stored", release=self.name, namespace=self.namespace, reason=error.message)
 
     async def _run_step(self, progress: Progress, work: Callable[[Call], Awaitable[None]]) -> None:
-        """Does `work`, which also stores `progress`. After the first step, waits while the cluster cannot commit.
+        """Do `work`, which also stores `progress`. After the first step, waits while the cluster cannot commit.
 
         Raises ApiError.
         """
@@ -357,7 +357,7 @@ class Change:
         return self._event == "delete" if secret is None else read_progress(secret) == progress
 
     def _make_next_call(self) -> Call:
-        """The call for the next step, which is refused if another change came first."""
+        """Return the call for the next step, which is refused if another change came first."""
         secret = self._find_secret(self._call.state) if self.begun.is_set() else self._before
         if secret is None:
             if self.begun.is_set():
@@ -404,7 +404,7 @@ class Change:
         return marks if secret is None else {**marks, f"release {self.name}": plan_deletion(secret)}
 
     def _list_kept(self) -> Wanted:
-        """What stays when the release is deleted."""
+        """Return what stays when the release is deleted."""
         return self._translate(list_objects_to_keep(self._unwanted))
 
     def _translate(self, documents: Iterable[Document]) -> Wanted:
@@ -417,14 +417,14 @@ class Change:
         return replace(wanted, secrets=labelled(wanted.secrets), configs=labelled(wanted.configs))
 
     def _list_objects(self) -> Wanted:
-        """What the revision installs, without its hooks."""
+        """Return what the revision installs, without its hooks."""
         kept = self._translate(self.revision.kept)
         kinds = {"app": kept.apps, "job": kept.jobs, "network-policy": kept.policies}
         spared = frozenset((kind, name) for kind, names in kinds.items() for name in names)
         return replace(self._translate([each for each in self.revision.objects if not is_hook(each)]), spared=spared)
 
     def _select_own_part(self, wanted: Wanted) -> Wanted:
-        """The objects of `wanted` that the release created."""
+        """Return the objects of `wanted` that the release created."""
         release = self._find_secret(self._call.state)
         return self._translate([]) if release is None else select_own_part(self._call.state, release, wanted)
 
@@ -438,7 +438,7 @@ class Change:
                     yield f"{each.kind} {each.name}: not of this release; its earlier value is version {row.version}"
 
     def _list_owned(self) -> Wanted:
-        """The apps and jobs that have the label of the release."""
+        """Return the apps and jobs that have the label of the release."""
 
         def names(specs: Iterable[W]) -> dict[str, W]:
             own = (spec for spec in specs if spec.labels.get(OWNER) == self.name and spec.namespace == self.namespace)
@@ -449,7 +449,8 @@ class Change:
         return Wanted(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
 
     async def _list_unwanted(self, *, with_data: bool, kept: Hook | None = None) -> list[Wanted]:
-        """What is deleted with the release, except objects that outlive it, and the job of `kept` and its data."""
+        """Return what is deleted with the release, except objects that outlive it, and the job of `kept` and its
+        data."""
         unwanted = [self._list_owned()]
         for revision in self._unwanted:
             unwanted.append(self._select_own_part(self._translate(revision.objects)))
@@ -482,7 +483,7 @@ class Change:
     def _plan_hook_deletion(
         self, hooks: Sequence[Hook], policy: str, wanted: Wanted | None = None
     ) -> dict[str, Operation]:
-        """Deletes those of `hooks` that have the policy, but no data that something else uses.
+        """Delete those of `hooks` that have the policy, but no data that something else uses.
 
         `wanted`: what the same step creates.
         """

@@ -31,18 +31,18 @@ def _list_values(document: Document) -> Iterator[tuple[str, str, str]]:
 
 
 def find_secret_values(objects: Iterable[Document]) -> set[str]:
-    """The plain values of all Secrets among `objects`."""
+    """Return the plain values of all Secrets among `objects`."""
     return {plain for document in objects for _, _, plain in _list_values(document) if plain}
 
 
 def find_generated(objects: Iterable[Document], values: Any) -> set[str]:
-    """The plain values of Secrets that are not among the `values` that the client has sent."""
+    """Return the plain values of Secrets that are not among the `values` that the client has sent."""
     sent = json.dumps(values)
     return {plain for plain in find_secret_values(objects) if json.dumps(plain)[1:-1] not in sent}
 
 
 def hide_in_object(document: Document, secrets: Collection[str]) -> dict[str, Any]:
-    """`document` with a checksum for each of `secrets` in it, by which `hivemind helm diff` notices a change."""
+    """Return `document` with a checksum for each of `secrets` in it, by which `hivemind helm diff` notices a change."""
     shown: dict[str, Any] = dict(document)
     for field, key, plain in _list_values(document):
         if plain in secrets:
@@ -58,7 +58,8 @@ def hide_in_text(text: str, secrets: Collection[str]) -> str:
 
 
 def hide_in_values(values: Any, secrets: Collection[str]) -> Any:
-    """`values` with `HIDDEN` for each text that is one of `secrets`, or a part of one, as a password is of a URL."""
+    """Return `values` with `HIDDEN` for each text that is one of `secrets`, or a part of one, as a password is of a
+    URL."""
     if isinstance(values, dict):
         return {key: hide_in_values(item, secrets) for key, item in values.items()}
     if isinstance(values, list):
@@ -70,7 +71,8 @@ def hide_in_values(values: Any, secrets: Collection[str]) -> Any:
 
 
 def restore_hidden(values: Any, present: Any, path: str = "values") -> Any:
-    """`values` with the release's `present` value for each `HIDDEN`, so that clients can send back what they got.
+    """Return `values` with the release's `present` value for each `HIDDEN`, so that clients can send back what they
+    got.
 
     Raises:
         InvalidRequest: the release has no value at that place.

@@ -52,13 +52,13 @@ def is_hook(document: Document) -> bool:
 
 
 def list_hooks(objects: Iterable[Document], events: Collection[str] = EVENTS) -> list[Hook]:
-    """The hooks of any of `events`, in the order in which they are created: by weight, kind and name."""
+    """Return the hooks of any of `events`, in the order in which they are created: by weight, kind and name."""
     found = [hook for document in objects if is_hook(document) if (hook := _read_hook(document)).events]
     return sorted((hook for hook in found if set(hook.events) & set(events)), key=_rank)
 
 
 def group_hooks(objects: Iterable[Document], event: str) -> Iterator[list[Hook]]:
-    """The hooks of `event` in groups that are created together: each ends with a job, which has to succeed."""
+    """Yield the hooks of `event` in groups that are created together: each ends with a job, which has to succeed."""
     group: list[Hook] = []
     for hook in list_hooks(objects, [event]):
         group.append(hook)

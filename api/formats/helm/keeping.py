@@ -32,13 +32,13 @@ _RELEASE = "hivemind.kept"
 
 
 def list_objects_to_keep(revisions: Iterable[Revision]) -> list[Document]:
-    """The objects to keep. If several of `revisions` have an object, the last one decides."""
+    """Return the objects to keep. If several of `revisions` have an object, the last one decides."""
     newest = {_identify(each): each for revision in revisions for each in (*revision.kept, *revision.objects)}
     return [each for each in newest.values() if _is_kept(each)]
 
 
 def inherit_kept(previous: Revision, revision: Revision) -> Revision:
-    """`revision` with the objects of `previous` that it lacks and must keep."""
+    """Return `revision` with the objects of `previous` that it lacks and must keep."""
     present = set(map(_identify, revision.objects))
     return replace(revision, kept=[each for each in list_objects_to_keep([previous]) if _identify(each) not in present])
 
@@ -48,7 +48,7 @@ def _identify(document: Document) -> tuple[object, str]:
 
 
 def belongs_to(row: Versioned, release: Secret) -> bool:
-    """Whether the release created a secret or config file.
+    """Return whether the release created a secret or config file.
 
     Those of earlier versions lack its label. They are made from a manifest, and not older than the release, unless an
     earlier release of its name left them.
@@ -60,7 +60,7 @@ def belongs_to(row: Versioned, release: Secret) -> bool:
 
 
 def select_own_part(state: State, release: Secret, wanted: Wanted) -> Wanted:
-    """The existing objects of `wanted` that the release created. Others only have the same names."""
+    """Return the existing objects of `wanted` that the release created. Others only have the same names."""
     name = get_release_name(release)
 
     def own(rows: Mapping[str, T], table: str, is_own: Callable[[Any], bool]) -> dict[str, T]:
@@ -89,7 +89,7 @@ def _is_kept(document: Document) -> bool:
 
 
 def plan_marks(state: State, namespace: str, release: str, secrets: Collection[str]) -> dict[str, Operation]:
-    """The operations by which `find_leftover_secrets` finds the secrets."""
+    """Return the operations by which `find_leftover_secrets` finds the secrets."""
     found = {name: secret for name in secrets if (secret := find_secret(state, namespace, name)) is not None}
     return {
         f"secret {name}": plan_write(secret, namespace, name, {"labels": {**secret.labels, _RELEASE: release}})
@@ -98,7 +98,7 @@ def plan_marks(state: State, namespace: str, release: str, secrets: Collection[s
 
 
 def find_leftover_secrets(call: Call, namespace: str, release: str) -> list[dict[str, Any]]:
-    """The Secrets that an earlier release of this name left, with their values, if the user may see these."""
+    """Return the Secrets that an earlier release of this name left, with their values, if the user may see these."""
     if not call.identity.reach(SEE_VALUES).holds(namespace):
         return []
     found: dict[str, dict[str, str]] = {}

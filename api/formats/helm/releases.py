@@ -90,7 +90,7 @@ def read_progress(secret: Secret) -> Progress:
 
 
 def is_under_way(state: State, progress: Progress) -> bool:
-    """Whether the change still has a node that carries it out."""
+    """Return whether the change still has a node that carries it out."""
     node_id, _, boot_id = progress.node.partition("/")
     node = state.nodes.get(node_id)
     return bool(progress.change) and node is not None and (node.status, node.boot_id) == (NodeStatus.READY, boot_id)
@@ -106,7 +106,7 @@ _PENDING = {"delete": "uninstalling", "test": "testing"}
 
 
 def read_status(state: State, secret: Secret, number: int | None = None) -> str:
-    """The status of a revision in Helm's words; by default of the newest."""
+    """Return the status of a revision in Helm's words; by default of the newest."""
     progress = read_progress(secret)
     if number in (None, secret.version):
         if is_under_way(state, progress):
@@ -118,12 +118,12 @@ def read_status(state: State, secret: Secret, number: int | None = None) -> str:
 
 
 def find_deployed_number(secret: Secret) -> int:
-    """The newest revision that did not fail; if all failed, the newest."""
+    """Return the newest revision that did not fail; if all failed, the newest."""
     return next(_list_successful(secret), secret.version)
 
 
 def find_earlier_number(secret: Secret) -> int:
-    """The newest revision that did not fail, before the present one. Raises NotFound."""
+    """Return the newest revision that did not fail, before the present one. Raises NotFound."""
     number = next((number for number in _list_successful(secret) if number < secret.version), None)
     if number is None:
         raise NotFound(f"release {get_release_name(secret)!r} has no earlier revision that worked")
@@ -131,7 +131,7 @@ def find_earlier_number(secret: Secret) -> int:
 
 
 def _list_successful(secret: Secret) -> Iterator[int]:
-    """The revisions that did not fail, the newest first."""
+    """Return the revisions that did not fail, the newest first."""
     progress = read_progress(secret)
     failed = progress.failed | ({secret.version} if progress.status == "failed" else set())
     return (number for number in reversed(secret.versions) if number not in failed)
@@ -142,7 +142,7 @@ def find_release_secret(state: State, namespace: str, release: str) -> Secret | 
 
 
 def list_release_secrets(state: State) -> Iterator[Secret]:
-    """The secrets of all releases, by key."""
+    """Return the secrets of all releases, by key."""
     return list_secrets(state, "release")
 
 
@@ -162,7 +162,7 @@ def load_revision(call: Call, secret: Secret, number: int) -> Revision:
 def plan_storage(
     before: Secret | None, namespace: str, release: str, revision: Revision, progress: Progress, *, is_new: bool
 ) -> Operation:
-    """The operation that stores `progress`, and `revision` as a new one if it `is_new`."""
+    """Return the operation that stores `progress`, and `revision` as a new one if it `is_new`."""
     failed = " ".join(map(str, sorted(progress.failed)))
     more = {"status": progress.status, "change": progress.change, "node": progress.node, "failed": failed}
     labels = {HELM_KIND: "release", "chart": revision.chart, "version": revision.version}

@@ -31,12 +31,12 @@ def list_repository_names(state: State) -> Iterator[str]:
 
 
 def load_repositories(call: Call) -> list[ChartRepository]:
-    """All repositories with their logins."""
+    """Return all repositories with their logins."""
     return [load_repository(call, name) for name in list_repository_names(call.state)]
 
 
 def plan_repository_write(state: State, repository: ChartRepository) -> Operation:
-    """The operation that adds the repository, or changes it."""
+    """Return the operation that adds the repository, or changes it."""
     content = {
         "value": msgspec.json.encode(repository).decode(),
         "labels": {HELM_KIND: "repository", "url": repository.url},
@@ -45,7 +45,7 @@ def plan_repository_write(state: State, repository: ChartRepository) -> Operatio
 
 
 def load_repository(call: Call, name: str) -> ChartRepository:
-    """The repository with its login. Raises InvalidRequest if there is none."""
+    """Return the repository with its login. Raises InvalidRequest if there is none."""
     secret = find_repository_secret(call.state, name)
     if secret is None:
         raise InvalidRequest(f"chart: there is no repository {name!r}; add it with `hivemind helm repo add {name} URL`")

@@ -19,14 +19,14 @@ def find_secret(state: State, namespace: str, name: str) -> Secret | None:
 
 
 def list_secrets(state: State, kind: str) -> Iterator[Secret]:
-    """All secrets of this kind, by key."""
+    """Yield all secrets of this kind, by key."""
     for key in sorted(state.secrets):
         if state.secrets[key].labels.get(HELM_KIND) == kind:
             yield state.secrets[key]
 
 
 def plan_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> Operation:
-    """The operation that creates the secret, or changes it if there is one."""
+    """Return the operation that creates the secret, or changes it if there is one."""
     if before is None:
         return Operation("POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace})
     return Operation("PUT", f"/security/secrets/{name}?namespace={namespace}", content)

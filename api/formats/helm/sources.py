@@ -49,7 +49,7 @@ class ChartSource(Struct, frozen=True, kw_only=True):
 
 
 async def attempt(work: Awaitable[T], field: str = "chart") -> T:
-    """The result of `work`, which finds or renders a chart. Raises InvalidRequest, which names `field`."""
+    """Return the result of `work`, which finds or renders a chart. Raises InvalidRequest, which names `field`."""
     try:
         return await work
     except ChartError as error:
@@ -57,7 +57,7 @@ async def attempt(work: Awaitable[T], field: str = "chart") -> T:
 
 
 async def fetch_archive(call: Call, source: ChartSource, namespace: str) -> bytes:
-    """The chart as ``.tgz``, for apps of `namespace`. Raises ApiError."""
+    """Return the chart as ``.tgz``, for apps of `namespace`. Raises ApiError."""
     if source.archive is not None:
         return source.archive
     repository, chart = _locate_chart(call, source)
@@ -68,7 +68,7 @@ async def fetch_archive(call: Call, source: ChartSource, namespace: str) -> byte
 
 
 def _locate_chart(call: Call, source: ChartSource) -> tuple[ChartRepository, str]:
-    """The repository of the chart, and its name there."""
+    """Return the repository of the chart, and its name there."""
     chart = source.chart
     if source.repo is not None:
         url = check_url(source.repo, "repo")

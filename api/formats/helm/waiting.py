@@ -30,7 +30,7 @@ class HookFailed(Exception):
 
 
 async def wait_for_hook(deps: Deps, namespace: str, hook: Hook, timeout_s: float) -> None:
-    """Returns when the job of the hook has succeeded. Raises HookFailed."""
+    """Return when the job of the hook has succeeded. Raises HookFailed."""
     replica, run = deps.replica, None
     key = find_or_make_key(map_homes(replica.state, "jobs"), namespace, hook.name.lower())
     with trio.move_on_after(timeout_s):
@@ -51,7 +51,7 @@ async def wait_for_hook(deps: Deps, namespace: str, hook: Hook, timeout_s: float
 
 
 async def _fetch_last_lines(deps: Deps, run: Run) -> Sequence[str]:
-    """The end of the log of the last attempt."""
+    """Return the end of the log of the last attempt."""
     tasks = [task for task in deps.replica.state.list_run_tasks(run) if task.node_id is not None]
     if not tasks:
         return ()
@@ -68,7 +68,7 @@ async def _fetch_last_lines(deps: Deps, run: Run) -> Sequence[str]:
 
 
 async def wait_until_ready(deps: Deps, apps: Sequence[str], timeout_s: float) -> None:
-    """Returns when all `apps`, which are keys, are ready. Raises Conflict."""
+    """Return when all `apps`, which are keys, are ready. Raises Conflict."""
     waiting = list(apps)
     with trio.move_on_after(timeout_s):
         while waiting := [app for app in waiting if not _is_ready(deps.replica.state, app)]:

@@ -36,7 +36,7 @@ _MAY_GUARD = re.compile(
 
 
 def _compile(*names: str) -> re.Pattern[str]:
-    """A pattern for names that are separated by spaces, in which `*` is any text."""
+    """Return a pattern for names that are separated by spaces, in which `*` is any text."""
     return re.compile("|".join(re.escape(name).replace(r"\*", ".*") for name in " ".join(names).split()))
 
 
@@ -110,13 +110,13 @@ _WAY_OUT = f"remove it, and guard the app by {NGINX}allowlist-source-range or au
 
 
 def strip_controller_prefix(annotation: str) -> str | None:
-    """The name of a controller's annotation without its prefix; None for an annotation of another program."""
+    """Return the name of a controller's annotation without its prefix; None for an annotation of another program."""
     found = None if _OF_OTHERS.fullmatch(annotation) else _CONTROLLER.fullmatch(annotation)
     return None if found is None else found["name"] or found["own"] or found["skipper"] or ""
 
 
 def note_untranslated(where: str, annotation: str, value: str) -> Note | None:
-    """The refusal or warning for an annotation that no route has a setting for; None if it needs neither."""
+    """Return the refusal or warning for an annotation that no route has a setting for; None if it needs neither."""
     name = strip_controller_prefix(annotation)
     if _OF_OTHERS.fullmatch(annotation) or not value.strip():
         return None
@@ -139,7 +139,7 @@ def refuse(where: str, reason: str = "") -> Note:
 
 
 def refuse_on_service(place: str, annotations: Mapping[str, object]) -> list[Note]:
-    """The refusals for a Service behind an Ingress, on which some controllers read guards, too."""
+    """Return the refusals for a Service behind an Ingress, on which some controllers read guards, too."""
     names = (
         name for name in annotations if strip_controller_prefix(name) and not name.startswith("networking.gke.io/")
     )

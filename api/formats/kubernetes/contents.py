@@ -39,7 +39,7 @@ Contents = Mapping[tuple[Kind, str], Mapping[str, Content]]
 
 
 def read_contents(kind: Kind, owner: str, given: Keys) -> dict[str, Content]:
-    """The values of the ConfigMap or Secret `owner` by their keys. Raises ValueError for malformed base64."""
+    """Return the values of the ConfigMap or Secret `owner` by their keys. Raises ValueError for malformed base64."""
     plain = (given.data if kind == "ConfigMap" else given.string_data) or {}
     encoded = (given.binary_data if kind == "ConfigMap" else given.data) or {}
     values = {key: base64.b64decode("".join(str(value or "").split()), validate=True) for key, value in encoded.items()}
@@ -56,7 +56,8 @@ def _make_content(owner: str, key: str, value: bytes) -> Content:
 
 
 def list_existing_contents(state: State, namespace: str) -> Contents:
-    """The secrets and config files of `namespace`, as manifests see them: ``db.password`` is a key of Secret `db`."""
+    """Return the secrets and config files of `namespace`, as manifests see them: ``db.password`` is a key of Secret
+    `db`."""
     found: dict[tuple[Kind, str], dict[str, Content]] = {}
     tables: tuple[tuple[Kind, Mapping[str, Versioned]], ...] = (
         ("ConfigMap", state.config_files),

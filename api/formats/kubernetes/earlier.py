@@ -29,7 +29,8 @@ _OWNERS = (LABEL, OWNER)
 
 
 def list_earlier_apps(state: State, namespace: str) -> dict[str, AppSpec]:
-    """The apps of `namespace` by their names, without those of stacks and Helm releases, which have all their files."""
+    """Return the apps of `namespace` by their names, without those of stacks and Helm releases, which have all their
+    files."""
     return {
         short(app.name): as_written(state, find_coming_spec(state, app))
         for app in state.apps.values()
@@ -38,13 +39,13 @@ def list_earlier_apps(state: State, namespace: str) -> dict[str, AppSpec]:
 
 
 def extract_fields(app: AppSpec) -> Fields:
-    """The fields of `app` in the form in which manifests give them."""
+    """Return the fields of `app` in the form in which manifests give them."""
     fields: Fields = msgspec.to_builtins(app)
     return {**fields, "ports": [{"protocol": "tcp", **port} for port in fields.get("ports", ())]}
 
 
 def keep_ports(ports: list[Fields], earlier: AppSpec, services: Collection[str]) -> None:
-    """Adds to `ports` what earlier Services gave to those of the app, except `services`, which are given anew."""
+    """Add to `ports` what earlier Services gave to those of the app, except `services`, which are given anew."""
     for port in earlier.ports:
         if port.service is None or port.service in services:
             continue
@@ -68,7 +69,7 @@ def _is_same(port: Fields, earlier: Port) -> bool:
 
 
 def keep_others(fields: Fields, earlier: AppSpec) -> None:
-    """Gives the app of a manifest the routes, the scaling and the budget that it had, unless `fields` has its own."""
+    """Give the app of a manifest the routes, the scaling and the budget that it had, unless `fields` has its own."""
     numbers: dict[int | str | None, int] = {
         old.container_port: port["container_port"]
         for old in earlier.ports
@@ -95,7 +96,7 @@ def drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> li
 
 
 def drop_contributions(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
-    """`app` without what the Services, Ingresses, autoscalers and budgets in `documents` gave it.
+    """Return `app` without what the Services, Ingresses, autoscalers and budgets in `documents` gave it.
 
     Raises msgspec.ValidationError if one of them is malformed.
     """

@@ -49,7 +49,7 @@ _PATTERN = re.compile(r"(?P<path>/[A-Za-z0-9._~!&',;=:@%/+-]*?)(\(/\|\$\)\(\.\*\
 def translate_ingress(
     place: str, spec: IngressSettings, annotations: Mapping[str, Any], target: Target, notes: list[Note]
 ) -> Iterator[Route]:
-    """The routes that the Ingress at `place` describes."""
+    """Yield the routes that the Ingress at `place` describes."""
     given = {name: str(value) for name, value in annotations.items()}
     settings = _read_settings(place, given, notes)
     redirect = _translate_redirect(place, given, notes)
@@ -87,7 +87,7 @@ def translate_ingress(
 
 
 def _translate_route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route:
-    """The fields that differ between paths. Raises ValueError."""
+    """Return the fields that differ between paths. Raises ValueError."""
     service = path.backend.service
     if service is None:
         raise ValueError("expected `backend.service`")
@@ -109,7 +109,7 @@ def _translate_route(path: IngressPath, given: Mapping[str, str], target: Target
 def _list_more_domains(
     domain: str, common: Mapping[str, Any], fields: Mapping[str, Any], given: Mapping[str, str]
 ) -> Iterator[dict[str, Any]]:
-    """The routes of the other names that annotations give to `domain`, and the redirects. Raises ValueError."""
+    """Yield the routes of the other names that annotations give to `domain`, and the redirects. Raises ValueError."""
     aliases = given.get(f"{NGINX}server-alias", "").replace(",", " ").split()
     for alias in aliases:
         yield {**common, **fields, "domain": alias}
@@ -128,7 +128,7 @@ def _list_more_domains(
 
 
 def _translate_redirect(place: str, given: Mapping[str, str], notes: list[Note]) -> Redirect | None:
-    """The redirect that answers all requests. A temporary one goes first."""
+    """Return the redirect that answers all requests. A temporary one goes first."""
     for name, statuses in _REDIRECTS.items():
         if address := given.get(NGINX + name):
             where = f"{place}.annotations.{NGINX}{name}"
@@ -155,7 +155,7 @@ def _forces_https(annotation: str, value: str) -> bool:
 
 
 def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> dict[str, Any]:
-    """The fields of all routes that follow from annotations."""
+    """Return the fields of all routes that follow from annotations."""
     settings: dict[str, Any] = {}
     for annotation, value in given.items():
         where = f"{place}.annotations.{annotation}"
@@ -174,7 +174,7 @@ def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> d
 
 
 def _translate_guard(annotation: str, value: str, given: Mapping[str, str]) -> dict[str, Any] | None:
-    """The fields for an allow list or a login of any controller; None for other annotations."""
+    """Return the fields for an allow list or a login of any controller; None for other annotations."""
     prefix, name = annotation.partition("/")[0], strip_controller_prefix(annotation)
     if name in _ALLOW_LISTS and value.strip():
         return {"allow_from": value.replace(",", " ").split() or [value]}
@@ -188,7 +188,7 @@ def _translate_guard(annotation: str, value: str, given: Mapping[str, str]) -> d
 
 
 def _translate_nginx(where: str, name: str, value: str, notes: list[Note]) -> dict[str, Any] | None:
-    """The fields for an annotation of ingress-nginx; None if routes have no counterpart."""
+    """Return the fields for an annotation of ingress-nginx; None if routes have no counterpart."""
     match name:
         case "ssl-redirect":
             return {"keep_http": value.lower() == "false"}
@@ -217,7 +217,10 @@ def _translate_nginx(where: str, name: str, value: str, notes: list[Note]) -> di
 
 
 def merge_routes(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """One route for each domain and path: many Ingresses repeat a path with a slash at its end. A guarded one wins."""
+    """Return one route for each domain and path: many Ingresses repeat a path with a slash at its end.
+
+    A guarded one wins.
+    """
     result: dict[tuple[str, str, bool], dict[str, Any]] = {}
     for fields in routes:
         key = ascii_domain(fields["domain"]), fields.get("path", "/"), fields.get("exact", False)

@@ -69,7 +69,7 @@ def translate_manifests(
     existing: Mapping[tuple[Kind, str], Mapping[str, Content]] = {},
     earlier: Mapping[str, AppSpec] = {},
 ) -> Wanted:
-    """The objects that `documents` describe, all of them in `namespace`. Notes name what is done otherwise.
+    """Return the objects that `documents` describe, all of them in `namespace`. Notes name what is done otherwise.
 
     Args:
         existing: ConfigMaps and Secrets that `documents` may use besides their own.
@@ -93,7 +93,7 @@ def flatten_lists(documents: Iterable[Any]) -> Iterator[Document]:
 
 
 def is_named(document: Document) -> bool:
-    """Whether the object has a kind and a name."""
+    """Return whether the object has a kind and a name."""
     metadata = read_metadata(document)
     return isinstance(document.get("kind"), str) and metadata is not None and bool(metadata.name)
 
@@ -229,14 +229,14 @@ class _Manifests:
         return found
 
     def _read_specs(self, kind: str, settings: type[S]) -> dict[str, S]:
-        """The valid objects of `kind` by their names."""
+        """Return the valid objects of `kind` by their names."""
         found = {
             document["metadata"]["name"]: self._read_spec(document, settings) for document in self._list_kind(kind)
         }
         return {name: spec for name, spec in found.items() if spec is not None}
 
     def _read_workload(self, document: Document) -> Workload | None:
-        """The spec of an app or job. A pod is one with a single replica."""
+        """Return the spec of an app or job. A pod is one with a single replica."""
         if document["kind"] != "Pod":
             return self._read_spec(document, Workload)
         pod = self._read_spec(document, Pod)
@@ -338,7 +338,7 @@ class _Manifests:
     # -- objects that belong to apps
 
     def _select_apps(self, selector: Labels) -> list[str]:
-        """The apps whose pods have the labels of `selector`."""
+        """Return the apps whose pods have the labels of `selector`."""
         self._allowance.spend(values=len(self._labels) // _COMPARISONS_PER_VALUE)
         return [name for name, labels in self._labels.items() if selector.items() <= labels.items()]
 
@@ -361,7 +361,7 @@ class _Manifests:
     def _add_port(
         self, ports: _PortIndex, name: str, service: ServiceSettings, port: ServicePortSettings, place: str
     ) -> None:
-        """Adds the port to those of an app. A port of the pod that no service has yet gets its settings."""
+        """Add the port to those of an app. A port of the pod that no service has yet gets its settings."""
         protocol, target = port.protocol.lower(), port.target_port or port.port
         known = ports.find(target, protocol)
         if known is None and isinstance(target, str):
@@ -415,7 +415,7 @@ class _Manifests:
     def _find_backend(
         self, apps: Mapping[str, Mapping[str, Any]], service: str, port: int | str | None
     ) -> tuple[str, int]:
-        """The app and the container port behind a port of a service. Raises ValueError."""
+        """Return the app and the container port behind a port of a service. Raises ValueError."""
         if service not in self._services:
             known = [
                 (app, int(each["container_port"]))
@@ -543,13 +543,13 @@ def _drop_owned(documents: Sequence[Document]) -> Iterator[Document]:
 
 
 def _ends(document: Document) -> bool:
-    """Whether it is a pod that is not restarted after its success, as a job's."""
+    """Return whether it is a pod that is not restarted after its success, as a job's."""
     spec = document.get("spec")
     return document["kind"] == "Pod" and isinstance(spec, dict) and spec.get("restartPolicy") in ("Never", "OnFailure")
 
 
 def _has_token(pod: Pod, without_token: Collection[str]) -> bool:
-    """Whether the pod gets a token for the Kubernetes API. It decides itself, or else its account."""
+    """Return whether the pod gets a token for the Kubernetes API. It decides itself, or else its account."""
     if pod.automount_service_account_token is not None:
         return pod.automount_service_account_token
     return pod.service_account_name not in without_token

@@ -118,7 +118,7 @@ class PodMapping:
                 yield f"{_translate_node_label(name)}={value}"
 
     def _map_required_nodes(self) -> Iterator[str]:
-        """The terms of the pod's node affinity, if nodes can be chosen by them."""
+        """Yield the terms of the pod's node affinity, if nodes can be chosen by them."""
         affinity = self._pod.affinity
         required = None if affinity is None or affinity.node_affinity is None else affinity.node_affinity.required
         if required is None:
@@ -132,7 +132,7 @@ class PodMapping:
                 yield f"{_translate_node_label(each.key)} {_CHOICES[each.operator]} ({', '.join(each.values or ())})"
 
     def _map_ports(self, containers: Sequence[Container]) -> list[dict[str, Any]]:
-        """The ports of all containers, which share an address. A name belongs to the first port that has it."""
+        """Return the ports of all containers, which share an address. A name belongs to the first port that has it."""
         ports: list[dict[str, Any]] = []
         names: set[tuple[str, str]] = set()
         for port in (port for container in containers for port in container.ports or ()):
@@ -194,7 +194,7 @@ class PodMapping:
     def _map_variables(
         self, place: str, container: Container
     ) -> tuple[dict[str, str], dict[str, str], list[dict[str, Any]]]:
-        """The container's `env`, `env_fields`, and the secrets that are variables."""
+        """Return the container's `env`, `env_fields`, and the secrets that are variables."""
         env: dict[str, str] = {}
         facts: dict[str, str] = {}
         secrets: dict[str, dict[str, Any]] = {}
@@ -264,7 +264,7 @@ class PodMapping:
         return None if words is None else [self._expand_references(place, word, env, secrets) for word in words]
 
     def _expand_references(self, place: str, text: str, env: Mapping[str, str], secrets: Collection[str]) -> str:
-        """`text` with the values of variables for ``$(NAME)``. Unknown names stay: a shell may run them."""
+        """Return `text` with the values of variables for ``$(NAME)``. Unknown names stay: a shell may run them."""
 
         def value(match: re.Match[str]) -> str:
             if match[1]:
@@ -290,7 +290,7 @@ class PodMapping:
     # -- files
 
     def _expand_sub_path(self, place: str, mount: Mount, env: Mapping[str, str]) -> Mount:
-        """`mount` with the `sub_path` that its expression gives."""
+        """Return `mount` with the `sub_path` that its expression gives."""
         if not mount.sub_path_expr:
             return mount
         spend = self._allowance.spend_text
@@ -377,7 +377,7 @@ class PodMapping:
                     self._note(place, f"{kind} {name!r} has no key {item.key!r}", refused=True)
 
     def _map_scratch(self, where: str, volume: PodVolume, mount: Mount, path: str) -> dict[str, Any]:
-        """An emptyDir. Its parts are directories of their own, unless a container mounts it whole."""
+        """Return an emptyDir. Its parts are directories of their own, unless a container mounts it whole."""
         part = re.sub(r"[^a-z0-9._-]", "-", (mount.sub_path or "").lower()).strip("._-")
         memory = volume.empty_dir is not None and volume.empty_dir.medium == "Memory"
         size = volume.empty_dir.size_limit if memory and volume.empty_dir is not None else None
@@ -465,7 +465,7 @@ class PodMapping:
 
 
 def _drop_unset(**fields: Any) -> dict[str, Any]:
-    """The fields with a value. 0 is one: the group of root."""
+    """Return the fields with a value. 0 is one: the group of root."""
     return {name: value for name, value in fields.items() if value is not False and value not in (None, [], "")}
 
 
@@ -489,7 +489,7 @@ def _is_optional(volume: PodVolume) -> bool:
 
 
 def _resolve_port_number(port: int | str, container: Container) -> int | str:
-    """The number of a port that `container` may have named."""
+    """Return the number of a port that `container` may have named."""
     if isinstance(port, str) and is_count(port):
         return int(port)
     return next((each.container_port for each in container.ports or () if each.name == port), port)

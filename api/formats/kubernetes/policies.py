@@ -33,7 +33,7 @@ def make_policy_name(namespace: str, name: str) -> str:
 
 
 def translate_policy(namespace: str, name: str, policy: PolicySettings, port_numbers: PortNumbers) -> dict[str, Any]:
-    """The fields of the network policy.
+    """Return the fields of the network policy.
 
     Raises:
         NotCarried: the cluster cannot enforce the policy as it is.
@@ -86,7 +86,7 @@ def _translate_peers(place: str, peer: PolicyPeer) -> Iterator[Mapping[str, Any]
 
 
 def _select_in_namespaces(pods: dict[str, Any], conditions: list[LabelExpression]) -> dict[str, Any]:
-    """The selector for the pods of those namespaces whose name meets the conditions."""
+    """Return the selector for the pods of those namespaces whose name meets the conditions."""
     match conditions:
         case [LabelExpression(operator="In", values=[name])]:
             return {**pods, "namespace": name}
@@ -96,7 +96,7 @@ def _select_in_namespaces(pods: dict[str, Any], conditions: list[LabelExpression
 
 
 def _split_blocks(place: str, block: AddressBlock) -> Iterable[str]:
-    """The ranges that make up `block` without its exceptions."""
+    """Return the ranges that make up `block` without its exceptions."""
     try:
         ranges = [ipaddress.ip_network(block.cidr, strict=False)]
         for exception in map(ipaddress.ip_network, block.except_ or ()):

@@ -18,7 +18,7 @@ def make_claimed_volumes(
     persistent: Mapping[str, PersistentVolumeSettings],
     notes: list[Note],
 ) -> Iterator[Volume]:
-    """A volume for each of `claims`: the `persistent` one that fits, or else one of the cluster."""
+    """Yield a volume for each of `claims`: the `persistent` one that fits, or else one of the cluster."""
     free = dict(persistent)
     # Those that name a volume come first.
     for name, claim in sorted(claims.items(), key=lambda item: item[1].volume_name is None):
@@ -44,7 +44,7 @@ def make_claimed_volumes(
 
 
 def make_share_volume(namespace: str, share: Share) -> Volume:
-    """The volume for a share that pods name without a claim. All of them use the same one."""
+    """Return the volume for a share that pods name without a claim. All of them use the same one."""
     name = name_from(f"{share.server}{share.path}".replace("/", "."))
     return Volume(name=name, namespace=namespace, type="nfs", server=share.server, path=share.path, created_at_s=0.0)
 

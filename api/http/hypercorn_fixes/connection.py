@@ -175,7 +175,7 @@ class Connection:
         await protocol.handle(Closed())
 
     async def _receive(self) -> bytes:
-        """The next bytes from the client; b"" at the end."""
+        """Return the next bytes from the client; b"" at the end."""
         try:
             return bytes(await self._stream.receive_some(RECEIVE_BYTES))
         except (trio.BrokenResourceError, trio.ClosedResourceError):

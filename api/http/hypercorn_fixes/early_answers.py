@@ -86,7 +86,7 @@ class Http11(H11Protocol):
             stream.connection._proto._parse_more.close()
 
     async def _send_raw(self, data: bytes) -> None:
-        """Writes complete, encoded frames to the connection of an accepted WebSocket.
+        """Write complete, encoded frames to the connection of an accepted WebSocket.
 
         This saves the CPU time of wsproto, whose own frames (pong, close) cannot interrupt a write.
         """
@@ -100,7 +100,7 @@ class Http11(H11Protocol):
         await self.send(Closed())
 
     async def _send_h11_event(self, event: H11SendableEvent) -> None:
-        """Sends an event. The head of a response with Content-Length is held back and sent together with the body.
+        """Send an event. The head of a response with Content-Length is held back and sent together with the body.
 
         A small response thus takes one write and one packet.
         """

@@ -83,7 +83,7 @@ class Applying(Library):
         if kind != REGULAR:
             return None
         try:
-            return (yield from self.machine.apply_in_steps(entry.index, body))
+            return (yield from self.fsm.apply_in_steps(entry.index, body))
         except Exception as error:
             # The same entry raises the same error on every node, so their states stay equal.
             _log.exception("raft_apply_raised", node_id=self.node_id, index=entry.index)

@@ -61,7 +61,7 @@ class Compaction(Library):
         """Begin a snapshot of the current state."""
         assert self.start_soon is not None
         self._making = True
-        self.start_soon(self._make_snapshot, self.applied_header(), self.machine.image())
+        self.start_soon(self._make_snapshot, self.applied_header(), self.fsm.image())
 
     def applied_header(self) -> SnapshotHeader:
         """The header for a snapshot of the current state."""
@@ -143,7 +143,7 @@ class Compaction(Library):
         try:
             async with self.snapshot_lock:
                 snapshot = await self.in_thread(self.snapshots.install, receiving)
-                replaced = self._adopt(snapshot.header, await self.in_thread(self.machine.load, snapshot.state))
+                replaced = self._adopt(snapshot.header, await self.in_thread(self.fsm.load, snapshot.state))
         except StorageDamaged as error:
             _log.warning("raft_snapshot_damaged_on_the_way", node_id=self.node_id, error=str(error))
             return
@@ -171,7 +171,7 @@ class Compaction(Library):
             index: int = snapshot.header.index
             if index < self.raftLastApplied:
                 raise ValueError(f"the state is of index {index}, but {self.raftLastApplied} is applied here")
-            put_in_place = await self.in_thread(self.machine.load, snapshot.state)
+            put_in_place = await self.in_thread(self.fsm.load, snapshot.state)
             await self.in_thread(self.snapshots.adopt, path)
             replaced = self._adopt(snapshot.header, put_in_place, replacing=True)
         await _free_in_pieces(replaced)

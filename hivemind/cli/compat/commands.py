@@ -291,7 +291,7 @@ class Meaning(NamedTuple):
 
 
 def translate_habit(words: Sequence[str]) -> Meaning | None:
-    """What the words of another tool mean here; None for words that no rule knows."""
+    """Return what the words of another tool mean here; None for words that no rule knows."""
     for pattern, target in MEANINGS.items():
         if (found := _match(pattern, words)) is not None:
             return Meaning(words=_substitute(target, *found))
@@ -307,7 +307,7 @@ def translate_habit(words: Sequence[str]) -> Meaning | None:
 
 
 def _substitute(target: str, values: Mapping[str, str], rest: Sequence[str]) -> list[str]:
-    """The words of the command here."""
+    """Return the words of the command here."""
     end = rest.index("--") if "--" in rest and "--..." in target else len(rest)
     made: list[str] = []
     for word in target.split():
@@ -325,7 +325,7 @@ def _fill(text: str, values: Mapping[str, str]) -> str:
 
 
 def _match(pattern: str, words: Sequence[str]) -> tuple[dict[str, str], list[str]] | None:
-    """The values of the placeholders, and the words that `...` stands for."""
+    """Return the values of the placeholders, and the words that `...` stands for."""
     commands = _list_commands(pattern)
     parts, left = pattern.split()[len(commands) :], list(words[len(commands) :])
     values: dict[str, str] = {}
@@ -343,12 +343,12 @@ def _match(pattern: str, words: Sequence[str]) -> tuple[dict[str, str], list[str
 
 
 def _list_commands(pattern: str) -> list[str]:
-    """The words at the beginning of a pattern that are neither flags nor placeholders."""
+    """Return the words at the beginning of a pattern that are neither flags nor placeholders."""
     return list(takewhile(lambda part: part[0].isalpha(), pattern.split()))
 
 
 def _take_flag(part: str, left: list[str], values: dict[str, str]) -> bool:
-    """Takes ``--image={image}``, ``--availability=drain`` or ``--force`` out of `left`, wherever it is."""
+    """Take ``--image={image}``, ``--availability=drain`` or ``--force`` out of `left`, wherever it is."""
     flag, equals, wanted = part.partition("=")
     for place, word in enumerate(left):
         if word == "--":
@@ -370,7 +370,7 @@ def _take_flag(part: str, left: list[str], values: dict[str, str]) -> bool:
 
 
 def _take_word(part: str, left: list[str], values: dict[str, str]) -> bool:
-    """Takes the first word that is no flag. A kind of kubectl before a name, as in ``deploy web``, is dropped."""
+    """Take the first word that is no flag. A kind of kubectl before a name, as in ``deploy web``, is dropped."""
     pattern, _, endings = part.rpartition("}")
     if left and not left[0].startswith("-") and _KINDS.fullmatch(left[0]) and left[1:2] and left[1][0] != "-":
         del left[0]
@@ -389,7 +389,7 @@ def _take_value(pattern: str, value: str, values: dict[str, str]) -> bool:
 
 
 def drop_kind(names: Sequence[str]) -> list[str]:
-    """The names without kubectl's kind, as in ``deploy web db`` or ``deploy/web``."""
+    """Return the names without kubectl's kind, as in ``deploy web db`` or ``deploy/web``."""
     names = names[1:] if len(names) > 1 and _KINDS.fullmatch(names[0]) else names
     return [split_kind(name)[-1] for name in names]
 

@@ -25,7 +25,7 @@ _AFTER = {
 
 
 def find_continuations(words: Sequence[str]) -> click.Group | None:
-    """A group with the words that may follow, if `words` is only such a first word."""
+    """Return a group with the words that may follow, if `words` is only such a first word."""
     if len(words) != 1 or words[0] not in _AFTER:
         return None
     return click.Group(words[0], commands={name: click.Command(name) for name in _AFTER[words[0]]})

@@ -33,7 +33,7 @@ _ANSWERS = {
 
 
 def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | None:
-    """What ``compose …``, ``up`` or ``down`` mean here; None for other words.
+    """Return what ``compose …``, ``up`` or ``down`` mean here; None for other words.
 
     `on_terminal`: whether input and output are a terminal, which `exec` passes on.
     """
@@ -83,7 +83,7 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
 
 
 def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
-    """The flags that matter here, with their values, and the services."""
+    """Return the flags that matter here, with their values, and the services."""
     flags, services, left = list[str](), list[str](), list(given)
     while left:
         word = left.pop(0)

@@ -86,7 +86,7 @@ def _parse_kind(name: str) -> str:
 
 
 def translate_kubectl(words: Sequence[str]) -> Meaning | None:
-    """What ``set …``, ``autoscale``, ``expose``, ``label`` and ``scale`` mean here; else None."""
+    """Return what ``set …``, ``autoscale``, ``expose``, ``label`` and ``scale`` mean here; else None."""
     length = 2 if words[0] == "set" else 1
     flags, names = _split_flags(words[length:])
     names = drop_kind(names)
@@ -119,7 +119,7 @@ def translate_kubectl(words: Sequence[str]) -> Meaning | None:
 
 
 def _split_flags(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
-    """The flags with their values, and the other words."""
+    """Return the flags with their values, and the other words."""
     flags, names, left = dict[str, str](), list[str](), list(words)
     while left:
         word = left.pop(0)

@@ -44,7 +44,8 @@ _OWN = {*_RENAMED, *_CONSTRAINTS, "--args", "--force", "--label-rm", "--mode", "
 
 
 def translate_swarm(words: Sequence[str]) -> Meaning | None:
-    """What ``service create`` and ``service update`` mean here, if they have flags that only Swarm has; else None."""
+    """Return what ``service create`` and ``service update`` mean here, if they have flags that only Swarm has; else
+    None."""
     if tuple(words[:2]) not in (("service", "create"), ("service", "update")):
         return None
     creates, left = words[1] == "create", list(words[2:])

@@ -65,7 +65,7 @@ class _Name(click.types.StringParamType):
 
 
 def make_completer(noun: str) -> Callable[[click.Context, click.Parameter, str], list[CompletionItem]]:
-    """The `shell_complete` of an option whose value is the name of a `noun`."""
+    """Return the `shell_complete` of an option whose value is the name of a `noun`."""
 
     def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
         root = context.find_root().command
@@ -78,7 +78,7 @@ def make_completer(noun: str) -> Callable[[click.Context, click.Parameter, str],
 
 
 def complete_names(root: click.Group, name: str, command: click.Command) -> None:
-    """Makes the first argument of the command `name` of `root` complete to the names that `ls` of its noun prints."""
+    """Make the first argument of the command `name` of `root` complete to the names that `ls` of its noun prints."""
 
     def visit(group: click.Group, *, with_kind: bool) -> None:
         commands = group.commands

@@ -36,7 +36,7 @@ class Link(Struct, frozen=True):
 
 
 def find_link(servers: Sequence[str], token: str | None) -> Link:
-    """The link of a command that sends `token`, or other credentials if that is None.
+    """Return the link of a command that sends `token`, or other credentials if that is None.
 
     Raises:
         ServerUnreachable: the servers had to be asked for their CA, and none answered.
@@ -71,7 +71,7 @@ def find_link(servers: Sequence[str], token: str | None) -> Link:
 
 
 def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
-    """The link of a login, whose CA is to be saved. `expected` is the fingerprint that the user gave.
+    """Return the link of a login, whose CA is to be saved. `expected` is the fingerprint that the user gave.
 
     Raises as `find_link`, also if the CA has changed or the user does not accept it.
     """
@@ -132,7 +132,7 @@ def _list_plain(servers: Sequence[str]) -> list[str]:
 
 
 def are_local(servers: Sequence[str]) -> bool:
-    """Whether all are ``http://`` URLs on loopback."""
+    """Return whether all are ``http://`` URLs on loopback."""
     return len(_list_plain(servers)) == len(servers) and all(map(_is_loopback, servers))
 
 
@@ -170,7 +170,7 @@ def _link_by_fingerprint(servers: Sequence[str], expected: str, saved: Sequence[
 
 
 def _find_server(servers: Sequence[str]) -> tuple[str, str | None]:
-    """The first server that answers, and the CA that it presents. Raises ServerUnreachable."""
+    """Return the first server that answers, and the CA that it presents. Raises ServerUnreachable."""
     from hivemind.client.pinning import offered_ca
 
     for server in servers[:-1]:
@@ -182,7 +182,7 @@ def _find_server(servers: Sequence[str]) -> tuple[str, str | None]:
 
 
 def _is_vouched_for(server: str) -> bool:
-    """Whether the system's authorities, or those of SSL_CERT_FILE, accept the server's certificate."""
+    """Return whether the system's authorities, or those of SSL_CERT_FILE, accept the server's certificate."""
     from hivemind.client.pinning import accepts
     from hivemind.client.trust import authorities
 

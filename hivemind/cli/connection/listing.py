@@ -16,7 +16,7 @@ _PAGE = 1000
 
 
 def fetch_labelled_apps(session: Session, selector: str) -> list[str]:
-    """The apps with these labels, or for ``app=web`` also the one of this name. Raises click.UsageError."""
+    """Return the apps with these labels, or for ``app=web`` also the one of this name. Raises click.UsageError."""
     from hivemind.cli.inputs.label_selector import selects
 
     def is_one(row: dict[str, Any]) -> bool:
@@ -34,7 +34,7 @@ def fetch_labelled_apps(session: Session, selector: str) -> list[str]:
 def fetch_all_rows(
     session: Session, path: str, key: str, *, look: Callable[[Any], None] = lambda page: None, **query: Any
 ) -> list[dict[str, Any]]:
-    """All items of the list at `path`, which the answers have under `key`. Filters in `query` may be None.
+    """Return all items of the list at `path`, which the answers have under `key`. Filters in `query` may be None.
 
     `look` gets each page.
     """

@@ -39,7 +39,7 @@ _ASKING = {("certificate", "rm"), ("volume", "backup-schedule", "restore")}
 async def change_own(
     client: AsyncRequests, path: str, change: Callable[[], Coroutine[Any, Any, T]], *, typed: str = ""
 ) -> T:
-    """Calls `change`, which changes the row at `path`, for the namespace that the user chose, or else for `default`.
+    """Call `change`, which changes the row at `path`, for the namespace that the user chose, or else for `default`.
 
     If the row is elsewhere, commands of the first version ask on a terminal, and say so in scripts. Others are refused.
 
@@ -86,7 +86,7 @@ async def change_own(
 
 
 def _list_command_names(context: click.Context) -> tuple[str | None, ...]:
-    """The names of the command and its groups, without that of the program."""
+    """Return the names of the command and its groups, without that of the program."""
     return () if context.parent is None else (*_list_command_names(context.parent), context.command.name)
 
 
@@ -99,7 +99,7 @@ async def _change_within(client: AsyncRequests, namespace: str, change: Callable
 
 
 async def _explain_container_name(client: AsyncRequests, path: str) -> ApiError | None:
-    """The error for a path such as ``/apps/web-1``, which has a container in the place of its app."""
+    """Return the error for a path such as ``/apps/web-1``, which has a container in the place of its app."""
     from hivemind.client import ApiError
 
     kind, _, name = path.strip("/").partition("/")
@@ -114,5 +114,5 @@ async def _explain_container_name(client: AsyncRequests, path: str) -> ApiError 
 
 
 async def _sees_only(client: AsyncRequests, namespace: str) -> bool:
-    """Whether `namespace` is the only one that the user may see, and so the usual one for them."""
+    """Return whether `namespace` is the only one that the user may see, and so the usual one for them."""
     return [row["name"] for row in (await client.get("/namespaces"))["namespaces"]] == [namespace]

@@ -93,7 +93,7 @@ def log_out() -> None:
 
 
 def use(name: str) -> None:
-    """Makes `name` the current context. Raises click.UsageError if there is none."""
+    """Make `name` the current context. Raises click.UsageError if there is none."""
     saved = load()
     find(saved, name)
     _save(replace(saved, current=name))
@@ -123,7 +123,7 @@ def _get_host(server: str) -> str:
 
 
 def _save(contexts: Contexts) -> None:
-    """Writes both files."""
+    """Write both files."""
     context = None if contexts.current is None else contexts.contexts.get(contexts.current)
     _write(_get_path(), msgspec.json.format(msgspec.json.encode(contexts), indent=2))
     if context is None or context.token is None:

@@ -83,7 +83,7 @@ class Session(Struct, frozen=True, dict=True):
         return Client(*self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca)
 
     def narrow_to(self, spec: Mapping[str, Any]) -> Session:
-        """The session for requests about the resource that `spec` describes.
+        """Return the session for requests about the resource that `spec` describes.
 
         The namespace in `spec` takes precedence over HIVEMIND_NAMESPACE. Raises click.UsageError if it contradicts
         --namespace.
@@ -96,7 +96,7 @@ class Session(Struct, frozen=True, dict=True):
         return replace(self, namespace=str(own))
 
     def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]], *, anonymous: bool = False) -> T:
-        """Calls `work` with a client for requests, and returns its result. `work` must wait for nothing else.
+        """Call `work` with a client for requests, and returns its result. `work` must wait for nothing else.
 
         It mostly runs without an event loop and httpx, whose import takes longer than the requests.
         """
@@ -111,7 +111,7 @@ class Session(Struct, frozen=True, dict=True):
             return finished(work(client))
 
     def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
-        """Calls `work` with a client under trio, and returns its result."""
+        """Call `work` with a client under trio, and returns its result."""
         import trio
 
         async def with_client() -> T:
@@ -194,7 +194,7 @@ _context_option = click.option("--context", help=_CONTEXT_HELP, shell_complete=_
 
 
 def add_outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the shared options to the root command, for use before a command: ``hivemind --server … status``."""
+    """Add the shared options to the root command, for use before a command: ``hivemind --server … status``."""
 
     @click.option("--server", callback=_check_server, help=_SERVER_HELP)
     @click.option("--token", help=_TOKEN_HELP)
@@ -213,7 +213,7 @@ def add_outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
 def pass_session(
     command: Callable[..., Any], *, outputs: click.Choice[str] = OUTPUTS, with_context: bool = True
 ) -> Callable[..., Any]:
-    """Adds the options of a Session, such as ``--server``, and passes one as the first argument.
+    """Add the options of a Session, such as ``--server``, and passes one as the first argument.
 
     Options after the command's name override those before it, and both override the environment.
     """

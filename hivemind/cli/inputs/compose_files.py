@@ -32,7 +32,8 @@ def find_default_files(environment: Mapping[str, str]) -> list[Path]:
 
 
 def resolve_stack(name: str) -> str:
-    """The name of the stack `name`: ``.`` is that of the compose file here, and ``shop.yaml`` that of this file."""
+    """Return the name of the stack `name`: ``.`` is that of the compose file here, and ``shop.yaml`` that of this
+    file."""
     if "." not in name:
         return name
     from api.formats.compose.loader.errors import ComposeError

@@ -17,7 +17,7 @@ DATA_FILE = click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=P
 
 
 def read_file(file: Path) -> bytes:
-    """The contents of `file`; `-` is standard input. Raises click.UsageError."""
+    """Return the contents of `file`; `-` is standard input. Raises click.UsageError."""
     try:
         with sys.stdin.buffer if str(file) == "-" else file.open("rb") as source:
             data = source.read(MAX_BYTES + 1)
@@ -31,7 +31,7 @@ def read_file(file: Path) -> bytes:
 
 
 def read_secret(file: Path | None, *, keep_newline: bool) -> bytes:
-    """The value in `file`. Without one, it is asked for on a terminal, or else read from standard input.
+    """Return the value in `file`. Without one, it is asked for on a terminal, or else read from standard input.
 
     The newline at the end of a single line belongs to the file and not to the secret: it is removed, which a note on
     standard error says. Text of several lines, such as a key, keeps its own.
@@ -47,6 +47,6 @@ def read_secret(file: Path | None, *, keep_newline: bool) -> bytes:
 
 
 def encode_field(name: str, data: bytes) -> dict[str, Any]:
-    """The fields of a request body that contain `data`."""
+    """Return the fields of a request body that contain `data`."""
     text, encoding = written(data)
     return {name: text} if encoding == "text" else {name: text, "encoding": encoding}

@@ -13,7 +13,7 @@ _TERM = re.compile(
 
 
 def selects(selector: str, label: Callable[[str], str | None]) -> bool:
-    """Whether all terms hold. `label` returns the value of a label. Raises ValueError for malformed text."""
+    """Return whether all terms hold. `label` returns the value of a label. Raises ValueError for malformed text."""
     held = [_holds(term.strip(), label) for term in _COMMA.split(selector)]  # also the malformed ones
     return all(held)
 

@@ -25,12 +25,12 @@ _WORD_FIELDS = ("encryption", "policy", "proxy_protocol", "tls")
 
 
 def read(file: Path) -> bytes:
-    """The contents of `file`; `-` is standard input. Raises OSError."""
+    """Return the contents of `file`; `-` is standard input. Raises OSError."""
     return sys.stdin.buffer.read() if str(file) == "-" else file.read_bytes()
 
 
 def download(url: str, option: str) -> bytes:
-    """The content at the `url` that `option` names. Raises click.UsageError."""
+    """Return the content at the `url` that `option` names. Raises click.UsageError."""
     import httpx2
 
     try:
@@ -42,7 +42,7 @@ def download(url: str, option: str) -> bytes:
 
 
 def read_body(file: Path) -> dict[str, Any]:
-    """The mapping in `file`; `-` is standard input. Raises click.UsageError if there is none."""
+    """Return the mapping in `file`; `-` is standard input. Raises click.UsageError if there is none."""
     try:
         data = read(file)
     except OSError as error:
@@ -55,7 +55,7 @@ def read_body(file: Path) -> dict[str, Any]:
 
 
 def decode_text(data: bytes, file: Path, *, fault: str) -> str:
-    """The text in `data`, without a byte-order mark. Raises click.UsageError, which says `fault` of the file."""
+    """Return the text in `data`, without a byte-order mark. Raises click.UsageError, which says `fault` of the file."""
     try:
         return text_files.decode_file(data)
     except ValueError as error:
@@ -63,7 +63,7 @@ def decode_text(data: bytes, file: Path, *, fault: str) -> str:
 
 
 def _parse_json(text: str, file: Path) -> Any:
-    """Reads JSON, or else YAML that starts with ``{``. YAML alone would refuse the tabs and surrogate pairs of JSON."""
+    """Read JSON, or else YAML that starts with ``{``. YAML alone would refuse the tabs and surrogate pairs of JSON."""
     try:
         return _convert_scalars(json.loads(text, object_pairs_hook=_make_object, parse_float=Decimal), as_text=False)
     except RecursionError:
@@ -76,7 +76,10 @@ def _parse_json(text: str, file: Path) -> Any:
 
 
 def _convert_scalars(value: Any, *, as_text: bool) -> Any:
-    """`value` with floats for decimals. In `_TEXT_FIELDS`, all scalars become text, and numbers keep their spelling."""
+    """Return `value` with floats for decimals.
+
+    In `_TEXT_FIELDS`, all scalars become text, and numbers keep their spelling.
+    """
     match value:
         case dict():
             return {
@@ -120,7 +123,10 @@ def _parse_yaml(text: str, file: Path) -> Any:
 
 
 def _check_node(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int, bool]]) -> yaml.Node:
-    """`node` with the scalars in `_TEXT_FIELDS`, and all times, as text. Raises click.UsageError for duplicate keys."""
+    """Return `node` with the scalars in `_TEXT_FIELDS`, and all times, as text.
+
+    Raises click.UsageError for duplicate keys.
+    """
     import yaml
 
     if isinstance(node, yaml.ScalarNode):

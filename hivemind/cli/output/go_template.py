@@ -56,12 +56,12 @@ class _Text(str):
 
 
 def read(file: Path) -> str:
-    """The template in `file`; `-` is standard input. Raises click.UsageError."""
+    """Return the template in `file`; `-` is standard input. Raises click.UsageError."""
     return decode_text(read_file(file), file, fault="is no template").replace("\r\n", "\n")
 
 
 def render_template(template: str, data: Any) -> str:
-    """What `template` makes of `data`, whose fields also have Kubernetes' names.
+    """Return what `template` makes of `data`, whose fields also have Kubernetes' names.
 
     Raises ValueError if the template is malformed, or does not fit the data.
     """
@@ -139,7 +139,7 @@ def _index(value: Any, *keys: Any) -> Any:
 
 
 def _exists(value: Any, *keys: Any) -> bool:
-    """Whether ``index`` finds something."""
+    """Return whether ``index`` finds something."""
     try:
         return not _is_nothing(_index(value, *keys))
     except (ValueError, TemplateExecutionError):

@@ -36,7 +36,7 @@ class _Part(NamedTuple):
 
 
 def fill_template(template: str, data: Any) -> str:
-    r"""`template` with values of `data`, such as ``{range .items[*]}{.metadata.name}{"\n"}{end}``.
+    r"""Return `template` with values of `data`, such as ``{range .items[*]}{.metadata.name}{"\n"}{end}``.
 
     Raises ValueError for malformed templates and unknown fields.
     """
@@ -47,7 +47,7 @@ def fill_template(template: str, data: Any) -> str:
 
 
 def make_cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
-    """The cells of ``NAME:.metadata.name,IMAGE:.image``, by header. Raises ValueError."""
+    """Return the cells of ``NAME:.metadata.name,IMAGE:.image``, by header. Raises ValueError."""
     paths = dict[str, str]()
     for column in columns.split(","):
         header, _, path = column.partition(":")
@@ -96,7 +96,7 @@ def _format_text(values: Sequence[Any], separator: str) -> str:
 
 
 def _find(data: Any, path: str) -> list[Any]:
-    """The values at `path`. Raises ValueError if `data` has no such field."""
+    """Return the values at `path`. Raises ValueError if `data` has no such field."""
     try:
         return _collect_values(data, path)
     except LookupError:
@@ -145,7 +145,7 @@ def _descend(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
 
 
 def add_kubernetes_fields(data: Any) -> Any:
-    """What the API answers, with those fields of Kubernetes that scripts read most."""
+    """Return what the API answers, with those fields of Kubernetes that scripts read most."""
     if not isinstance(data, Mapping):
         return data
     if isinstance(data.get("items"), list):

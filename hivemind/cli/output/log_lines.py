@@ -24,7 +24,7 @@ class NamedLines:
             self._write(stream, b"".join(b"%b%b\n" % (self._prefix, line) for line in lines))
 
     def end(self) -> None:
-        """Writes the last lines that lack a newline."""
+        """Write the last lines that lack a newline."""
         for stream, rest in self._rest.items():
             if rest:
                 self.feed(stream, b"\n")

@@ -27,7 +27,7 @@ _WORD = re.compile(r"[^\s,]+")
 def show(
     output: str, data: Any, columns: Mapping[str, str] | None = None, *, headers: bool = True, wide: bool = False
 ) -> None:
-    """Prints `data`, a dict or a list of dicts. `output` is that of `Session`.
+    """Print `data`, a dict or a list of dicts. `output` is that of `Session`.
 
     People get sizes with units, and on a terminal times such as ``5m ago``.
 
@@ -53,7 +53,7 @@ def show(
 
 
 def _print_chosen(output: str, data: Any, headers: bool) -> None:
-    """Prints what kubectl's ``jsonpath=…``, ``go-template=…`` or ``custom-columns=…`` chooses."""
+    """Print what kubectl's ``jsonpath=…``, ``go-template=…`` or ``custom-columns=…`` chooses."""
     from hivemind.cli.output.json_path import fill_template, make_cells
 
     kind, _, chosen = output.partition("=")
@@ -74,7 +74,7 @@ def _print_chosen(output: str, data: Any, headers: bool) -> None:
 
 
 def print_warnings(output: str, answer: dict[str, Any]) -> dict[str, Any]:
-    """Returns `answer`. For tables, moves its warnings to standard error; JSON and YAML keep them."""
+    """Return `answer`. For tables, moves its warnings to standard error; JSON and YAML keep them."""
     if output == "table":
         for text in answer.pop("warnings", ()):
             warn(text)
@@ -82,7 +82,7 @@ def print_warnings(output: str, answer: dict[str, Any]) -> dict[str, Any]:
 
 
 def warn(text: str) -> None:
-    """Prints a warning on standard error, once in a command."""
+    """Print a warning on standard error, once in a command."""
     context = click.get_current_context(silent=True)
     printed = set() if context is None else context.meta.setdefault("hivemind.warnings", set())
     if text not in printed:
@@ -122,7 +122,7 @@ def _print_table(rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], 
 
 
 def _make_grid(cells: Sequence[Sequence[str]], width: int | None) -> list[list[str]]:
-    """The printed lines of each row. With a `width`, only the columns that fit into it."""
+    """Return the printed lines of each row. With a `width`, only the columns that fit into it."""
     if width is not None:
         kept = choose_columns(cells, width, _GAP)
         cells = [[row[place] for place in kept] for row in cells]
@@ -131,7 +131,7 @@ def _make_grid(cells: Sequence[Sequence[str]], width: int | None) -> list[list[s
 
 
 def _print_details(data: Mapping[str, Any]) -> None:
-    """Prints the fields that are set, or all if none is."""
+    """Print the fields that are set, or all if none is."""
     data = _set(data) or data
     first = max(map(measure_width, data), default=0)
     room = None if (width := _get_width()) is None else width - first - _GAP
@@ -146,7 +146,7 @@ def _set(data: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _format_detail(name: str, value: Any, room: int | None) -> str:
-    """A field's value: a table for a list of mappings, lines for a mapping, and YAML for deeper structures."""
+    """Return a field's value: a table for a list of mappings, lines for a mapping, and YAML for deeper structures."""
     if isinstance(value, dict):
         lines = [(key, format_with_unit(key, item)) for key, item in (_set(value) or value).items()]
         if all(_is_plain(item) for _, item in lines):
@@ -166,12 +166,12 @@ def _format_detail(name: str, value: Any, room: int | None) -> str:
 
 
 def _is_plain(value: Any) -> bool:
-    """Whether `value` is text, a number or a list of such."""
+    """Return whether `value` is text, a number or a list of such."""
     return not any(isinstance(item, dict | list) for item in (value if isinstance(value, list) else [value]))
 
 
 def _get_width() -> int | None:
-    """The width of the terminal. None for a pipe, where lines are not folded."""
+    """Return the width of the terminal. None for a pipe, where lines are not folded."""
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
 
 
@@ -180,12 +180,12 @@ def _get_encoding() -> str:
 
 
 def _print(lines: Sequence[str]) -> None:
-    """Prints question marks for characters that the terminal's encoding lacks."""
+    """Print question marks for characters that the terminal's encoding lacks."""
     click.echo("\n".join(lines).encode(_get_encoding(), "replace").decode(_get_encoding()))
 
 
 def get_field(row: Mapping[str, Any], path: str) -> Any:
-    """The value at `path`, with dots for nested fields. `count` after a list is its length."""
+    """Return the value at `path`, with dots for nested fields. `count` after a list is its length."""
     value: Any = row
     for part in path.split("."):
         if isinstance(value, list) and part == "count":
@@ -195,7 +195,7 @@ def get_field(row: Mapping[str, Any], path: str) -> Any:
 
 
 def format_cell(value: Any) -> str:
-    """`value` as a cell of a table."""
+    """Return `value` as a cell of a table."""
     if value is None or value in ("", [], {}):
         return "-"
     if isinstance(value, bool):

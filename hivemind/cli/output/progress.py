@@ -35,7 +35,7 @@ class Bar:
             self.say(line)
 
     def say(self, line: str) -> None:
-        """Prints a line above the bar, or on its own without a terminal."""
+        """Print a line above the bar, or on its own without a terminal."""
         self._progress.console.print(escape_controls(line), highlight=False, markup=False, soft_wrap=True)
 
 

@@ -26,13 +26,13 @@ def format_size(size_bytes: float) -> str:
 
 
 def format_with_unit(name: str, value: Any) -> Any:
-    """The value of the field `name`; bytes get a unit."""
+    """Return the value of the field `name`; bytes get a unit."""
     is_size = type(value) is int and value > 0 and (_SIZES.fullmatch(name) or _MEMORY.fullmatch(name))
     return format_size(value) if is_size else value
 
 
 def format_age(text: str, now_s: float) -> str:
-    """A time of the API as ``5m ago`` or ``in 89d``; other text stays."""
+    """Return a time of the API as ``5m ago`` or ``in 89d``; other text stays."""
     if not _TIME.fullmatch(text):
         return text
     past_s = now_s - datetime.fromisoformat(text).astimezone(UTC).timestamp()
@@ -43,7 +43,7 @@ def format_age(text: str, now_s: float) -> str:
 
 
 def format_ports(row: Mapping[str, Any]) -> dict[str, Any]:
-    """An app or a container with its ports as Docker writes them: ``8080->80/tcp, 9000-9100/udp``."""
+    """Return an app or a container with its ports as Docker writes them: ``8080->80/tcp, 9000-9100/udp``."""
     runs: list[list[Mapping[str, Any]]] = []
     for port in row.get("ports") or ():  # Servers of the first version list none.
         if runs and _follows(port, runs[-1][-1]):

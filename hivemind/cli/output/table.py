@@ -19,7 +19,7 @@ _WORDS = re.compile(r"\S+\s*|\s+")
 
 
 def compute_widths(rows: Sequence[Sequence[str]], room: int | None) -> list[int]:
-    """The widths of the columns. They fit their widest cells, unless the columns must shrink to fit into `room`.
+    """Return the widths of the columns. They fit their widest cells, unless the columns must shrink to fit into `room`.
 
     Columns become narrower than their longest words only where these do not fit.
     """
@@ -37,8 +37,8 @@ def compute_widths(rows: Sequence[Sequence[str]], room: int | None) -> list[int]
 
 
 def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[int]:
-    """The places of the columns that fit into `width`, with `gap` between them: without breaking words or headers, and
-    without folding a cell into many lines.
+    """Return the places of the columns that fit into `width`, with `gap` between them: without breaking words or
+    headers, and without folding a cell into many lines.
 
     Columns without values are left out first, then those on the right. The first one stays. `rows` begins with the
     headers.
@@ -55,7 +55,7 @@ def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[
 
 
 def _measure_word_widths(rows: Sequence[Sequence[str]]) -> list[int]:
-    """The width of the longest word of each column. Words of more than `_LONGEST_WORD` may be broken."""
+    """Return the width of the longest word of each column. Words of more than `_LONGEST_WORD` may be broken."""
     return [
         min(_LONGEST_WORD, max(max(map(measure_width, cell.split()), default=0) for cell in column))
         for column in zip(*rows, strict=True)
@@ -63,7 +63,7 @@ def _measure_word_widths(rows: Sequence[Sequence[str]]) -> list[int]:
 
 
 def lay_out_row(row: Sequence[str], widths: Sequence[int]) -> list[list[str]]:
-    """The cells of each printed line of a row, padded to `widths`. A folded cell makes several lines."""
+    """Return the cells of each printed line of a row, padded to `widths`. A folded cell makes several lines."""
     if all(cell.isascii() and len(cell) <= width and "\n" not in cell for cell, width in zip(row, widths, strict=True)):
         return [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)]]
     columns = [
@@ -77,14 +77,15 @@ def lay_out_row(row: Sequence[str], widths: Sequence[int]) -> list[list[str]]:
 
 
 def escape_controls(text: str) -> str:
-    """Escapes control characters, which could move the cursor or change colours. Tabs become spaces."""
+    """Escape control characters, which could move the cursor or change colours. Tabs become spaces."""
     if text.isprintable():
         return text
     return _CONTROL.sub(lambda match: " " if match[0] == "\t" else ascii(match[0])[1:-1], text)
 
 
 def measure_width(text: str) -> int:
-    """The width of `text` in a terminal: two columns for most East Asian characters, none for combining accents."""
+    """Return the width of `text` in a terminal: two columns for most East Asian characters, none for combining
+    accents."""
     if text.isascii() or _NARROW.fullmatch(text):
         return len(text)
     from rich.cells import cell_len
@@ -97,7 +98,7 @@ def _measure_widest_line(cell: str) -> int:
 
 
 def _narrow(widths: list[int], room: int) -> list[int]:
-    """Shrinks the widest columns until all fit into `room`. Each keeps a width of at least 1."""
+    """Shrink the widest columns until all fit into `room`. Each keeps a width of at least 1."""
     if sum(widths) <= room:
         return widths
     kept = 0
@@ -110,7 +111,7 @@ def _narrow(widths: list[int], room: int) -> list[int]:
 
 
 def _fold(line: str, width: int) -> Iterator[str]:
-    """Breaks `line` between words, and within words that are too long."""
+    """Break `line` between words, and within words that are too long."""
     if measure_width(line) <= width:
         yield line
         return
@@ -128,7 +129,7 @@ def _fold(line: str, width: int) -> Iterator[str]:
 
 
 def _cut_prefix(word: str, width: int) -> str:
-    """The longest prefix of `word` that fits into `width`, but at least one character."""
+    """Return the longest prefix of `word` that fits into `width`, but at least one character."""
     end = 1
     while end < len(word) and measure_width(word[: end + 1]) <= width:
         end += 1

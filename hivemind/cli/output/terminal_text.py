@@ -40,7 +40,7 @@ def _filter_stream(stream: TextIO) -> TextIO:
 
 
 def get_unfiltered(stream: TextIO) -> TextIO:
-    """The standard stream behind `stream`, for Hivemind's own drawing."""
+    """Return the standard stream behind `stream`, for Hivemind's own drawing."""
     if not isinstance(stream, _Terminal):
         return stream
     return (sys.__stdout__ if stream is sys.stdout else sys.__stderr__) or stream

@@ -41,7 +41,7 @@ def deploy_body(
     args: Sequence[str],
     **options: Any,
 ) -> dict[str, Any]:
-    """The content of `file`, or else `base`, overlaid by the flags.
+    """Return the content of `file`, or else `base`, overlaid by the flags.
 
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
@@ -83,12 +83,12 @@ def deploy_body(
 
 
 def read_file_spec(file: Path, name: str) -> dict[str, Any]:
-    """The spec in `file`, by default called `name`. Raises click.UsageError."""
+    """Return the spec in `file`, by default called `name`. Raises click.UsageError."""
     return {"name": name, **expand_short_forms(_extract_spec(_read_spec(file)))}
 
 
 def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """A valid `spec` without the fields that have their defaults; others are returned unchanged."""
+    """Return a valid `spec` without the fields that have their defaults; others are returned unchanged."""
     import msgspec
 
     from consensus.model.app_spec import AppSpec
@@ -100,7 +100,7 @@ def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _read_spec(file: Path) -> dict[str, Any]:
-    """The mapping in `file`. Raises click.UsageError for files that other commands read."""
+    """Return the mapping in `file`. Raises click.UsageError for files that other commands read."""
     body = read_body(file)
     for key, kind, command in (("services", "a compose file", "stack deploy"), ("apiVersion", "a manifest", "apply")):
         if key in body and "image" not in body:
@@ -116,7 +116,7 @@ def add_settings(body: dict[str, Any], options: Mapping[str, Any]) -> None:
 
 
 def _extract_spec(body: dict[str, Any]) -> dict[str, Any]:
-    """The spec in the output of ``app info``. All other bodies are returned unchanged."""
+    """Return the spec in the output of ``app info``. All other bodies are returned unchanged."""
     if "running_replicas" not in body:
         return body
     from consensus.model.app_spec import AppSpec
@@ -131,7 +131,7 @@ def _extract_spec(body: dict[str, Any]) -> dict[str, Any]:
 
 
 def _drop_nulls(value: Any) -> Any:
-    """`value` without its null fields, which mean that nothing is set."""
+    """Return `value` without its null fields, which mean that nothing is set."""
     match value:
         case dict():
             return {name: _drop_nulls(item) for name, item in value.items() if item is not None}
@@ -141,7 +141,7 @@ def _drop_nulls(value: Any) -> Any:
 
 
 def apply_options(body: dict[str, Any], options: Mapping[str, Any], names: Sequence[str]) -> None:
-    """Sets the fields `names` of the spec `body` to the options of the same names, if they are given."""
+    """Set the fields `names` of the spec `body` to the options of the same names, if they are given."""
     body |= pick_given(options, names)
     if options["image"] is not None:
         # The tag may have moved, so the registry must be asked again.
@@ -150,7 +150,7 @@ def apply_options(body: dict[str, Any], options: Mapping[str, Any], names: Seque
 
 
 def pick_given(options: Mapping[str, Any], names: Sequence[str], *, prefix: str = "") -> dict[str, Any]:
-    """The options `prefix` + name that are given, by name."""
+    """Return the options `prefix` + name that are given, by name."""
     return {name: options[prefix + name] for name in names if options[prefix + name] is not None}
 
 
@@ -158,7 +158,7 @@ PROBES = ("command", "http", "tcp", "disable")
 
 
 def make_health_target(command: str | None, http: str | None, tcp: int | None) -> dict[str, Any] | None:
-    """The probe in `health_check`. None if no flag sets one."""
+    """Return the probe in `health_check`. None if no flag sets one."""
     if command is not None:
         return {"command": command}
     if http is not None:
@@ -192,7 +192,7 @@ def _parse_dependency(text: str) -> dict[str, str]:
 
 
 def _parse_toleration(text: str) -> dict[str, str]:
-    """Reads the syntax of ``node taint``. Without a value, the toleration matches every value of the taint."""
+    """Read the syntax of ``node taint``. Without a value, the toleration matches every value of the taint."""
     name, colon, effect = text.partition(":")
     key, equals, value = name.partition("=")
     if not key or (colon and not effect):

@@ -93,7 +93,7 @@ CONTAINER_OPTIONS = (
 
 
 def make_plain_settings(options: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields of the spec that the flags replace."""
+    """Return the fields of the spec that the flags replace."""
     fields = {field: options[flag] for flag, field in _PLAIN.items() if options[flag] is not None}
     fields |= {field: list(options[flag]) for flag, field in _LISTS.items() if options[flag]}
     fields |= _parse_networks(options["network"])
@@ -114,7 +114,7 @@ def _parse_networks(names: Sequence[str]) -> dict[str, Any]:
 
 
 def make_mapped_settings(options: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """The entries that the flags add to fields of the spec that are mappings."""
+    """Return the entries that the flags add to fields of the spec that are mappings."""
     return {
         "ulimits": dict(_parse_ulimit("--ulimit", text) for text in options["ulimit"]),
         "extra_hosts": dict(_parse_host("--add-host", text) for text in options["add_host"]),
@@ -125,7 +125,7 @@ def make_mapped_settings(options: Mapping[str, Any]) -> dict[str, dict[str, Any]
 
 
 def expand_settings(body: dict[str, Any]) -> None:
-    """Writes out the short forms that compose files allow. Raises click.UsageError, which names the malformed field."""
+    """Write out the short forms that compose files allow. Raises click.UsageError, which names the malformed field."""
     if isinstance(text := body.get("entrypoint"), str):
         body["entrypoint"] = _split_words("entrypoint", text)
     for field in ("dns", "dns_search"):

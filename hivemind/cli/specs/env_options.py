@@ -32,7 +32,7 @@ ENV_OPTIONS = (
 def apply_env_flags(
     before: dict[str, str], env: Sequence[str], env_files: Sequence[Path], env_rm: Sequence[str]
 ) -> dict[str, str]:
-    """The variables `before`, changed by the flags. --env takes precedence over files.
+    """Return the variables `before`, changed by the flags. --env takes precedence over files.
 
     Raises click.UsageError for malformed variables, and for those that this shell does not have.
     """

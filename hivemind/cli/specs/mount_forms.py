@@ -70,7 +70,7 @@ MOUNT_OPTIONS = (
 
 
 def parse_mounts(volumes: Sequence[tuple[str, Any]], tmpfs: Sequence[tuple[str, Any]] = ()) -> dict[str, list[Any]]:
-    """The fields `volumes`, `anonymous_volumes`, `binds` and `scratch` of a spec, those with mounts.
+    """Return the fields `volumes`, `anonymous_volumes`, `binds` and `scratch` of a spec, those with mounts.
 
     `volumes` and `tmpfs` are pairs of a field or flag, for messages, and a short form. Long forms are returned as they
     are. Raises click.UsageError.

@@ -17,7 +17,7 @@ DOMAIN_OPTION = click.option(
 
 
 def parse_route(where: str, text: str) -> dict[str, Any]:
-    """The route that `text` means. Raises click.UsageError."""
+    """Return the route that `text` means. Raises click.UsageError."""
     from consensus.model.http_route import route_fields
 
     try:
@@ -27,7 +27,7 @@ def parse_route(where: str, text: str) -> dict[str, Any]:
 
 
 def expand_routes(body: dict[str, Any]) -> None:
-    """Writes out the short forms in `routes` of a spec."""
+    """Write out the short forms in `routes` of a spec."""
     if isinstance(routes := body.get("routes"), list):
         body["routes"] = [
             parse_route(f"routes[{i}]", each) if isinstance(each, str) else each for i, each in enumerate(routes)
@@ -36,7 +36,7 @@ def expand_routes(body: dict[str, Any]) -> None:
 
 
 def add_domains(body: dict[str, Any], domains: Iterable[str]) -> None:
-    """Replaces the routes of a spec by those of ``--domain``. Routes that it has already keep their other settings.
+    """Replace the routes of a spec by those of ``--domain``. Routes that it has already keep their other settings.
 
     Raises click.UsageError.
     """

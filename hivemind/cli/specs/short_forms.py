@@ -21,7 +21,7 @@ _RANGES = re.compile(
 
 
 def expand_short_forms(body: dict[str, Any]) -> dict[str, Any]:
-    """The spec `body` with its short forms written out: ``ports: ["8080:80"]``, ``volumes: ["data:/data"]``,
+    """Return the spec `body` with its short forms written out: ``ports: ["8080:80"]``, ``volumes: ["data:/data"]``,
     ``env: ["A=1"]``, ``routes: [shop.example.com]``, ``restart: on-failure:3``. Raises click.UsageError, which names
     the malformed field."""
     if isinstance(ports := body.get("ports"), list):
@@ -60,7 +60,7 @@ def parse_pair(where: str, text: str) -> tuple[str, str]:
 
 
 def parse_ports(where: str, text: str) -> list[dict[str, Any]]:
-    """The ports of a short form, also of a range (``8000-8002:80-82``), or of ``published=8080,target=80``."""
+    """Return the ports of a short form, also of a range (``8000-8002:80-82``), or of ``published=8080,target=80``."""
     if (ranges := _RANGES.fullmatch(text)) is not None:
         first, last = int(ranges["first"]), int(ranges["last"])
         host, host_end = int(ranges["host"] or 0), int(ranges["host_end"] or 0)

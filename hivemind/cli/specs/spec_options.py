@@ -111,7 +111,7 @@ _OPTIONS = (
 
 
 def add_spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the flags. `app_spec.deploy_body` turns them into a request body."""
+    """Add the flags. `app_spec.deploy_body` turns them into a request body."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command

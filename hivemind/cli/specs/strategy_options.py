@@ -69,14 +69,14 @@ _OPTIONS = (
 
 
 def add_strategy_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the flags. `make_strategy_body` removes them from the command's options again."""
+    """Add the flags. `make_strategy_body` removes them from the command's options again."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
 def make_strategy_body(options: dict[str, Any], base: Mapping[str, Any] | None = None) -> dict[str, Any] | None:
-    """The API's `strategy`: `base` overlaid by the flags, which are removed from `options`.
+    """Return the API's `strategy`: `base` overlaid by the flags, which are removed from `options`.
 
     If the flags name another type than that of `base`, `base` is ignored. Returns None if nothing is set.
     Raises click.UsageError for malformed flags.

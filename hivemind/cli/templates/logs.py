@@ -73,7 +73,7 @@ _OPTIONS = (
 
 
 def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the flags, which are the parameters of `print_logs`, and those of `pass_session`."""
+    """Add the flags, which are the parameters of `print_logs`, and those of `pass_session`."""
 
     @functools.wraps(command)
     def with_lines(session: Session, /, tail: int | None, **rest: Any) -> Any:
@@ -90,7 +90,7 @@ def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _compute_left_s(until: Scalar) -> float:
-    """How long a log is followed that ends at `until`: at least long enough to print what there is."""
+    """Return how long a log is followed that ends at `until`: at least long enough to print what there is."""
     from api.http.times import parse_time
 
     return math.inf if until is None else max(_PRINT_S, parse_time(str(until)) - time.time())
@@ -126,7 +126,7 @@ def print_all_logs(
     previous: bool = False,
     **query: Scalar,
 ) -> bool:
-    """Prints the logs of resources; with `follow`, until they end. Returns False if Ctrl-C ended it.
+    """Print the logs of resources; with `follow`, until they end. Returns False if Ctrl-C ended it.
 
     The lines of several are in the order of their times, and with `follow` in that of their arrival.
     """

@@ -201,7 +201,8 @@ class View(Struct, frozen=True):
         return is_of_app or _has(self._get_value("--filter", row, name), value)
 
     def _is_labelled(self, row: Row, selector: str) -> bool:
-        """Whether the row has these labels; also ``app=web`` for a container of the app, which has no such label."""
+        """Return whether the row has these labels; also ``app=web`` for a container of the app, which has no such
+        label."""
         from hivemind.cli.inputs.label_selector import selects
 
         def label(key: str) -> str | None:
@@ -241,7 +242,8 @@ class View(Struct, frozen=True):
         return _PLACEHOLDER.sub(text, template)
 
     def _get_value(self, flag: str, row: Row, name: str) -> Any:
-        """The field that `name` means: a field's name as in JSON or in Docker's spelling, or a column's header."""
+        """Return the field that `name` means: a field's name as in JSON or in Docker's spelling, or a column's
+        header."""
         if name.lower() == "state.running":
             return str(row.get("status") == "running").lower()
         if name.lower() == "health" and isinstance(row.get("health"), Mapping):
@@ -263,7 +265,7 @@ class View(Struct, frozen=True):
 
 
 def _explain_empty(session: Session, rows: Sequence[Row]) -> str:
-    """Why a list is empty."""
+    """Return why a list is empty."""
     if rows:
         return f"none of {len(rows)} has these values"
     return "none" if session.namespace is None else f"none in namespace {session.namespace!r}"
@@ -274,7 +276,7 @@ def _normalise(name: str) -> str:
 
 
 def _has(value: Any, wanted: str) -> bool:
-    """Whether `value`, or an item of it, is `wanted`. Items of a mapping are ``KEY`` and ``KEY=VALUE``."""
+    """Return whether `value`, or an item of it, is `wanted`. Items of a mapping are ``KEY`` and ``KEY=VALUE``."""
     return any(fnmatchcase(text, wanted) for text in _list_texts(value))
 
 
@@ -298,7 +300,7 @@ def list_options(
     notes: Callable[[Sequence[Row]], Iterable[str]] = lambda rows: (),
     qualified: bool = False,
 ) -> Callable[[Callable[..., Sequence[Row]]], Callable[..., None]]:
-    """Makes the callback of an ``ls`` command from a function that returns the rows. Adds `pass_session`.
+    """Make the callback of an ``ls`` command from a function that returns the rows. Adds `pass_session`.
 
     `columns`, `readable` and `qualified` are as in `View`. `notes` are printed below a table on a terminal. The
     function gets a session whose output is that of `Session`.

@@ -47,7 +47,7 @@ def add_list(
     row: Callable[[Row], Row] = lambda row: row,
     qualified: bool = True,
 ) -> None:
-    """Adds the command `ls`, which prints the whole list at `path`.
+    """Add the command `ls`, which prints the whole list at `path`.
 
     Args:
         key: the field of the answer that has the list.
@@ -71,7 +71,7 @@ def add_request(
     *,
     readable: Callable[[Row], Row] = lambda answer: answer,
 ) -> None:
-    """Adds the command `name`, which sends a request without a body.
+    """Add the command `name`, which sends a request without a body.
 
     The variables of `path`, such as ``/groups/{name}``, are its arguments; `text` is its help text. The commands of
     `_OF_SEVERAL` take several names, if the path has one variable. `readable` makes what people get from an answer.
@@ -108,7 +108,7 @@ def add_request(
 
 
 def add_versions(group: click.Group, path: str, text: str) -> None:
-    """Adds the command `versions` for resources at `path`, whose versions are kept."""
+    """Add the command `versions` for resources at `path`, whose versions are kept."""
 
     @group.command(help=text)
     @click.argument("name")
@@ -125,7 +125,7 @@ def run_for_each(
     *,
     before_output: Callable[[], None] = lambda: None,
 ) -> None:
-    """Calls `work` for each of `names`, then `before_output`, and prints the answers; of several names, as a list.
+    """Call `work` for each of `names`, then `before_output`, and prints the answers; of several names, as a list.
 
     If the API refuses one of several, the others are done, and the exit code is that of the first error.
     """

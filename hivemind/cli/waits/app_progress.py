@@ -52,7 +52,7 @@ class _Result(Struct, frozen=True):
 
 
 def wait_for_replicas(session: Session, name: str, timeout_s: float) -> None:
-    """Returns when exactly the wanted number of replicas runs and is healthy, or when the app is completed.
+    """Return when exactly the wanted number of replicas runs and is healthy, or when the app is completed.
 
     Exits 1 after `timeout_s`, or when a replica ends again and again, with its last lines.
     """
@@ -126,13 +126,16 @@ def _run(container: dict[str, Any]) -> tuple[str, int]:
 
 
 def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
-    """Whether the container does not start again, or has failed too often."""
+    """Return whether the container does not start again, or has failed too often."""
     most = 0 if policy["policy"] == "no" else policy["max_attempts"] or _MOST_RESTARTS
     return container["status"] == "failed" and bool(container.get("restart_count", 0) >= most)
 
 
 def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any]) -> float:
-    """How long the container must still run until it counts as started. A health check is proof enough at first."""
+    """Return how long the container must still run until it counts as started.
+
+    A health check is proof enough at first.
+    """
     if not container.get("started_at"):
         return 0.0
     checks = (app.get(name) for name in ("health_check", "startup_check", "readiness_check"))

@@ -42,6 +42,6 @@ def undo_deployment(session: Session, deployment_id: str) -> None:
 
 
 def wait_for_undo(session: Session, deployment_id: str, timeout_s: float) -> None:
-    """Waits until the deployment is rolled back."""
+    """Wait until the deployment is rolled back."""
     with show_bar(f"{deployment_id}: rolling back") as progress:
         session.run(lambda client: follow(client, deployment_id, timeout_s, progress))

@@ -32,22 +32,22 @@ _STEPS = (
 
 
 def suggest_next_step(app: str, reason: str) -> str:
-    """The command that helps with a problem of an app."""
+    """Return the command that helps with a problem of an app."""
     return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
 
 
 def _find_remedy(app: str, reason: str) -> str:
-    """The command for this kind of problem; empty if there is none."""
+    """Return the command for this kind of problem; empty if there is none."""
     return next((step for part, step in _STEPS if part in reason), "").format(app=app)
 
 
 def _format_app(app: str, namespace: str | None) -> str:
-    """The app as an argument of a command."""
+    """Return the app as an argument of a command."""
     return app if namespace in (None, "default") or "/" in app else f"{app} -n {namespace}"
 
 
 def is_failing(container: Mapping[str, Any]) -> bool:
-    """Whether a container lacks something for which there is a reason."""
+    """Return whether a container lacks something for which there is a reason."""
     health = container.get("health")
     word = health["status"] if isinstance(health, Mapping) else health
     return bool(container.get("message")) and not (container["status"] == "running" and word in _SERVING)
@@ -64,13 +64,13 @@ def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
 
 
 def explain(session: Session, app: str) -> None:
-    """Prints to standard error why containers of the app do not serve. Prints nothing if all do."""
+    """Print to standard error why containers of the app do not serve. Prints nothing if all do."""
     for text in session.ask(lambda client: explain_containers(client, app)):
         click.echo(text, err=True)
 
 
 async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
-    """A text for each container that does not serve, up to `_MOST`."""
+    """Return a text for each container that does not serve, up to `_MOST`."""
     from hivemind.client import ClientError
 
     containers = (await client.get(f"/apps/{path_part(app)}"))["containers"]
@@ -93,7 +93,7 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
 
 
 async def _fetch_failed_check(client: AsyncRequests, container_id: str) -> str:
-    """The reason of the last health check, if it failed."""
+    """Return the reason of the last health check, if it failed."""
     report = await client.get(f"/health/container/{path_part(container_id)}")
     message = next((check["message"] for check in report["health_history"]), "")
     return f"the health check fails: {message}" if message else ""

@@ -15,7 +15,7 @@ from hivemind.client import Client
 
 
 def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None:
-    """Returns when no container is left. Exits 1 after `timeout_s`, or if the drain is cancelled."""
+    """Return when no container is left. Exits 1 after `timeout_s`, or if the drain is cancelled."""
     with show_bar(f"{node_id}: draining") as progress:
         reported: set[str] = set()
 

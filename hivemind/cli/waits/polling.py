@@ -16,7 +16,7 @@ _PAUSE_S = 0.7
 
 
 async def look_until(look: Callable[[], Awaitable[bool]], timeout_s: float = math.inf) -> None:
-    """Calls `look` until it returns True, for at most `timeout_s`."""
+    """Call `look` until it returns True, for at most `timeout_s`."""
     with trio.move_on_after(timeout_s):
         while True:
             if await look():

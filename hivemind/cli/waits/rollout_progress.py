@@ -20,7 +20,7 @@ _NEXT = {"Waiting for promotion": "", "Waiting for the name of the winner": " --
 
 
 def wait_for_rollout(session: Session, deployment_id: str, timeout_s: float) -> str:
-    """Returns the last message of the deployment when it is completed.
+    """Return the last message of the deployment when it is completed.
 
     Exits 1 if it fails, is rolled back or paused, or after `timeout_s`.
     """

@@ -17,7 +17,7 @@ from consensus.model.cloud_provider import CloudProvider
 from consensus.outcomes import Refusal
 from consensus.queries.machine_order import UnreachableCluster, make_machine_order
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cloud.pools.plan import Known, Memory, Plan, make_plan
 from hivemind.orchestrator.leading import while_leading
@@ -50,7 +50,7 @@ class NodePools:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         raft: RaftView,
         types: Callable[[CloudProvider], Awaitable[OfferedTypes]],
@@ -60,7 +60,7 @@ class NodePools:
         cpu_use: Callable[[], Mapping[str, float]],
         now_s: Callable[[], float],
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._raft = raft
         self._types = types
@@ -76,8 +76,8 @@ class NodePools:
     async def _lead(self, _term: int) -> None:
         memory, offers = Memory(), _Offers(self._types)
         while True:
-            pools = self._machine.state.node_pools
-            await offers.refresh(self._machine.state)
+            pools = self._fsm.state.node_pools
+            await offers.refresh(self._fsm.state)
             known = Known(
                 types=offers.types, troubles=offers.troubles, voters=self._raft.voters, cpu_use=self._cpu_use()
             )
@@ -86,11 +86,11 @@ class NodePools:
             await self._carry_out(plan)
             # Without pools, there is nothing to do before there are some.
             with trio.move_on_after(LOOK_S if pools else float("inf")):
-                while self._machine.state.node_pools is pools:
-                    await self._machine.watch.wait_past(self._machine.watch.index)
+                while self._fsm.state.node_pools is pools:
+                    await self._fsm.watch.wait_past(self._fsm.watch.index)
 
     async def _plan(self, known: Known, memory: Memory) -> Plan:
-        state, now_s = self._machine.state, self._now_s()
+        state, now_s = self._fsm.state, self._now_s()
 
         def plan_for(pools: Sequence[str]) -> Plan:
             chosen = Map({name: state.node_pools[name] for name in pools})
@@ -108,7 +108,7 @@ class NodePools:
         now_s = self._now_s()
         for name, count in plan.creations.items():
             for _ in range(count):
-                state = self._machine.state
+                state = self._fsm.state
                 pool, operation = state.node_pools.get(name), str(uuid4())
                 if pool is None:
                     break

@@ -115,14 +115,14 @@ class Resolver:
 
     def __init__(
         self,
-        machine: StateSource,
+        fsm: StateSource,
         *,
         dead: Callable[[], Set[str]],
         upstream: Upstream,
         filter_: Filter | None = None,
         refuses_unknown: bool = False,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._refuses_unknown = refuses_unknown
         self._filter = filter_
         self._dead = dead
@@ -132,7 +132,7 @@ class Resolver:
         self._name_tables: tuple[object, ...] = (None,) * 3
         self._answer_inputs: tuple[object, ...] = (None,) * 6
         self._is_client_allowed: dict[str, bool] = {}
-        self._clients = Clients(machine.state)
+        self._clients = Clients(fsm.state)
         self._known_clients: dict[str, Client] = {}
         self._unfinished: set[trio.CancelScope] = set()
         self._finish_by_s = math.inf
@@ -277,7 +277,7 @@ class Resolver:
         def touch(apps: Set[str]) -> None:
             changed.set()
 
-        self._machine.on_touch(touch)
+        self._fsm.on_touch(touch)
         try:
             with trio.move_on_after(_NEW_CLIENT_S):
                 while (client := self._client_at(address)) is None:
@@ -288,16 +288,16 @@ class Resolver:
                         changed = trio.Event()
                 return client
         finally:
-            self._machine.off_touch(touch)
-        return self._clients.at(self._machine.state, address) or EVERYBODY
+            self._fsm.off_touch(touch)
+        return self._clients.at(self._fsm.state, address) or EVERYBODY
 
     def _is_held_back(self, address: str) -> bool:
         """Whether the cluster knows the container at `address`, and the packet rules do not."""
         enforced = None if self._filter is None else self._filter.enforced
         return (
             enforced is not None
-            and enforced.tasks is not self._machine.state.tasks
-            and task_at(self._machine.state, address) is not None
+            and enforced.tasks is not self._fsm.state.tasks
+            and task_at(self._fsm.state, address) is not None
             and task_at(enforced, address) is None
         )
 
@@ -310,7 +310,7 @@ class Resolver:
         if client is None:
             if len(self._known_clients) >= _MAX_CACHED_CLIENTS:
                 self._known_clients.clear()
-            client = self._clients.at(self._machine.state, address)
+            client = self._clients.at(self._fsm.state, address)
             if client is None or self._is_held_back(address):
                 return None
             self._known_clients[address] = client
@@ -326,7 +326,7 @@ class Resolver:
         if cached is not None:
             self.counters.hits += 1
             return cached
-        answer = records.answer(self._machine.state, self._dead(), query, tcp=tcp, client=client)
+        answer = records.answer(self._fsm.state, self._dead(), query, tcp=tcp, client=client)
         if not isinstance(answer, Answer):
             return answer
         if answer.variants[0][1] & _RCODE not in _CACHED_CODES:
@@ -337,7 +337,7 @@ class Resolver:
 
     def _drop_stale_answers(self) -> None:
         """Clears the caches whose inputs have changed. The state's tables are immutable: a change replaces a table."""
-        state = self._machine.state
+        state = self._fsm.state
         name_tables = (state.apps, state.services, state.tenants, state.cluster)
         if any(new is not old for new, old in zip(name_tables, self._name_tables, strict=True)):
             # A name that was forwarded before may now belong to the cluster.
@@ -374,7 +374,7 @@ class Resolver:
             if len(self._is_client_allowed) >= _MAX_CACHED_CLIENTS:
                 self._is_client_allowed.clear()
             is_loopback = ipaddress.ip_address(client).is_loopback
-            allowed = self._is_client_allowed[client] = is_loopback or in_overlay(self._machine.state, client)
+            allowed = self._is_client_allowed[client] = is_loopback or in_overlay(self._fsm.state, client)
         return allowed
 
 

@@ -19,7 +19,7 @@ import psutil
 import structlog
 import trio
 
-from consensus.replica.state_machine import Machine, Written
+from consensus.replica.state_machine import StateMachine, Written
 from runtime.data_mounts.memory_folder import usual_path
 from runtime.network.dns import standby_link, state_copy
 from runtime.network.dns.own_container import leave_own_container
@@ -137,7 +137,7 @@ class StandbyKeeper:
 
     def __init__(
         self,
-        machine: Machine,
+        fsm: StateMachine,
         *,
         cluster_id: str,
         node_id: str,
@@ -145,7 +145,7 @@ class StandbyKeeper:
         identity: Path,
         path: Path,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._node_id = node_id
         self._owner = name_owner(cluster_id, node_id)
         self._dead = dead
@@ -166,13 +166,13 @@ class StandbyKeeper:
 
     async def wait_up_to_date(self, predecessor: Predecessor) -> None:
         """Returns when this node's replica is as new as the predecessor's records."""
-        await self._machine.watch.wait_for(predecessor.greeting.index)
+        await self._fsm.watch.wait_for(predecessor.greeting.index)
 
     async def wait_counted_alive(self) -> None:
         """Returns when the cluster does not count this node as lost."""
-        index = self._machine.watch.index
-        while (node := self._machine.state.nodes.get(self._node_id)) is None or not node.holds_tasks:
-            index = await self._machine.watch.wait_past(index)
+        index = self._fsm.watch.index
+        while (node := self._fsm.state.nodes.get(self._node_id)) is None or not node.holds_tasks:
+            index = await self._fsm.watch.wait_past(index)
 
     async def keep(self, sockets: ResolverSockets, pending: PendingQueries, predecessor: Predecessor | None) -> None:
         """Starts a standby once the node has a task, and keeps it up to date. It takes over when this is cancelled.
@@ -180,9 +180,9 @@ class StandbyKeeper:
         Raises:
             StandbyError, OSError: there is no standby any more; call this again.
         """
-        index = self._machine.watch.index
-        while predecessor is None and not any(self._machine.state.list_node_tasks(self._node_id)):
-            index = await self._machine.watch.wait_past(index)
+        index = self._fsm.watch.index
+        while predecessor is None and not any(self._fsm.state.list_node_tasks(self._node_id)):
+            index = await self._fsm.watch.wait_past(index)
         self._process = None
         own_end, other_end = socket.socketpair()
         with own_end:
@@ -242,17 +242,17 @@ class StandbyKeeper:
         """Sends all rows, and then each change."""
         changed: set[RowKey] = set()
         due = trio.Event()
-        sent = self._machine.state
+        sent = self._fsm.state
 
         def note(written: Written | None) -> None:
             if written is None:
-                changed.update(state_copy.list_keys(sent), state_copy.list_keys(self._machine.state))
+                changed.update(state_copy.list_keys(sent), state_copy.list_keys(self._fsm.state))
             else:
                 changed.update(key for key in written if key[0] in state_copy.ROW_TYPES)
             if changed:
                 due.set()
 
-        self._machine.on_write(note)
+        self._fsm.on_write(note)
         try:
             await self._send(link, state_copy.list_keys(sent))
             log.info("dns_standby_ready", pid=self._process and self._process.pid)
@@ -261,11 +261,11 @@ class StandbyKeeper:
                     nursery.start_soon(predecessor.end)
                 while True:
                     await self._wait_for(due, link)
-                    keys, changed, due, sent = changed, set(), trio.Event(), self._machine.state
+                    keys, changed, due, sent = changed, set(), trio.Event(), self._fsm.state
                     await self._send(link, keys)
                     await trio.sleep(_BATCH_S)
         finally:
-            self._machine.off_write(note)
+            self._fsm.off_write(note)
 
     async def _wait_for(self, due: trio.Event, link: trio.SocketStream) -> None:
         """Returns when a change or a check is due, or the standby has ended."""
@@ -282,7 +282,7 @@ class StandbyKeeper:
 
     async def _send(self, link: trio.SocketStream, keys: Iterable[RowKey]) -> None:
         """Sends rows of the current state, and waits until the standby has them. Raises StandbyError."""
-        updates = state_copy.encode_updates(self._machine.state, keys, self._machine.index, self._dead())
+        updates = state_copy.encode_updates(self._fsm.state, keys, self._fsm.index, self._dead())
         try:
             with trio.fail_after(_CONFIRMATION_TIMEOUT_S):
                 for update in updates:

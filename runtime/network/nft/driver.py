@@ -18,7 +18,7 @@ from msgspec import Struct
 from consensus.commands import TaskReport
 from consensus.model.node import ConditionKind
 from consensus.queries.isolation_needs import needs_isolation
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.backoff import Backoff
 from runtime.network.mesh import Mesh
@@ -82,7 +82,7 @@ class PacketRules:
         self,
         *,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         mesh: Mesh,
         bridge: str,
         caught_up: Callable[[], Awaitable[None]],
@@ -91,7 +91,7 @@ class PacketRules:
         nft: Nft | None = None,
         config: PacketRulesConfig | None = None,
     ) -> None:
-        self._machine = machine
+        self._fsm = fsm
         self._mesh = mesh
         self._bridge = BridgeFilter(bridge)
         self._proof = BridgeProof(bridge)
@@ -126,7 +126,7 @@ class PacketRules:
         Raises:
             NetworkNotReady: the node cannot isolate them now.
         """
-        state = self._machine.state
+        state = self._fsm.state
         task = state.tasks.get(task_id)
         if task is None:
             raise NetworkNotReady("the node's packet rules do not know this container yet")
@@ -162,20 +162,20 @@ class PacketRules:
         # An error may have left the compiler half updated, so each run compiles and writes all rules.
         self._scope, self._compiler = trio.CancelScope(), Compiler(self._node_id)
         self._in_kernel = self._in_kernel6 = None
-        self._machine.on_touch(self._touch)
-        self._touched_apps |= set(self._machine.state.apps)
+        self._fsm.on_touch(self._touch)
+        self._touched_apps |= set(self._fsm.state.apps)
         backoff = Backoff(first_s=self._config.retry_first_s, last_s=self._config.retry_last_s)
         try:
             with self._scope:
                 await self._adopt()
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(traffic_log.follow, LOG_GROUP)
-                    nursery.start_soon(self._follow_state, self._machine.state)
+                    nursery.start_soon(self._follow_state, self._fsm.state)
                     nursery.start_soon(self._follow_mesh, self._mesh.proxied_changed)
                     nursery.start_soon(self._follow_mesh, self._mesh.taken_changed)
                     await self._keep(backoff)
         finally:
-            self._machine.off_touch(self._touch)
+            self._fsm.off_touch(self._touch)
 
     async def _adopt(self) -> None:
         """Keeps the rules of an earlier daemon for now. A replica that is still behind would close published ports."""
@@ -246,7 +246,7 @@ class PacketRules:
             self._next_bridge_check_s = trio.current_time() + self._config.host_check_s
         problem = await self._bridge.ensure(check_all=check_all)
         if problem is None and self._in_kernel is not None:
-            problem = await self._proof.check(has_ipv6=local_subnet6(self._machine.state, self._node_id) is not None)
+            problem = await self._proof.check(has_ipv6=local_subnet6(self._fsm.state, self._node_id) is not None)
             if self._compiler.is_bridge_filtered is not (problem is None):
                 self._compiler.is_bridge_filtered = problem is None
                 self._changed.set()
@@ -262,12 +262,12 @@ class PacketRules:
         self._touched_apps |= apps
 
     async def _follow_state(self, seen: State) -> None:
-        index = self._machine.watch.index
+        index = self._fsm.watch.index
         while True:
-            if affects_routes(seen, self._machine.state):
-                seen = self._machine.state
+            if affects_routes(seen, self._fsm.state):
+                seen = self._fsm.state
                 self._changed.set()
-            index = await self._machine.watch.wait_past(index)
+            index = await self._fsm.watch.wait_past(index)
 
     async def _follow_mesh(self, changed: Callable[[], Awaitable[None]]) -> None:
         while True:
@@ -326,14 +326,14 @@ class PacketRules:
                 packets.update(await self._nft.counters(ruleset.family))
         by_counter = {
             PolicyId(name).counter(verdict): (name, verdict)
-            for name in self._machine.state.network_policies
+            for name in self._fsm.state.network_policies
             for verdict in VERDICTS
         }
         self.counts = {by_counter[name]: count for name, count in packets.items() if name in by_counter}
 
     async def _reconcile(self) -> None:
         touched, self._touched_apps = self._touched_apps, set()
-        state = self._machine.state
+        state = self._fsm.state
         proxied, taken = dict(self._mesh.proxied), self._mesh.taken
         unreported = dict(self._unreported())
         try:

@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.engine.docker.networks import DockerEngineNetworks
 from runtime.engine.errors import EngineError
@@ -89,7 +89,7 @@ class Overlay:
         self,
         *,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         networks: DockerEngineNetworks,
         kernel: Kernel,
         labels: Mapping[str, str],
@@ -99,7 +99,7 @@ class Overlay:
         config: OverlayConfig | None = None,
     ) -> None:
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._network = EngineNetwork(networks, labels)
         self._kernel = kernel
         self._iptables = Iptables(kernel, rule_store)
@@ -183,16 +183,16 @@ class Overlay:
             await trio.sleep(self._config.settle_s)
 
     async def _follow_state(self) -> None:
-        index = self._machine.watch.index
+        index = self._fsm.watch.index
         known: tuple[object, ...] = (None, None, None)
         while True:
-            state = self._machine.state
+            state = self._fsm.state
             inputs = state.nodes, state.cluster, state.settings
             if any(new is not old for new, old in zip(inputs, known, strict=True)):
                 known = inputs
                 if plan(state, self._node_id) != self.plan:
                     self.reconcile_soon()
-            index = await self._machine.watch.wait_past(index)
+            index = await self._fsm.watch.wait_past(index)
 
     def _publish(self, report: OverlayReport) -> None:
         if report != self.report:
@@ -205,9 +205,9 @@ class Overlay:
 
     async def _reconcile(self) -> OverlayReport | None:
         """Applies all changes that are due. Returns None while this daemon's facts have not reached the State."""
-        wanted = self.plan = plan(self._machine.state, self._node_id)
+        wanted = self.plan = plan(self._fsm.state, self._node_id)
         if wanted is None:
-            node = self._machine.state.nodes.get(self._node_id)
+            node = self._fsm.state.nodes.get(self._node_id)
             if node is None or node.facts.overlay is OverlayMode.OFF:
                 return None
             return self._make_report("this node has no subnet: the overlay's ranges are exhausted")

@@ -5,13 +5,13 @@ from __future__ import annotations
 from consensus.commands import ReportOverlay
 from consensus.model.node import Node
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.network.overlay.driver import Overlay
 from runtime.node.reporter import NodeReporter
 
 
 def overlay_reporter(
-    node_id: str, boot_id: str, machine: Machine, proposer: Proposer, overlay: Overlay
+    node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, overlay: Overlay
 ) -> NodeReporter:
     def due(node: Node) -> ReportOverlay | None:
         report = overlay.report
@@ -19,4 +19,4 @@ def overlay_reporter(
             return None
         return ReportOverlay(node_id=node_id, boot_id=boot_id, report=report)
 
-    return NodeReporter(node_id, boot_id, machine, proposer, what="overlay", due=due, changed=overlay.next_report)
+    return NodeReporter(node_id, boot_id, fsm, proposer, what="overlay", due=due, changed=overlay.next_report)

@@ -16,7 +16,7 @@ from consensus.log.errors import ConsensusError
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.volume_data import VolumeError
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.supervision.containment import contain
 from runtime.volumes.backups.store import StoreError
@@ -35,13 +35,13 @@ class BackupRunner:
     def __init__(
         self,
         node_id: str,
-        machine: Machine,
+        fsm: StateMachine,
         proposer: Proposer,
         backups: VolumeBackups,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         self._node_id = node_id
-        self._machine = machine
+        self._fsm = fsm
         self._proposer = proposer
         self._backups = backups
         self._caught_up = caught_up
@@ -49,14 +49,14 @@ class BackupRunner:
 
     async def run(self) -> None:
         await self._caught_up()
-        index, seen = self._machine.watch.index, None
+        index, seen = self._fsm.watch.index, None
         async with trio.open_nursery() as nursery:
             while True:
-                schedules = self._machine.state.backup_schedules
+                schedules = self._fsm.state.backup_schedules
                 if schedules is not seen:
                     seen = schedules
                     self._reconcile(self._own_runs(schedules.values()), nursery)
-                index = await self._machine.watch.wait_past(index)
+                index = await self._fsm.watch.wait_past(index)
 
     def _own_runs(self, schedules: Iterable[BackupSchedule]) -> Runs:
         runs: Runs = {}

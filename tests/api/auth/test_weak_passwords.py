@@ -61,11 +61,11 @@ async def test_every_route_that_sets_a_password_refuses_a_weak_one() -> None:
     with_password = {route.name for route in all_routes() if "password" in getattr(route.body, "__struct_fields__", ())}
     only_used = {"POST /auth/login", "POST /images/check-login"}
     assert {name for name in with_password if "/helm/" not in name} - only_used == requests.keys()
-    before = world.machine.state.users
+    before = world.fsm.state.users
     for name, (path, body) in requests.items():
         status, error = await admin.send(name.partition(" ")[0], path, {**body, "password": "12345678"})
         assert (status, error["message"].partition(":")[0]) == (400, "password")
-    assert world.machine.state.users is before
+    assert world.fsm.state.users is before
 
 
 def test_a_cluster_is_founded_with_no_weak_password_but_that_of_the_reference() -> None:

@@ -70,7 +70,7 @@ async def test_messages_have_the_format_of_the_api_reference(world: Any, admin: 
             await trio.testing.wait_all_tasks_blocked()
             await world.deploy(replicas=1)
             created, started = json.loads(await socket.receive()), json.loads(await socket.receive())
-    (task,) = world.machine.state.tasks.values()
+    (task,) = world.fsm.state.tasks.values()
     assert created["type"] == "container_created"
     assert created["data"] == {
         "id": task.id,
@@ -111,22 +111,22 @@ async def test_resuming_after_any_event_neither_skips_nor_repeats_events(world: 
     await world.deploy("web", replicas=3)
     await world.deploy("db", replicas=1)
     other = make_world()
-    other.machine.restore(world.machine.freeze()())
-    history = await collect(Feed(world.machine, since="e1.0.0", wanted=ALL))
+    other.fsm.restore(world.fsm.freeze()())
+    history = await collect(Feed(world.fsm, since="e1.0.0", wanted=ALL))
     assert len(history) > 10
     for position, event in enumerate(history):
-        resumed = await collect(Feed(other.machine, since=event["id"], wanted=ALL))
+        resumed = await collect(Feed(other.fsm, since=event["id"], wanted=ALL))
         assert resumed == history[position + 1 :]
 
 
 async def test_sse_and_websocket_send_the_same_events(world: Any, admin: Any) -> None:
     await world.deploy(replicas=2)
-    expected = await collect(Feed(world.machine, since="e1.0.0", wanted=ALL))
+    expected = await collect(Feed(world.fsm, since="e1.0.0", wanted=ALL))
     sink, closing = Sink(), Closing()
     with trio.move_on_after(0.2):
         await run_socket(
             sink,
-            Feed(world.machine, since="e1.0.0", wanted=ALL),
+            Feed(world.fsm, since="e1.0.0", wanted=ALL),
             closing,
             heartbeat_s=15,
             still_allowed=lambda: True,
@@ -153,7 +153,7 @@ async def test_filters(world: Any) -> None:
 
     async def matching(types: tuple[str, ...] = (), resources: tuple[str, ...] = ()) -> list[dict[str, Any]]:
         return await collect(
-            Feed(world.machine, since="e1.0.0", wanted=Filter.of(world.machine.state, EVERYWHERE, types, resources))
+            Feed(world.fsm, since="e1.0.0", wanted=Filter.of(world.fsm.state, EVERYWHERE, types, resources))
         )
 
     assert {e["type"] for e in await matching(("node.joined", "container_started"))} == {
@@ -166,31 +166,31 @@ async def test_filters(world: Any) -> None:
     assert {e["type"] for e in await matching((), ("services",))} == {"service_updated"}
     assert await matching((), ("app/none",)) == []
     for kind in EventType:
-        assert Filter.of(world.machine.state, EVERYWHERE, [kind.value.replace("_", ".", 1)], []).types == {kind.value}
+        assert Filter.of(world.fsm.state, EVERYWHERE, [kind.value.replace("_", ".", 1)], []).types == {kind.value}
     with pytest.raises(InvalidRequest, match="types"):
-        Filter.of(world.machine.state, EVERYWHERE, ["nothing"], [])
+        Filter.of(world.fsm.state, EVERYWHERE, ["nothing"], [])
 
 
 async def test_a_client_too_far_behind_gets_a_gap_event_and_then_the_kept_events(world: Any) -> None:
-    world.machine.events = EventLog(world.machine.events.freeze(), remembered=5)
+    world.fsm.events = EventLog(world.fsm.events.freeze(), remembered=5)
     await world.deploy(replicas=6)
-    received = await collect(Feed(world.machine, since="e1.0.0", wanted=ALL))
+    received = await collect(Feed(world.fsm, since="e1.0.0", wanted=ALL))
     assert received[0]["type"] == "gap"
     assert received[0]["data"]["after"] == "e1.0.0"
     assert received[0]["data"]["until"] == received[0]["id"]
     assert "gap" not in {event["type"] for event in received[1:]}
-    resumed = await collect(Feed(world.machine, since=received[0]["id"], wanted=ALL))
+    resumed = await collect(Feed(world.fsm, since=received[0]["id"], wanted=ALL))
     assert resumed == received[1:]
-    other_epoch = await collect(Feed(world.machine, since="e0.999.0", wanted=ALL))
+    other_epoch = await collect(Feed(world.fsm, since="e0.999.0", wanted=ALL))
     assert other_epoch[0]["type"] == "gap"
     assert other_epoch[1:] == received[1:]
 
 
 async def test_a_client_that_is_too_slow_is_closed_with_its_own_code(world: Any) -> None:
     """While the client takes one message, more events occur than the event log keeps."""
-    world.machine.events = EventLog(world.machine.events.freeze(), remembered=5)
+    world.fsm.events = EventLog(world.fsm.events.freeze(), remembered=5)
     sink = Sink()
-    feed = Feed(world.machine, since=None, wanted=ALL)
+    feed = Feed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:
 
@@ -209,7 +209,7 @@ async def test_a_client_that_is_too_slow_is_closed_with_its_own_code(world: Any)
 
 async def test_expired_credentials_close_the_socket(world: Any) -> None:
     sink = Sink()
-    feed = Feed(world.machine, since=None, wanted=ALL)
+    feed = Feed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):
         await run_socket(sink, feed, Closing(), heartbeat_s=0.05, still_allowed=lambda: False)
     assert sink.closed is not None
@@ -218,14 +218,14 @@ async def test_expired_credentials_close_the_socket(world: Any) -> None:
 
 async def test_sse_heartbeats_carry_the_position(world: Any) -> None:
     """A client whose filter matches no event must still be able to resume."""
-    wanted = Filter.of(world.machine.state, EVERYWHERE, ("alert_created",), ())
-    feed = Feed(world.machine, since=None, wanted=wanted)
+    wanted = Filter.of(world.fsm.state, EVERYWHERE, ("alert_created",), ())
+    feed = Feed(world.fsm, since=None, wanted=wanted)
     body = EventBody(feed, Closing(), heartbeat_s=0.05, still_allowed=lambda: True)
     with trio.fail_after(5):
         start = await body.__anext__()
         await world.deploy(replicas=1)
         beat = await body.__anext__()
-    newest = world.machine.events.newest
+    newest = world.fsm.events.newest
     assert start.startswith(b"id: e1.")
     assert beat == f": heartbeat\nid: e1.{newest.index}.{newest.number}\n\n".encode()
     assert sse_events((start + beat).decode()) == []
@@ -233,7 +233,7 @@ async def test_sse_heartbeats_carry_the_position(world: Any) -> None:
 
 async def test_an_idle_feed_costs_nothing_and_shutdown_wakes_it(world: Any) -> None:
     sink, closing = Sink(), Closing()
-    feed = Feed(world.machine, since=None, wanted=ALL)
+    feed = Feed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:
 

@@ -316,6 +316,6 @@ class TestVolumesUsersAlerts:
         feed = Feed()
         alert = Alert(id="a", severity=Severity.INFO, resource="cluster", message="m", created_at_s=1)
         feed.accepted(c.RaiseAlert(alert), c.RaiseAlert(alert))
-        assert len(feed.machine.events.freeze().events) == 1
+        assert len(feed.fsm.events.freeze().events) == 1
         feed.accepted(c.ResolveAlert("a"))
         refused(feed(c.ResolveAlert("a")), code=RefusalCode.NOT_FOUND)

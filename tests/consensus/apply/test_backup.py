@@ -35,7 +35,7 @@ def row(feed: Feed, name: str = "nightly") -> BackupSchedule:
 
 
 def kinds(feed: Feed) -> list[str]:
-    events = feed.machine.events.read_after(feed.machine.events.before_oldest)
+    events = feed.fsm.events.read_after(feed.fsm.events.before_oldest)
     assert isinstance(events, list)
     return [event.type for event in events if event.type.startswith(("backup_", "alert_"))]
 

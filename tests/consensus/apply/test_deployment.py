@@ -46,7 +46,7 @@ def move(feed: Feed, deployment_id: str, *moves: Move) -> None:
 
 
 def kinds(feed: Feed) -> list[str]:
-    events = feed.machine.events.read_after(feed.machine.events.before_oldest)
+    events = feed.fsm.events.read_after(feed.fsm.events.before_oldest)
     assert isinstance(events, list)
     return [event.type for event in events if event.type.startswith("deployment_")]
 

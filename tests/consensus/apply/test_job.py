@@ -46,7 +46,7 @@ def start(feed: Feed, node_id: str = "n1") -> list[str]:
 
 
 def kinds(feed: Feed) -> list[str]:
-    events = feed.machine.events.read_after(feed.machine.events.before_oldest)
+    events = feed.fsm.events.read_after(feed.fsm.events.before_oldest)
     assert isinstance(events, list)
     return [event.type for event in events if event.type.startswith("run_")]
 
@@ -70,7 +70,7 @@ def test_failures_count_up_to_the_limit_and_each_retry_waits_longer() -> None:
         (task_id,) = start(feed)
         feed.report(BROKEN, task_id)
         run = run_of(feed)
-        delays.append(run.retry_at_s - (1000.0 + feed.machine.index - 1))
+        delays.append(run.retry_at_s - (1000.0 + feed.fsm.index - 1))
         feed.accepted(c.AttemptRun(run.id, [1]))
     assert (run.status, run.failures, run.message) == (RunStatus.FAILED, 3, "exited with code 1")
     assert delays[:2] == [4.0, 8.0]

@@ -27,10 +27,10 @@ def founded() -> Feed:
 
 def by_user(feed: Feed, command: c.AnyCommand, *reach: Reach | None) -> AnyOutcome:
     origin = Origin(user_id="u", address="10.0.0.1", action="x", reach=reach)
-    index = feed.machine.index + 1
+    index = feed.fsm.index + 1
     entry = Entry(id=CommandId(f"u{index}", 1), time_s=1.0, command=command, origin=origin, level=2)
     (data,) = encode(entry)
-    return feed.machine.apply(index, data)
+    return feed.fsm.apply(index, data)
 
 
 def refusal(outcome: AnyOutcome) -> str:

@@ -155,7 +155,7 @@ def test_a_port_conflict_names_the_other_app_only_if_the_user_may_see_it(visible
     origin = Origin(user_id="u", address="10.0.0.1", action="x", reach=(reach,))
     command = c.DeployApp(app("other", ports=ports))
     (data,) = encode(Entry(id=CommandId("u", 1), time_s=1.0, command=command, origin=origin))
-    outcome = feed.machine.apply(feed.machine.index + 1, data)
+    outcome = feed.fsm.apply(feed.fsm.index + 1, data)
     assert isinstance(outcome, Refusal)
     owner = "by app 'shop/web'" if visible else "in another namespace"
     assert outcome.message == f"host_port 8080/tcp is published {owner} already"

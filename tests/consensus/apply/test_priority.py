@@ -35,6 +35,6 @@ def test_a_class_used_only_in_the_history_can_be_deleted() -> None:
     feed.accepted(c.CreatePriorityClass(VIP), c.DeployApp(spec("web", 0, priority_class="vip")))
     feed.accepted(c.CreateDeployment("web", Change(spec=spec("web", 0)), execute=True))
     while feed.state.apps["web"].rollout:
-        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.machine.index + 60))
+        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.fsm.index + 60))
     assert len(feed.state.apps["web"].history) == 2
     feed.accepted(c.DeletePriorityClass("vip"))

@@ -34,8 +34,8 @@ def test_changing_a_missing_row_is_refused_with_its_name(command: c.AnyCommand) 
 def test_a_table_with_an_event_kind_emits_events(monkeypatch: pytest.MonkeyPatch) -> None:
     feed = Feed()
     feed.accepted(c.CreateNetworkPolicy(NetworkPolicy(name="a")))
-    assert feed.machine.events.freeze().events == ()
+    assert feed.fsm.events.freeze().events == ()
     monkeypatch.setattr(tables, "TABLE_OF", {NetworkPolicy: replace(TABLE_OF[NetworkPolicy], kind="service")})
     feed.accepted(c.UpdateNetworkPolicy(NetworkPolicy(name="a")))
-    (event,) = feed.machine.events.freeze().events
+    (event,) = feed.fsm.events.freeze().events
     assert (event.type, event.resources, event.data["name"]) == (EventType.SERVICE_UPDATED, ["service/a"], "a")

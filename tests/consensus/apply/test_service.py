@@ -22,7 +22,7 @@ _RANGE = ipaddress.IPv4Network(DEFAULT_SERVICE_RANGE)
 
 
 def service_events(feed: Feed) -> list[str]:
-    return [e.data["name"] for e in feed.machine.events.freeze().events if e.type is EventType.SERVICE_UPDATED]
+    return [e.data["name"] for e in feed.fsm.events.freeze().events if e.type is EventType.SERVICE_UPDATED]
 
 
 @pytest.mark.parametrize("strategy", [None, "random"])

@@ -22,7 +22,7 @@ from consensus.model.strategy import BlueGreen, RollingUpdate
 from consensus.model.tenant import Defaults, Quotas, Tenant, excess
 from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal, RefusalCode
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.tenancy import use_by_namespace, use_of_tenant
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
 from tests.consensus.random_commands import random_command
@@ -196,8 +196,8 @@ def test_no_accepted_growth_exceeds_a_quota(seed: int, steps: int) -> None:
 def test_the_state_after_a_snapshot_has_the_same_use() -> None:
     feed = cluster()
     feed(shop("web", 3, cpu=0.1))
-    restored = Machine()
-    restored.restore(feed.machine.freeze()())
+    restored = StateMachine()
+    restored.restore(feed.fsm.freeze()())
     assert restored.state.use_by_namespace == feed.state.use_by_namespace
     assert restored.state.tenant_by_namespace == feed.state.tenant_by_namespace
 

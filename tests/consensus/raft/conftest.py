@@ -148,12 +148,12 @@ class Member:
 
     async def start(self, prepare: Callable[[RaftNode], None] = lambda node: None) -> RaftNode:
         self.links = self.cluster.network.links(self.node_id)
-        self.machine = Ledger()
+        self.fsm = Ledger()
         self.node = RaftNode(
             node_id=self.node_id,
             data_dir=self.cluster.path / self.node_id,
             links=self.links,
-            machine=self.machine,
+            fsm=self.fsm,
             config=self.cluster.config,
             rng=random.Random(f"{self.cluster.seed}-{self.node_id}"),
         )
@@ -280,7 +280,7 @@ class Bench:
         self.now_s = 100.0
         self.data_dir, self.node_id = data_dir, node_id
         self.settings = RaftConfig()
-        self.machine = Ledger()
+        self.fsm = Ledger()
         self.links = ManualLinks()
         if not has_identity(data_dir):
             create_storage(data_dir, node_id, voters)
@@ -291,7 +291,7 @@ class Bench:
             config=self.settings,
             journal=self.storage.journal,
             voters=self.storage.voters,
-            machine=self.machine,
+            fsm=self.fsm,
             snapshots=self.storage.snapshots,
             durability=self.durability,
             transport=transport_over(self.links),

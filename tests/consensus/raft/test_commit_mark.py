@@ -45,7 +45,7 @@ async def test_a_lone_node_applies_committed_entries_and_not_its_own_tail(cluste
     assert read(cluster.path / name)[1][-1].command.endswith(b"uncommitted")
     for member in cluster.members.values():
         node = await member.start()
-        assert (member.machine.entries, node.leader_id) == (WRITTEN, None)
+        assert (member.fsm.entries, node.leader_id) == (WRITTEN, None)
         await member.kill()
 
 
@@ -74,7 +74,7 @@ async def test_a_mark_that_does_not_fit_the_log_is_ignored(cluster):
     ):
         damage()
         await cluster["a"].start()
-        assert cluster["a"].machine.entries == []
+        assert cluster["a"].fsm.entries == []
         await cluster["a"].kill()
 
 

@@ -70,7 +70,7 @@ async def test_alone(cluster, kind):
     node = await cluster["a"].start()
     await cluster.leader()
     await cluster.settle()
-    assert cluster["a"].machine.entries == _entries(COUNT)
+    assert cluster["a"].fsm.entries == _entries(COUNT)
     assert node.term > votes.term, "it leads a new term, since it had voted in the old one"
 
 
@@ -99,7 +99,7 @@ async def test_one_of_three(cluster, kind):
         await leader.wait_caught_up(name)
         await leader.add_voter(name, timeout_s=30)
     await cluster.settle()
-    assert cluster[name].machine.entries == _entries(COUNT)
+    assert cluster[name].fsm.entries == _entries(COUNT)
 
 
 def test_a_power_cut_during_a_batch_loses_no_acknowledged_entry(tmp_path):

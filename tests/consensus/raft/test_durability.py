@@ -54,7 +54,7 @@ async def test_one_sync_covers_all_waiting_entries(cluster, monkeypatch):
             nursery.start_soon(lambda n=number: node.propose(b"%d" % n, timeout_s=10))
         await trio.testing.wait_all_tasks_blocked()
         all_wait.set()
-    assert len(cluster["a"].machine.entries) == 200
+    assert len(cluster["a"].fsm.entries) == 200
     assert file.syncs - before <= 4
 
 
@@ -164,4 +164,4 @@ async def test_a_full_disk_stops_leading_and_recovers(cluster, monkeypatch):
     monkeypatch.setattr(module.os, "pwrite", real)
     await cluster.until("a", lambda seen: seen.is_leader)
     await node.propose(b"z", timeout_s=30)
-    assert cluster["a"].machine.entries == [b"x", b"z"]
+    assert cluster["a"].fsm.entries == [b"x", b"z"]

@@ -25,18 +25,18 @@ async def test_learner_catches_up_by_snapshot_and_follows(cluster):
     with trio.fail_after(30):
         await founder.wait_caught_up("b")
         await learner.wait_applied(founder.commit_index)
-    assert cluster["b"].machine.restored == 1, "the beginning of the log was compacted away"
+    assert cluster["b"].fsm.restored == 1, "the beginning of the log was compacted away"
     assert learner.role == "learner"
     assert learner.voters == ("a",)
     await founder.propose(b"more", timeout_s=30)
     await cluster.settle()
-    assert cluster["b"].machine.entries == cluster["a"].machine.entries
+    assert cluster["b"].fsm.entries == cluster["a"].fsm.entries
     await cluster["b"].kill()
     await cluster["b"].start()
     await cluster.leader()
     await founder.propose(b"after restart", timeout_s=30)
     await cluster.settle()
-    assert cluster["b"].machine.entries == cluster["a"].machine.entries
+    assert cluster["b"].fsm.entries == cluster["a"].fsm.entries
 
 
 async def test_promotion_keeps_the_state_machine_running(cluster):
@@ -49,7 +49,7 @@ async def test_promotion_keeps_the_state_machine_running(cluster):
     await founder.add_voter("b", timeout_s=30)
     await cluster.until("b", lambda seen: seen.role == "voter")
     await cluster.settle()
-    assert cluster["b"].machine.entries == [b"x"]
+    assert cluster["b"].fsm.entries == [b"x"]
     assert learner.voters == ("a", "b")
 
 
@@ -61,7 +61,7 @@ async def test_a_removed_voter_learns_of_its_removal_and_becomes_a_learner(clust
     await cluster.until(gone, lambda seen: seen.role == "learner")
     await leader.propose(b"x", timeout_s=30)
     await cluster.settle()
-    assert cluster[gone].machine.entries == [b"x"]
+    assert cluster[gone].fsm.entries == [b"x"]
     await trio.sleep(1)
     assert leader.is_leader, "a removed voter does not campaign"
 
@@ -147,4 +147,4 @@ async def test_transfer_needs_no_timeout_and_loses_nothing(cluster, patient_conf
     assert new is not old
     await new.propose(b"10", timeout_s=30)
     await cluster.settle()
-    assert cluster[old.node_id].machine.entries == [b"%d" % n for n in range(11)]
+    assert cluster[old.node_id].fsm.entries == [b"%d" % n for n in range(11)]

@@ -24,7 +24,7 @@ async def test_three_nodes_replicate(cluster):
         await leader.propose(b"%d" % number, timeout_s=30)
     await cluster.settle()
     for member in cluster.members.values():
-        assert member.machine.entries == [b"%d" % n for n in range(20)]
+        assert member.fsm.entries == [b"%d" % n for n in range(20)]
         assert member.node.voters == ("a", "b", "c")
 
 
@@ -54,4 +54,4 @@ async def test_kill_leader_then_restart_all(cluster):
     await cluster.leader()
     await cluster.settle()
     for member in cluster.members.values():
-        assert member.machine.entries == [b"%d" % n for n in range(20)]
+        assert member.fsm.entries == [b"%d" % n for n in range(20)]

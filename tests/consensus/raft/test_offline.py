@@ -35,7 +35,7 @@ async def test_a_lost_quorum_is_recovered_from_one_node(cluster):
     await cluster["a"].start()
     leader = await cluster.leader()
     await leader.propose(b"alone", timeout_s=30)
-    assert cluster["a"].machine.entries == [b"0", b"1", b"2", b"3", b"4", b"alone"]
+    assert cluster["a"].fsm.entries == [b"0", b"1", b"2", b"3", b"4", b"alone"]
     await cluster.join("d", ["a"])
     await leader.wait_caught_up("d")
     await leader.add_voter("d", timeout_s=30)

@@ -30,7 +30,7 @@ async def test_partitioned_leader_steps_down_and_loses_nothing(cluster):
     await cluster.settle()
     expected = [b"acknowledged %d" % number for number in range(10)] + [b"last"]
     for member in cluster.members.values():
-        assert member.machine.entries == expected
+        assert member.fsm.entries == expected
     assert leader.term == term, "a returning node does not disturb the cluster (pre-vote)"
 
 
@@ -56,7 +56,7 @@ async def test_a_stale_leaders_replaced_write_is_reported_as_refused(cluster):
         cluster.network.heal()
     assert outcome == ["ProposalRefused"]
     await cluster.settle()
-    assert b"never" not in cluster["a"].machine.entries
+    assert b"never" not in cluster["a"].fsm.entries
 
 
 async def test_no_quorum_means_no_leader(cluster):
@@ -105,4 +105,4 @@ async def test_lost_messages_only_cause_delay(cluster):
     await cluster.leader()
     await cluster.settle()
     for member in cluster.members.values():
-        assert [entry for entry in member.machine.entries if entry in done] == done
+        assert [entry for entry in member.fsm.entries if entry in done] == done

@@ -41,7 +41,7 @@ async def test_an_exported_state_is_that_of_one_index(cluster, tmp_path):
 async def test_a_wrong_state_is_replaced_while_the_log_continues(cluster, more):
     leader = await filled(cluster, "a", "b", "c")
     wrong = next(member for member in cluster.members.values() if not member.node.is_leader)
-    wrong.machine.entries[3] = b"wrong"
+    wrong.fsm.entries[3] = b"wrong"
 
     async def receive(at_least: int, path: Path) -> None:
         for number in range(more):
@@ -52,13 +52,13 @@ async def test_a_wrong_state_is_replaced_while_the_log_continues(cluster, more):
     with trio.fail_after(30):
         await wrong.node.replace_state(receive)
         await cluster.settle()
-    right = cluster[leader.node_id].machine.entries
-    assert wrong.machine.entries == right
+    right = cluster[leader.node_id].fsm.entries
+    assert wrong.fsm.entries == right
     assert right[-1] == b"after"
     await wrong.kill()
     await wrong.start()
     await cluster.settle()
-    assert wrong.machine.entries == right
+    assert wrong.fsm.entries == right
     assert not list((cluster.path / wrong.node_id).glob("snapshot.replacing*"))
 
 
@@ -68,7 +68,7 @@ async def test_a_state_that_is_too_old_or_damaged_changes_nothing(cluster, tmp_p
     await leader.propose(b"newer", timeout_s=30)
     await cluster.settle()
     wrong = next(member for member in cluster.members.values() if not member.node.is_leader)
-    before = list(wrong.machine.entries)
+    before = list(wrong.fsm.entries)
 
     data = await trio.Path(tmp_path / "old").read_bytes()
 
@@ -84,7 +84,7 @@ async def test_a_state_that_is_too_old_or_damaged_changes_nothing(cluster, tmp_p
         await wrong.node.replace_state(damaged)
     await leader.propose(b"and on", timeout_s=30)
     await cluster.settle()
-    assert wrong.machine.entries == [*before, b"and on"]
+    assert wrong.fsm.entries == [*before, b"and on"]
 
 
 async def test_a_damaged_state_machine_writes_no_snapshot_and_reports_it(cluster):
@@ -100,7 +100,7 @@ async def test_a_damaged_state_machine_writes_no_snapshot_and_reports_it(cluster
         yield b"half"
         raise ValueError("the rows are not right")
 
-    cluster["a"].machine.image = lambda: pieces
+    cluster["a"].fsm.image = lambda: pieces
     node._core.compact_now()
     with trio.fail_after(30):
         await heard.wait()

@@ -75,11 +75,11 @@ class World:
         if self.record_failures:
             self.record_failures -= 1
             raise Unavailable("no leader")
-        return Committed(self.feed.machine.index, self.feed(command))
+        return Committed(self.feed.fsm.index, self.feed(command))
 
     def notifier(self) -> AlertNotifier:
         return AlertNotifier(
-            self.feed.machine,
+            self.feed.fsm,
             self,
             Leadership(),
             self,  # type: ignore[arg-type]

@@ -61,7 +61,7 @@ class World:
             self.lost = None
             self.has_lost.set()
             raise Unavailable("no leader")
-        return Committed(self.feed.machine.index, self.feed(command, time_s=self.clock()))
+        return Committed(self.feed.fsm.index, self.feed(command, time_s=self.clock()))
 
     async def visible(self, name: str, value: str) -> None:
         self.records.append((name, value))
@@ -83,7 +83,7 @@ class World:
             ca=lambda: CA,
         )
         keeper = CertificateKeeper(
-            self.feed.machine,
+            self.feed.fsm,
             self,
             Leadership(),
             self.keys,
@@ -97,7 +97,7 @@ class World:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(keeper.run)
                 while not done():
-                    await self.feed.machine.watch.wait_past(self.feed.machine.watch.index)
+                    await self.feed.fsm.watch.wait_past(self.feed.fsm.watch.index)
                 nursery.cancel_scope.cancel()
 
     def row(self, domain: str) -> Certificate:

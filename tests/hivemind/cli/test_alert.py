@@ -26,7 +26,7 @@ async def test_an_alert_is_silenced_for_longer(world: Any, hivemind: Hivemind) -
     for duration in ("1h", "1d"):
         done = await hivemind("alert", "silence", alert.id, "--for", duration, "--reason", "known")
         assert done.exit_code == 0, done.output
-        (silence,) = world.machine.state.silences.values()
+        (silence,) = world.fsm.state.silences.values()
         assert silence.hides(alert, 1.0)
         assert (silence.kind, silence.subject, silence.reason) == (AlertKind.APP_FAILING, "shop/web", "known")
         ends.append(silence.until)

@@ -26,7 +26,7 @@ async def test_a_list_says_what_it_lacks(world: Any, hivemind: Hivemind) -> None
 
 async def test_a_token_for_one_machine(world: Any, hivemind: Hivemind) -> None:
     printed = await hivemind("cluster", "token", "--once", "--ttl", "1h")
-    (token,) = world.machine.state.join_tokens.values()
+    (token,) = world.fsm.state.join_tokens.values()
     assert token.uses == 1
     assert token.expires_at_s == token.created_at_s + 3600
     assert printed.stdout.startswith("hm1.abc.")
@@ -35,9 +35,9 @@ async def test_a_token_for_one_machine(world: Any, hivemind: Hivemind) -> None:
 
 async def test_a_machine_joins_after_ssh(world: Any, hivemind: Hivemind, monkeypatch: pytest.MonkeyPatch) -> None:
     async def join() -> None:
-        while not world.machine.state.join_tokens:
-            await world.machine.watch.wait_past(world.machine.watch.index)
-        (token,) = world.machine.state.join_tokens
+        while not world.fsm.state.join_tokens:
+            await world.fsm.watch.wait_past(world.fsm.watch.index)
+        (token,) = world.fsm.state.join_tokens
         await world.propose(c.UseJoinToken(token, "new"))
 
     monkeypatch.setattr(subprocess, "run", lambda argv, **more: subprocess.CompletedProcess(argv, 0))
@@ -59,7 +59,7 @@ async def test_a_machine_that_ssh_does_not_reach(
     monkeypatch.setattr(subprocess, "run", run)
     done = await hivemind("node", "add", "--sudo", "ann@host")
     assert (done.exit_code, "ssh ended with 255" in done.stderr) == (1, True)
-    assert not world.machine.state.join_tokens
+    assert not world.fsm.state.join_tokens
     ((argv, script),) = ran
     assert argv == ["ssh", "--", "ann@host", "sudo -n sh -s"]
     assert "\nHIVEMIND_JOIN_TOKEN=hm1.abc." in script

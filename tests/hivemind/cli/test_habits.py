@@ -202,7 +202,7 @@ async def test_flags_of_all_commands_stand_anywhere(world: Any, hivemind: Hivemi
     ):
         result = await hivemind(*typed.split())
         assert result.exit_code == 0, (typed, result.output)
-    assert not world.machine.state.apps
+    assert not world.fsm.state.apps
 
 
 @pytest.mark.parametrize(
@@ -282,8 +282,8 @@ async def test_an_app_is_edited(
         result = await hivemind("app", "edit", "web", "-d", EDITOR=command, VISUAL="")
         assert (result.exit_code, output in result.output) == (code, True), result.output
         assert len(os.listdir(tmp_path)) == kept
-    (deployment,) = world.machine.state.deployments.values()
-    assert world.machine.state.specs["web", deployment.new_revision].image == "nginx:2"
+    (deployment,) = world.fsm.state.deployments.values()
+    assert world.fsm.state.specs["web", deployment.new_revision].image == "nginx:2"
 
 
 async def test_an_update_during_another_names_the_next_command(world: Any, hivemind: Hivemind) -> None:
@@ -297,8 +297,8 @@ async def test_an_update_during_another_names_the_next_command(world: Any, hivem
 async def test_lists_of_an_app_can_grow(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("run", "-d", "--name", "web", "-p", "8080:80", "nginx")).exit_code == 0
     assert (await hivemind("app", "update", "-d", "--add", "-p", "8081:80", "web")).exit_code == 0
-    deployment = next(iter(world.machine.state.deployments.values()))
-    ports = [each.host_port for each in world.machine.state.specs[deployment.app, deployment.new_revision].ports]
+    deployment = next(iter(world.fsm.state.deployments.values()))
+    ports = [each.host_port for each in world.fsm.state.specs[deployment.app, deployment.new_revision].ports]
     assert ports == [8080, 8081]
 
 
@@ -313,7 +313,7 @@ async def test_all_apps_of_a_namespace(world: Any, hivemind: Hivemind) -> None:
         await world.deploy(name)
     assert (await hivemind("run", "-d", "-n", "shop", "--name", "c", "nginx")).exit_code == 0
     assert (await hivemind("stop", "-d", "--all")).exit_code == 0
-    assert {name: app.spec.replicas for name, app in world.machine.state.apps.items()} == {"a": 0, "b": 0, "shop/c": 1}
+    assert {name: app.spec.replicas for name, app in world.fsm.state.apps.items()} == {"a": 0, "b": 0, "shop/c": 1}
     for flags in (["--all", "a"], []):
         assert (await hivemind("stop", "-d", *flags)).exit_code == Exit.USAGE
 
@@ -424,7 +424,7 @@ async def test_an_app_without_a_noun(world: Any, hivemind: Hivemind) -> None:
     """From `run` to `rm`, as with Docker."""
 
     def replicas() -> dict[str, int]:
-        return {name: app.spec.replicas for name, app in world.machine.state.apps.items()}
+        return {name: app.spec.replicas for name, app in world.fsm.state.apps.items()}
 
     for typed, then in (
         ("run -d -p 8080:80 -e A=1 ghcr.io/team/Web:1.2 -- serve --port 80", {"web": 1}),
@@ -440,7 +440,7 @@ async def test_an_app_without_a_noun(world: Any, hivemind: Hivemind) -> None:
         result = await hivemind(*typed.split())
         assert result.exit_code == 0, (typed, result.output)
         assert replicas() == then, typed
-    spec = world.machine.state.apps["web"].spec
+    spec = world.fsm.state.apps["web"].spec
     assert (spec.image, spec.args, spec.env) == ("ghcr.io/team/Web:1.2", ["serve", "--port", "80"], {"A": "1"})
 
 
@@ -471,7 +471,7 @@ async def test_flags_of_docker_run(world: Any, hivemind: Hivemind) -> None:
     """Docker's --memory is a limit; so is -m here."""
     flags = "-d -m 64m --cpus 0.5 --stop-timeout 5 --mount type=volume,source=data,target=/data,readonly"
     assert (await hivemind("run", *flags.split(), "--mount", "src=logs,dst=/logs", "nginx")).exit_code == 0
-    spec = world.machine.state.apps["nginx"].spec
+    spec = world.fsm.state.apps["nginx"].spec
     assert (spec.resources.memory_limit, spec.resources.cpu_limit, spec.stop_grace_period) == ("64m", 0.5, "5")
     assert [(each.name, each.mount_path, each.read_only) for each in spec.volumes] == [
         ("data", "/data", True),
@@ -482,7 +482,7 @@ async def test_flags_of_docker_run(world: Any, hivemind: Hivemind) -> None:
 async def test_ports_and_networks_of_docker_run(world: Any, hivemind: Hivemind) -> None:
     flags = "-d --pull always --network back --network bridge -p 8000-8001:80-81/udp -p published=90,target=9"
     assert (await hivemind("run", *flags.split(), "nginx")).exit_code == 0
-    spec = world.machine.state.apps["nginx"].spec
+    spec = world.fsm.state.apps["nginx"].spec
     assert spec.networks == ["back"]
     ports = [(each.host_port, each.container_port, each.protocol) for each in spec.ports]
     assert ports == [(8000, 80, "udp"), (8001, 81, "udp"), (90, 9, "tcp")]
@@ -515,7 +515,7 @@ async def test_several_names(world: Any, hivemind: Hivemind) -> None:
     result = await hivemind("inspect", "a", "node-1", "-o", "json")
     assert [row.get("name", row.get("id")) for row in json.loads(result.stdout)] == ["a", "node-1"]
     result = await hivemind("rm", "a", "nope", "b")
-    assert (result.exit_code, set(world.machine.state.apps)) == (Exit.NOT_FOUND, {"c"})
+    assert (result.exit_code, set(world.fsm.state.apps)) == (Exit.NOT_FOUND, {"c"})
     assert result.stderr == "hivemind: there is no app 'nope'\n"
     result = await hivemind("inspect", "nope")
     assert (result.exit_code, "there is no app, job, container" in result.stderr) == (Exit.NOT_FOUND, True)
@@ -569,7 +569,7 @@ async def test_values_with_keys(world: Any, hivemind: Hivemind, tmp_path: Path) 
     ):
         result = await hivemind(*typed.split())
         assert result.exit_code == code, (typed, result.output)
-    state = world.machine.state
+    state = world.fsm.state
     assert set(state.secrets) == {"db", "app.user", "app.pass", "app.token"}
     assert set(state.config_files) == {"site.a.conf", "site.main"}
     assert state.secrets["db"].labels == {"kubernetes.object": "db", "kubernetes.key": "password"}
@@ -577,7 +577,7 @@ async def test_values_with_keys(world: Any, hivemind: Hivemind, tmp_path: Path) 
 
 async def test_flags_of_other_tools(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("run", "-d", "-h", "box", "-l", "tier=front", "nginx")).exit_code == 0
-    assert world.machine.state.apps["nginx"].spec.hostname == "box"
+    assert world.fsm.state.apps["nginx"].spec.hostname == "box"
     assert "Options:" in (await hivemind("run", "-h")).stdout
     for typed in ("app ls --show-labels", "get pods --show-labels"):
         assert "tier=front" in (await hivemind(*typed.split())).stdout, typed
@@ -690,12 +690,12 @@ async def test_variables_and_cores(world: Any, hivemind: Hivemind, tmp_path: Pat
     env = {"HERE": "here", "SECRET": "s"}
     run = ("run", "-d", "--env-file", str(file), "-e", "SECRET", "-e", "A=3", "--cpu", "500m", "web")
     assert (await hivemind(*run, **env)).exit_code == 0
-    spec = world.machine.state.apps["web"].spec
+    spec = world.fsm.state.apps["web"].spec
     assert (spec.env, spec.resources.cpu) == ({"A": "3", "B": "'2' $HOME", "HERE": "here", "SECRET": "s"}, 0.5)
     job = ("--name", "report", "--suspended")
     assert (await hivemind("job", "create", *job, "--image", "x", "-e", "A=1", "-e", "B=2")).exit_code == 0
     assert (await hivemind("job", "update", *job, "--env-rm", "B", "-e", "C=3")).exit_code == 0
-    assert world.machine.state.jobs["report"].spec.env == {"A": "1", "C": "3"}
+    assert world.fsm.state.jobs["report"].spec.env == {"A": "1", "C": "3"}
     for flags, word in (
         (["-e", "MISSING"], "MISSING is not set"),
         (["--cpu", "half"], "500m"),

@@ -139,13 +139,13 @@ async def test_what_goes_with_an_app_is_deleted_with_it(world: Any, hivemind: Hi
     for kinds in ("deploy,svc", "svc,deploy"):
         await world.deploy("web")
         result = await hivemind("delete", kinds, "web")
-        assert (result.exit_code, len(world.machine.state.apps)) == (0, 0), result.output
+        assert (result.exit_code, len(world.fsm.state.apps)) == (0, 0), result.output
 
 
 async def test_deletions_go_on_after_an_error(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("job", "create", "--name", "b", "--image", "x", "--suspended")).exit_code == 0
     result = await hivemind("delete", "job", "a", "b")
-    assert (result.exit_code, len(world.machine.state.jobs)) == (Exit.NOT_FOUND, 0), result.output
+    assert (result.exit_code, len(world.fsm.state.jobs)) == (Exit.NOT_FOUND, 0), result.output
 
 
 async def test_the_notes_of_charts(world: Any, hivemind: Hivemind) -> None:

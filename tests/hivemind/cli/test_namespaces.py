@@ -185,7 +185,7 @@ async def test_the_namespace_in_a_file(world: Any, hivemind: Hivemind, tmp_path:
     for _ in range(2):
         result = await hivemind(*deploy, HIVEMIND_NAMESPACE="dev")
         assert result.exit_code == 0, result.output
-    assert set(world.machine.state.apps) == {"web", "shop/web"}
+    assert set(world.fsm.state.apps) == {"web", "shop/web"}
     result = await hivemind(*deploy, "--namespace", "dev")
     assert result.exit_code == Exit.USAGE
     assert "--namespace is 'dev', but `namespace` in the file is 'shop'" in result.output
@@ -284,7 +284,7 @@ async def test_run_deletes_only_its_own_app(world: Any, hivemind: Hivemind, monk
     await world.deploy("db", namespace="shop")
     monkeypatch.setattr("hivemind.cli.commands.apps.run_once._wait_for_start", removed_meanwhile)
     result = await hivemind("run", "--rm", "--name", "db", "x")
-    assert [app.spec.namespace for app in world.machine.state.apps.values()] == ["shop"]
+    assert [app.spec.namespace for app in world.fsm.state.apps.values()] == ["shop"]
     assert "the app is gone" in result.output
 
 
@@ -293,7 +293,7 @@ async def test_the_id_of_a_run_never_leads_to_its_job(world: Any, hivemind: Hive
     """HTTP clients resolve the dots in a path."""
     await Alike(world, "default").make()
     result = await hivemind("job", "delete", "nightly", run)
-    assert (result.exit_code, "nightly" in world.machine.state.jobs) == (Exit.NOT_FOUND, True), result.output
+    assert (result.exit_code, "nightly" in world.fsm.state.jobs) == (Exit.NOT_FOUND, True), result.output
 
 
 async def test_quiet_lists_print_names_that_commands_find(world: Any, hivemind: Hivemind) -> None:
@@ -303,14 +303,14 @@ async def test_quiet_lists_print_names_that_commands_find(world: Any, hivemind: 
     assert names == ["shop/web", "web"]
     assert (await hivemind("app", "ls", "-q", "-n", "shop")).stdout == "web\n"
     assert (await hivemind("rm", *names)).exit_code == 0
-    assert not world.machine.state.apps
+    assert not world.fsm.state.apps
 
 
 async def test_users_of_one_namespace_need_not_name_it(world: Any, bridge: Bridge, hivemind: Hivemind) -> None:
     await world.deploy("web", namespace="shop")
     bridge._headers = (await scoped(world, ("*", "*", "namespace/shop"))).headers
     assert (await hivemind("rm", "web")).exit_code == 0
-    assert not world.machine.state.apps
+    assert not world.fsm.state.apps
 
 
 async def test_rm_deletes_no_app_in_place_of_its_service(hivemind: Hivemind) -> None:

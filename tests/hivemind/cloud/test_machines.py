@@ -55,7 +55,7 @@ class World:
 
     async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
         await trio.lowlevel.checkpoint()
-        return Committed(self.feed.machine.index, self.feed(command, time_s=self.now_s()))
+        return Committed(self.feed.fsm.index, self.feed(command, time_s=self.now_s()))
 
     # -- the provider
 
@@ -104,7 +104,7 @@ class World:
         fields = {"operation": operation, "key": b"key", "now_s": self.now_s(), "scheme": "http", **more}
         self.feed.accepted(make_machine_order(self.feed.state, name, SPEC, **fields))
 
-    def machine(self, name: str = "m1") -> CloudMachine:
+    def fsm(self, name: str = "m1") -> CloudMachine:
         return self.feed.state.cloud_machines[name]
 
     async def lead(self, seconds: float, during: Callable[[], Any] = lambda: None) -> None:
@@ -114,7 +114,7 @@ class World:
             return f"hm1.ca.{operation}"
 
         machines = CloudMachines(
-            self.feed.machine,
+            self.feed.fsm,
             self,
             Leadership(),
             self.driver,
@@ -133,16 +133,16 @@ class World:
 async def test_a_machine_is_created_and_joins(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     await world.lead(60, world.order)
-    assert (world.machine().phase, world.machine().instance_id) == (MachinePhase.CREATED, "i-0")
+    assert (world.fsm().phase, world.fsm().instance_id) == (MachinePhase.CREATED, "i-0")
     (_, _, order) = world.made[0]
     assert "export HIVEMIND_JOIN_TOKEN='hm1.ca.op1'" in order.script
     assert order.cluster == CLUSTER.id
-    joining = world.machine().joining
+    joining = world.fsm().joining
     assert joining is not None
     world.feed.accepted(c.UseJoinToken(joining.token_id, "n9"))
     world.feed.accepted(c.AddNode(node_id="n9", facts=facts(9, feature_level=LEVEL)))
     await world.lead(2 * JOIN_WITHIN_S)
-    assert world.machine().node_id == "n9"
+    assert world.fsm().node_id == "n9"
     assert not world.deleted
 
 
@@ -158,7 +158,7 @@ async def test_a_lost_answer_makes_no_second_machine(
     assert len(world.made) == 1
     await world.lead(300)
     assert len(world.made) == 1
-    assert world.machine().instance_id == "i-0"
+    assert world.fsm().instance_id == "i-0"
 
 
 async def test_a_request_without_effect_is_repeated(autojump_clock: trio.testing.MockClock) -> None:
@@ -177,7 +177,7 @@ async def test_a_machine_is_not_created_when_its_token_ends_soon(autojump_clock:
     world.answers = [(CloudAway("maintenance", refused=True), False)] * 100
     await world.lead(JOIN_WITHIN_S, world.order)
     tries = len(world.asked)
-    assert (world.machine().phase, world.machine().message) == (
+    assert (world.fsm().phase, world.fsm().message) == (
         MachinePhase.FAILED,
         "the machine was not created in time: maintenance",
     )
@@ -190,7 +190,7 @@ async def test_a_quota_is_reported_and_never_tried_again(autojump_clock: trio.te
     world.answers = [(CloudRefusal("AWS: VcpuLimitExceeded: your limit of 5"), False)]
     await world.lead(300, world.order)
     assert len(world.asked) == 1
-    assert (world.machine().phase, world.machine().message) == (
+    assert (world.fsm().phase, world.fsm().message) == (
         MachinePhase.FAILED,
         "AWS: VcpuLimitExceeded: your limit of 5",
     )
@@ -214,7 +214,7 @@ async def test_a_machine_that_never_joins_is_reported_and_deleted(autojump_clock
 async def test_a_node_is_drained_before_its_machine_is_deleted(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     await world.lead(10, world.order)
-    joining = world.machine().joining
+    joining = world.fsm().joining
     assert joining is not None
     world.feed.accepted(
         c.UseJoinToken(joining.token_id, "n9"),
@@ -227,7 +227,7 @@ async def test_a_node_is_drained_before_its_machine_is_deleted(autojump_clock: t
     await world.lead(300)
     assert world.feed.state.nodes["n9"].draining
     assert not world.deleted, "its container has no other place yet"
-    assert world.machine().message.startswith("containers left: 1 (web: ")
+    assert world.fsm().message.startswith("containers left: 1 (web: ")
     world.feed.accepted(c.DeleteApp("web"), c.ReportTasks("n9", removed=[task.id]))
     await world.lead(300)
     assert list(world.deleted) == ["i-0"]
@@ -250,7 +250,7 @@ async def test_only_machines_of_this_cluster_are_deleted(autojump_clock: trio.te
 async def _joined(world: World) -> None:
     """Machine m1 is node n9."""
     await world.lead(10, world.order)
-    joining = world.machine().joining
+    joining = world.fsm().joining
     assert joining is not None
     world.feed.accepted(
         c.UseJoinToken(joining.token_id, "n9"),
@@ -282,7 +282,7 @@ async def test_a_machine_with_data_is_deleted_only_by_force(
     world.feed.accepted(_DATA[data], *_FATES[fate], c.DeleteCloudMachine(name="m1"))
     await world.lead(600)
     assert not world.deleted
-    assert world.machine().message.startswith(f"it has {data}: ")
+    assert world.fsm().message.startswith(f"it has {data}: ")
     world.feed.accepted(c.DeleteCloudMachine(name="m1", force=True))
     await world.lead(60)
     assert list(world.deleted) == ["i-0"]

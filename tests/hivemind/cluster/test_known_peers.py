@@ -9,7 +9,7 @@ import trio
 from consensus.commands import AddNode, RemoveNode, StartNode
 from consensus.model.node import NodeFacts
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import known_peers
 from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.known_peers import PeerKeeper
@@ -30,11 +30,11 @@ async def kept(folder: Path, peers: list[tuple[str, str, int]]) -> None:
 
 
 async def test_the_addresses_of_the_start_are_replaced_by_those_of_the_state(tmp_path: Path) -> None:
-    machine = Machine()
-    proposer = LocalProposer(machine, now_s=lambda: 1.0)
+    fsm = StateMachine()
+    proposer = LocalProposer(fsm, now_s=lambda: 1.0)
     at_start = [("n1", "192.0.2.1", 7946)]
     async with trio.open_nursery() as nursery:
-        await nursery.start(PeerKeeper(tmp_path, machine, at_start).run)
+        await nursery.start(PeerKeeper(tmp_path, fsm, at_start).run)
         assert known_peers.load(tmp_path) == at_start
         await proposer.propose(AddNode(node_id="n1", facts=facts("192.0.2.1")))
         await proposer.propose(AddNode(node_id="n2", facts=facts("192.0.2.2")))
@@ -44,7 +44,7 @@ async def test_the_addresses_of_the_start_are_replaced_by_those_of_the_state(tmp
         await kept(tmp_path, [("n1", "192.0.2.1", 7946)])
         nursery.cancel_scope.cancel()
     assert (tmp_path / known_peers.FILE).stat().st_mode & 0o777 == 0o600
-    book = AddressBook(Machine(), known_peers.load(tmp_path))
+    book = AddressBook(StateMachine(), known_peers.load(tmp_path))
     assert book.resolve("n1") == ("192.0.2.1", 7946)
     assert book.others("n2") == {"n1": ("192.0.2.1", 7946)}
 
@@ -54,5 +54,5 @@ async def test_a_missing_or_damaged_file_counts_as_empty(tmp_path: Path) -> None
     (tmp_path / known_peers.FILE).write_bytes(b"\xc1junk")
     assert known_peers.load(tmp_path) == []
     async with trio.open_nursery() as nursery:
-        await nursery.start(PeerKeeper(tmp_path / "nowhere", Machine(), [("n1", "192.0.2.1", 7946)]).run)
+        await nursery.start(PeerKeeper(tmp_path / "nowhere", StateMachine(), [("n1", "192.0.2.1", 7946)]).run)
         nursery.cancel_scope.cancel()

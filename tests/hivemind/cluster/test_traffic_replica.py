@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.task import Health, TaskState, TaskStatus
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cluster.traffic_replica import LOOK_S, TrafficReplica, with_observations
 from tests.consensus.making import Feed, facts, spec
@@ -47,25 +47,23 @@ def test_replicas_on_silent_nodes_get_traffic_only_if_there_are_no_others() -> N
     assert endpoints(with_observations(feed.state, "a", reports, {"a", "b"})) == {"10.0.1.9", "10.0.2.2", "10.0.2.3"}
 
 
-def mirrored(machine: Machine, reports: dict[str, c.TaskReport], has_leader: trio.Event) -> TrafficReplica:
-    return TrafficReplica(
-        machine, "a", unreported=lambda: reports, heard=set, caught_up=has_leader.wait, alone_after_s=60
-    )
+def mirrored(fsm: StateMachine, reports: dict[str, c.TaskReport], has_leader: trio.Event) -> TrafficReplica:
+    return TrafficReplica(fsm, "a", unreported=lambda: reports, heard=set, caught_up=has_leader.wait, alone_after_s=60)
 
 
 async def test_with_a_leader_it_is_the_replica(autojump_clock, nursery) -> None:
     (feed, reports), has_leader, touched = two_nodes(), trio.Event(), set()
-    traffic = mirrored(feed.machine, reports, has_leader)
+    traffic = mirrored(feed.fsm, reports, has_leader)
     traffic.on_touch(touched.update)
     has_leader.set()
     await traffic.run()
     running(feed, "new", a="10.0.1.3")
-    assert (traffic.state is feed.state, traffic.watch.index, touched) == (True, feed.machine.index, {"new"})
+    assert (traffic.state is feed.state, traffic.watch.index, touched) == (True, feed.fsm.index, {"new"})
 
 
 async def test_observations_count_until_the_leader_has_them(autojump_clock, nursery) -> None:
     (feed, reports), has_leader = two_nodes(), trio.Event()
-    traffic = mirrored(feed.machine, reports, has_leader)
+    traffic = mirrored(feed.fsm, reports, has_leader)
     nursery.start_soon(traffic.run)
     await traffic.watch.wait_past(traffic.watch.index)
     assert (trio.current_time() >= 60, endpoints(traffic.state)) == (True, {"10.0.1.9", "10.0.2.3"})

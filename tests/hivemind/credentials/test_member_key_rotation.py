@@ -29,7 +29,7 @@ from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal
 from consensus.queries import sealed
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.credentials.member_key_rotation import MemberKeyRotation
@@ -63,18 +63,18 @@ class Channel:
 
 
 class Node:
-    """A node whose replica is `machine`."""
+    """A node whose replica is `fsm`."""
 
     def __init__(
-        self, identity: Identity, folder: Path, machine: Machine, proposer: LocalProposer, channels: Channels
+        self, identity: Identity, folder: Path, fsm: StateMachine, proposer: LocalProposer, channels: Channels
     ) -> None:
         folder.mkdir()
         identity.save(folder)
         self.folder, self.keeper = folder, IdentityKeeper(identity, folder)
         self.keys = MemberKeys(lambda: self.keeper.identity.member_keys)
         channel: Any = Channel(identity.node_id, channels)
-        self.rotation = MemberKeyRotation(self.keeper, machine, proposer, channel, lambda: NOW_S)
-        self.values = SecretValues(DataKeys(lambda: machine.state, self.keys, lambda: NOW_S))
+        self.rotation = MemberKeyRotation(self.keeper, fsm, proposer, channel, lambda: NOW_S)
+        self.values = SecretValues(DataKeys(lambda: fsm.state, self.keys, lambda: NOW_S))
 
     @property
     def key(self) -> bytes:
@@ -82,7 +82,7 @@ class Node:
         return self.keeper.identity.member_key
 
 
-Cluster = tuple[Machine, LocalProposer, Channels, Node, Node]
+Cluster = tuple[StateMachine, LocalProposer, Channels, Node, Node]
 
 
 async def hash_password(password: str) -> str:
@@ -91,8 +91,8 @@ async def hash_password(password: str) -> str:
 
 @pytest.fixture
 async def nodes(tmp_path: Path) -> Cluster:
-    machine, channels = Machine(), Channels()
-    proposer = LocalProposer(machine, now_s=lambda: NOW_S)
+    fsm, channels = StateMachine(), Channels()
+    proposer = LocalProposer(fsm, now_s=lambda: NOW_S)
     founding = await found_cluster("n1", admin_password="x", hash_password=hash_password, now_s=NOW_S)
     await proposer.propose(founding.command)
     made = []
@@ -102,7 +102,7 @@ async def nodes(tmp_path: Path) -> Cluster:
         await proposer.propose(StartNode(name, "b", about))
         own = await found_cluster(name, admin_password="x", hash_password=hash_password, now_s=NOW_S)
         identity = replace(own.identity, member_key=founding.identity.member_key)
-        made.append(Node(identity, tmp_path / name, machine, proposer, channels))
+        made.append(Node(identity, tmp_path / name, fsm, proposer, channels))
     key = made[0].keys
     await proposer.propose(CreateVolume(Volume(name="data", created_at_s=NOW_S)))
     target = S3Target(bucket="store", access_key_id="a", secret_key_sealed=key.seal(b"s3"))
@@ -110,7 +110,7 @@ async def nodes(tmp_path: Path) -> Cluster:
     await proposer.propose(CreateBackupSchedule(spec))
     row = Secret(name="token", created_at_s=NOW_S, created_by="a", updated_at_s=NOW_S, updated_by="a")
     await proposer.propose(CreateSecret(row=row, value=made[0].values.seal(b"hunter2", "default", "token", 1)))
-    return machine, proposer, channels, made[0], made[1]
+    return fsm, proposer, channels, made[0], made[1]
 
 
 async def same_key(*nodes: Node, other_than: bytes) -> None:
@@ -120,22 +120,19 @@ async def same_key(*nodes: Node, other_than: bytes) -> None:
 
 
 async def test_all_sealed_values_and_all_nodes_change_to_the_new_key(nodes: Cluster) -> None:
-    machine, proposer, channels, first, second = nodes
+    fsm, proposer, channels, first, second = nodes
     old = first.key
     async with trio.open_nursery() as nursery:
         nursery.start_soon(first.rotation.run)
         nursery.start_soon(second.rotation.run)
         await first.rotation.rotate()
         await same_key(first, second, other_than=old)
-        values = [value for row in sealed.list_rows(machine.state) for value in sealed.list_values(row)]
+        values = [value for row in sealed.list_rows(fsm.state) for value in sealed.list_values(row)]
         assert len(values) == 7
         for value in values:
             unseal(value, first.key)
-        assert second.values.open(machine.state, "token", 1) == b"hunter2"
-        assert (
-            first.values.seal(b"x", "default", "new", 1).data_key.id
-            != machine.state.secret_versions["token/1"].data_key
-        )
+        assert second.values.open(fsm.state, "token", 1) == b"hunter2"
+        assert first.values.seal(b"x", "default", "new", 1).data_key.id != fsm.state.secret_versions["token/1"].data_key
 
         # A node that does not answer stops the rotation, unless it is lost: then it fetches the key later.
         del channels["n2"]
@@ -151,18 +148,18 @@ async def test_all_sealed_values_and_all_nodes_change_to_the_new_key(nodes: Clus
         nursery.start_soon(second.rotation.run)
         await same_key(first, second, other_than=before)
         assert old in Identity.load(second.folder).member_keys
-        assert second.values.open(machine.state, "token", 1) == b"hunter2"
+        assert second.values.open(fsm.state, "token", 1) == b"hunter2"
         nursery.cancel_scope.cancel()
 
 
 async def test_of_two_rotations_at_once_the_second_is_refused(nodes: Cluster) -> None:
-    machine, proposer, _, first, _ = nodes
-    assert machine.state.cluster is not None
-    data_key, before = first.values.seal(b"x", "default", "x", 1).data_key, machine.state.cluster.ca_key_sealed
+    fsm, proposer, _, first, _ = nodes
+    assert fsm.state.cluster is not None
+    data_key, before = first.values.seal(b"x", "default", "x", 1).data_key, fsm.state.cluster.ca_key_sealed
     assert (await proposer.propose(RotateMemberKey({before: b"new"}, data_key))).outcome == Done()
     outcome = (await proposer.propose(RotateMemberKey({before: b"newer"}, data_key))).outcome
     assert isinstance(outcome, Refusal)
-    assert machine.state.cluster.ca_key_sealed == b"new"
+    assert fsm.state.cluster.ca_key_sealed == b"new"
 
 
 async def test_values_that_are_sealed_right_after_a_rotation_have_the_new_key(nodes: Cluster) -> None:

@@ -30,22 +30,22 @@ async def test_backups_lose_the_password_and_the_engine_keeps_it(autojump_clock)
     photos = replace(FILMS, name="photos", mount_options="guest")
     for volume in (FILMS, photos):
         await world.propose(c.CreateVolume(volume))
-    sealer = MountPasswordSealer(world.machine, world.proposer, leads=lambda: True, seal=KEYS.seal)
+    sealer = MountPasswordSealer(world.fsm, world.proposer, leads=lambda: True, seal=KEYS.seal)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(sealer.run)
         await trio.sleep(1.5 * CHECK_S)
-        assert b"tulip" in world.machine.freeze()(), "older nodes must be able to mount the volume"
-        facts = replace(world.machine.state.nodes["node-1"].facts, feature_level=LEVEL)
+        assert b"tulip" in world.fsm.freeze()(), "older nodes must be able to mount the volume"
+        facts = replace(world.fsm.state.nodes["node-1"].facts, feature_level=LEVEL)
         await world.propose(c.StartNode(node_id="node-1", boot_id="b2", facts=facts))
         await world.propose(c.RaiseFeatureLevel(LEVEL))
         await trio.sleep(CHECK_S)
-        index = world.machine.index
+        index = world.fsm.index
         await trio.sleep(CHECK_S)
         nursery.cancel_scope.cancel()
-    volumes = world.machine.state.volumes
-    assert b"tulip" not in world.machine.freeze()()
+    volumes = world.fsm.state.volumes
+    assert b"tulip" not in world.fsm.freeze()()
     assert (await create_with(KEYS, volumes["films"]))["o"] == "addr=nas,username=ann,password=tulip"
-    assert (volumes["photos"], world.machine.index) == (photos, index)
+    assert (volumes["photos"], world.fsm.index) == (photos, index)
 
 
 async def test_a_new_volume_of_the_name_does_not_get_the_old_password():
@@ -53,4 +53,4 @@ async def test_a_new_volume_of_the_name_does_not_get_the_old_password():
     await world.found(feature_level=LEVEL)
     await world.propose(c.CreateVolume(replace(FILMS, created_at_s=2.0)))
     assert isinstance(await world.propose(c.SealMountOptions("films", FILMS.created_at_s, b"old")), Refusal)
-    assert world.machine.state.volumes["films"].access is None
+    assert world.fsm.state.volumes["films"].access is None

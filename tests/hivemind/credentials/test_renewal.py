@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.credentials.renewal import Renewal
 from hivemind.lifecycle.founding import found_cluster
@@ -31,12 +31,12 @@ async def test_a_certificate_is_renewed_after_two_thirds_of_its_lifetime(
     tmp_path: Path, nursery: trio.Nursery, age_days: int, due: bool
 ) -> None:
     founding = await found_cluster("n1", admin_password="p", hash_password=_no_hash, now_s=_START_S)
-    machine = Machine()
-    await LocalProposer(machine, now_s=lambda: _START_S).propose(founding.command)
+    fsm = StateMachine()
+    await LocalProposer(fsm, now_s=lambda: _START_S).propose(founding.command)
     channel = PeerChannel(founding.identity, bind=("127.0.0.1", 0), resolve=lambda _: None, rng=random.Random(1))
     now_s = _START_S + age_days * _DAY_S
     keeper = IdentityKeeper(founding.identity, tmp_path)
-    renewal = Renewal(keeper, machine, channel, now_s=lambda: now_s)
+    renewal = Renewal(keeper, fsm, channel, now_s=lambda: now_s)
     nursery.start_soon(renewal.run)
     await trio.testing.wait_all_tasks_blocked()
     if not due:

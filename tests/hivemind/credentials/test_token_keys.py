@@ -10,7 +10,7 @@ from consensus.commands import FoundCluster
 from consensus.model.cluster import Cluster
 from consensus.model.user import Role, User
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.token_keys import CHECK_S, TokenKeyRotation
 
@@ -32,14 +32,14 @@ def clock() -> Clock:
 
 
 @pytest.fixture
-def machine() -> Machine:
-    return Machine()
+def fsm() -> StateMachine:
+    return StateMachine()
 
 
 @pytest.fixture
-async def proposer(machine: Machine, clock: Clock) -> LocalProposer:
+async def proposer(fsm: StateMachine, clock: Clock) -> LocalProposer:
     """The machine of a founded cluster."""
-    proposer = LocalProposer(machine, now_s=clock)
+    proposer = LocalProposer(fsm, now_s=clock)
     cluster = Cluster(
         id="c1",
         epoch="e1",
@@ -56,12 +56,12 @@ async def proposer(machine: Machine, clock: Clock) -> LocalProposer:
 
 
 async def test_only_the_leader_replaces_a_key_by_its_age(
-    machine: Machine, proposer: LocalProposer, clock: Clock, autojump_clock: trio.testing.MockClock
+    fsm: StateMachine, proposer: LocalProposer, clock: Clock, autojump_clock: trio.testing.MockClock
 ) -> None:
     leads = [True, False]
     rotations = [
         TokenKeyRotation(
-            machine,
+            fsm,
             proposer,
             leads=lambda number=number: leads[number],  # type: ignore[misc]
             member_keys=MEMBER_KEYS,
@@ -74,8 +74,8 @@ async def test_only_the_leader_replaces_a_key_by_its_age(
     async def in_use(days: float) -> Cluster:
         clock.now_s = FOUNDED_S + days * 86400
         await trio.sleep(2 * CHECK_S)
-        assert machine.state.cluster is not None
-        return machine.state.cluster
+        assert fsm.state.cluster is not None
+        return fsm.state.cluster
 
     async with trio.open_nursery() as nursery:
         for rotation in rotations:
@@ -94,14 +94,14 @@ async def test_only_the_leader_replaces_a_key_by_its_age(
         nursery.cancel_scope.cancel()
 
 
-async def test_two_leaders_rotate_once(machine: Machine, proposer: LocalProposer, clock: Clock) -> None:
+async def test_two_leaders_rotate_once(fsm: StateMachine, proposer: LocalProposer, clock: Clock) -> None:
     """A former leader that still believes to lead wants to replace a key that is already replaced."""
-    cluster = machine.state.cluster
+    cluster = fsm.state.cluster
     assert cluster is not None
     rotation = TokenKeyRotation(
-        machine, proposer, leads=lambda: True, member_keys=MEMBER_KEYS, lifetime_s=LIFETIME_S, now_s=clock
+        fsm, proposer, leads=lambda: True, member_keys=MEMBER_KEYS, lifetime_s=LIFETIME_S, now_s=clock
     )
     await rotation._rotate(cluster)
-    once = machine.state.cluster
+    once = fsm.state.cluster
     await rotation._rotate(cluster)
-    assert machine.state.cluster == once != cluster
+    assert fsm.state.cluster == once != cluster

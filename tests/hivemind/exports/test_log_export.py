@@ -51,7 +51,7 @@ def _start(feed: Feed) -> str:
 def _export(feed: Feed, logs: FakeLogs, own: OwnLines, folder: Path) -> LogExport:
     return LogExport(
         "n1",
-        feed.machine,
+        feed.fsm,
         logs,  # type: ignore[arg-type]
         own,
         login=lambda name: SECRETS[name],

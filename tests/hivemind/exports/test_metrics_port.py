@@ -40,7 +40,7 @@ def feed() -> Feed:
 
 async def test_the_port_follows_the_settings(feed: Feed, nursery: trio.Nursery) -> None:
     port = free_port("127.0.0.1")
-    served = MetricsPort(feed.machine, _render, bind="127.0.0.1")
+    served = MetricsPort(feed.fsm, _render, bind="127.0.0.1")
     nursery.start_soon(served.run)
     assert served.status().state == "off"
     feed.accepted(c.ChangeSettings({"metrics.port": port, "metrics.path": "/numbers"}))
@@ -69,7 +69,7 @@ async def test_a_taken_port_is_reported_and_opened_when_it_is_free(
 ) -> None:
     port = free_port("127.0.0.1")
     (other,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
-    served = MetricsPort(feed.machine, _render, bind="127.0.0.1")
+    served = MetricsPort(feed.fsm, _render, bind="127.0.0.1")
     nursery.start_soon(served.run)
     feed.accepted(c.ChangeSettings({"metrics.port": port}))
     await _reached(served, "address already in use")

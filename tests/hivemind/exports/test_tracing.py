@@ -36,7 +36,7 @@ class Node:
         rng = random.Random(1)
         self.tracer = RequestTracer(lambda: self.settings, self.spans.append, rng=rng, now_s=self.now_s)
         self.containers = ContainerSpans(
-            "n1", self.feed.machine, lambda: True, self.spans.append, rng=rng, now_s=self.now_s
+            "n1", self.feed.fsm, lambda: True, self.spans.append, rng=rng, now_s=self.now_s
         )
 
     def now_s(self) -> float:
@@ -124,7 +124,7 @@ def test_a_failed_request_says_why(node: Node) -> None:
 async def test_spans_that_wait_go_to_the_target_of_new_settings(node: Node) -> None:
     node.deploy()
     export = TraceExport(
-        "n1", node.feed.machine, login=lambda name: b"", rng=random.Random(1), now_s=lambda: trio.current_time()
+        "n1", node.feed.fsm, login=lambda name: b"", rng=random.Random(1), now_s=lambda: trio.current_time()
     )
 
     async def state(expected: str) -> None:

@@ -243,7 +243,7 @@ def test_a_scale_out_of_bounds_is_refused_and_a_stale_decision_too() -> None:
     assert isinstance(watch.feed(c.CreateDeployment("web", Change(replicas=9))), Refusal)
     assert isinstance(watch.feed(c.ScaleApp("web", 4, "busy", previous=3)), Refusal)
     watch.feed.accepted(c.ScaleApp("web", 4, "busy", previous=2))
-    events = watch.feed.machine.events.read_after(watch.feed.machine.events.before_oldest)
+    events = watch.feed.fsm.events.read_after(watch.feed.fsm.events.before_oldest)
     assert not isinstance(events, Gap)
     scaled = [event.data for event in events if event.type is EventType.APP_SCALED]
     assert [(data["previous_replicas"], data["replicas"], data["reason"]) for data in scaled] == [(2, 4, "busy")]

@@ -70,11 +70,11 @@ def test_the_message_of_a_raised_alert_is_updated() -> None:
     (seen,) = _alerts(feed)
     feed.report(replace(CRASHED, message="exited with code 2"), second.id)
     assert failure_alerts.plan(feed.state, ["web"], 2001.0, refresh=False) == []
-    before = feed.machine.events.newest
+    before = feed.fsm.events.newest
     _plan(feed)
     (alert,) = _alerts(feed)
     assert alert == replace(seen, message="2 of 3 replicas of web fail: exited with code 1; exited with code 2")
-    assert feed.machine.events.read_after(before) == []
+    assert feed.fsm.events.read_after(before) == []
 
 
 def test_a_replica_in_a_crash_loop_counts_as_failing_between_its_runs() -> None:

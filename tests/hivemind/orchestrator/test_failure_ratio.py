@@ -24,7 +24,7 @@ def _roll_out(feed: Feed, failing: set[int]) -> None:
     """
     for _ in range(30):
         commands = [
-            *rollout.plan(feed.state, 1000.0 + feed.machine.index + PAUSE_S),
+            *rollout.plan(feed.state, 1000.0 + feed.fsm.index + PAUSE_S),
             *replicas.plan(feed.state, ["web"]),
         ]
         for command in [*commands, *rolling.plan(feed.state, ["web"])]:

@@ -21,7 +21,7 @@ def restarted(feed: Feed) -> list[str]:
     for _ in range(40):
         restarts = followers.plan(feed.state, feed.state.apps)
         names += [command.name for command in restarts]
-        found = [*restarts, *rollout.plan(feed.state, 1060.0 + feed.machine.index)]
+        found = [*restarts, *rollout.plan(feed.state, 1060.0 + feed.fsm.index)]
         if not found:
             found = [*replicas.plan(feed.state, feed.state.apps), *rolling.plan(feed.state, feed.state.apps)]
         if not found:

@@ -37,7 +37,7 @@ def _walk(feed: Feed) -> tuple[str, set[int]]:
     """Run many rounds before the deadline of the update. Returns its outcome, and the numbers of serving replicas."""
     serving: set[int] = set()
     for _ in range(ROUNDS):
-        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.machine.index))
+        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.fsm.index))
         for plan in (replicas.plan, rolling.plan):
             feed.accepted(*plan(feed.state, ["web"]))
             serving.add(sum(map(feed.state.serves, feed.tasks())))
@@ -99,7 +99,7 @@ def test_the_deployment_says_at_once_what_it_waits_for(
     feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"]))
     place_all(feed)
     (deployment,) = feed.state.deployments.values()
-    message = deployment_message(feed.state, feed.state.apps["web"], deployment, 1000.0 + feed.machine.index)
+    message = deployment_message(feed.state, feed.state.apps["web"], deployment, 1000.0 + feed.fsm.index)
     until = format_utc(max(task.created_at_s for task in feed.tasks()) + 600)
     wanted = 4 if isinstance(strategy, BlueGreen) else batch_size(strategy, 4)
     assert message == (
@@ -114,7 +114,7 @@ def test_no_old_replica_stops_for_one_that_waits_for_another_app() -> None:
     feed = _full(strategy, spec("web", 4, cpu=3), depends_on=[Dependency(app="db")])
     assert _walk(feed) == (DeploymentStatus.IN_PROGRESS, {4})
     (deployment,) = feed.state.deployments.values()
-    message = deployment_message(feed.state, feed.state.apps["web"], deployment, 1000.0 + feed.machine.index)
+    message = deployment_message(feed.state, feed.state.apps["web"], deployment, 1000.0 + feed.fsm.index)
     assert "waits for app db, which does not exist; awaited until " in message
 
 
@@ -142,7 +142,7 @@ def test_an_update_that_completes_without_room_leaves_no_old_replica() -> None:
     strategy = RollingUpdate(max_surge=1, on_failure="continue", progress_deadline="10s", monitor=0)
     feed = _full(strategy, spec("web", 4, cpu=3))
     for _ in range(20):
-        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.machine.index + 20))
+        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.fsm.index + 20))
         _walk(feed)
     (deployment,) = feed.state.deployments.values()
     assert deployment.status is DeploymentStatus.COMPLETED

@@ -24,7 +24,7 @@ def agent(**more: Any) -> AppSpec:
 def settle(feed: Feed) -> None:
     """Run the leader and the agents until nothing is left to do."""
     for _ in range(60):
-        state, wall_s = feed.state, 1000.0 + feed.machine.index + 10
+        state, wall_s = feed.state, 1000.0 + feed.fsm.index + 10
         commands: list[c.AnyCommand] = [
             *rescheduling.plan(state, wall_s),
             *global_apps.plan(state, state.apps),

@@ -119,7 +119,7 @@ def test_what_ran_unguarded_in_an_older_backup_goes_on():
     feed = cluster(OFF, level=3)
     deploy(feed, "internal")
     empty = {"fingerprint": Fingerprint(()), "sessions": [], "parts": [], "history": History((), None)}
-    backup = Image(index=feed.machine.index, state=feed.state, **empty)
+    backup = Image(index=feed.fsm.index, state=feed.state, **empty)
     image = restore_image(backup, replace(CLUSTER, feature_level=LEVEL), admin=None, time_s=9.0)
     assert image.state.cluster.unguarded.keys() == {"shop/db"}
 

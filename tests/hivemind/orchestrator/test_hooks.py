@@ -63,7 +63,7 @@ def _settle(feed: Feed) -> None:
     """Run the leader and the agents until nothing is left to do. No hook ends."""
     for _ in range(30):
         commands = [
-            *rollout.plan(feed.state, 1000.0 + feed.machine.index + PAUSE_S),
+            *rollout.plan(feed.state, 1000.0 + feed.fsm.index + PAUSE_S),
             *runs.plan(feed.state, [_deployment(feed).id], 0.0),
         ]
         commands += [*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"])]

@@ -45,7 +45,7 @@ class Door:
         if self.errors:
             raise self.errors.pop(0)
         outcome = self.feed(command)
-        return Committed(self.feed.machine.index, outcome)
+        return Committed(self.feed.fsm.index, outcome)
 
 
 class Raft(Leadership):
@@ -119,14 +119,14 @@ async def opened(nodes: int = 3) -> AsyncIterator[Stage]:
     stage = Stage(nodes)
     deps = Deps(
         self_id="n1",
-        machine=stage.feed.machine,
+        fsm=stage.feed.fsm,
         proposer=stage.door,
         raft=stage.raft,
         members=stage.gossip,
         ping=stage.ping,
         cpu_times=stage.cpu_times,
         last_lines=stage.last_lines,
-        wall_s=lambda: 1000.0 + stage.feed.machine.index,
+        wall_s=lambda: 1000.0 + stage.feed.fsm.index,
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(Orchestrator(deps, OrchestratorConfig()).run)
@@ -201,11 +201,11 @@ async def test_an_idle_leader_does_nothing(autojump_clock: trio.testing.MockCloc
         stage.lead()
         await trio.sleep(20)
         assert stage.unplaced() == 0
-        proposed, index = len(stage.door.proposed), stage.feed.machine.index
+        proposed, index = len(stage.door.proposed), stage.feed.fsm.index
         start_s = trio.current_time()
         await trio.sleep(24 * 3600)
         assert trio.current_time() - start_s >= 24 * 3600
-        assert (len(stage.door.proposed), stage.feed.machine.index) == (proposed, index)
+        assert (len(stage.door.proposed), stage.feed.fsm.index) == (proposed, index)
         assert not stage.pings
 
 
@@ -263,7 +263,7 @@ class _Refusing(Feed):
     """Applies a command that is refused in place of each proposed one."""
 
     def __init__(self, feed: Feed, refused: c.AnyCommand) -> None:
-        super().__init__(feed.machine, session="refusing")
+        super().__init__(feed.fsm, session="refusing")
         self._refused = refused
 
     def __call__(self, command: c.AnyCommand) -> object:  # type: ignore[override]
@@ -278,5 +278,5 @@ async def test_a_large_batch_is_planned_in_a_thread_without_blocking_the_loop() 
         stage.feed.accepted(c.DeployApp(spec("web", 4000)))
         with trio.fail_after(20):
             while stage.unplaced():
-                await stage.feed.machine.watch.wait_past(stage.feed.machine.index)
+                await stage.feed.fsm.watch.wait_past(stage.feed.fsm.index)
         assert max(len(ids) for ids in stage.feed.state.task_ids_by_node.values()) == 80

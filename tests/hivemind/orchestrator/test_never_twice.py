@@ -56,7 +56,7 @@ def _round(feed: Feed, wall_s: float) -> None:
 
 def _rounds(feed: Feed, after_s: float = 60.0, count: int = 25) -> None:
     for _ in range(count):
-        _round(feed, 1000.0 + feed.machine.index + after_s)
+        _round(feed, 1000.0 + feed.fsm.index + after_s)
 
 
 def _images(feed: Feed) -> list[str]:

@@ -56,8 +56,8 @@ def settle(feed: Feed) -> Deployment | None:
     watch = DataWatch()
     for _ in range(30):
         found = [
-            *watch.plan(feed.state, feed.state.apps, 1060.0 + feed.machine.index),
-            *rollout.plan(feed.state, 1060.0 + feed.machine.index),
+            *watch.plan(feed.state, feed.state.apps, 1060.0 + feed.fsm.index),
+            *rollout.plan(feed.state, 1060.0 + feed.fsm.index),
             *replicas.plan(feed.state, ["web"]),
             *rolling.plan(feed.state, ["web"]),
         ]

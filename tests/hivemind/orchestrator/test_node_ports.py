@@ -37,7 +37,7 @@ def rounds(feed: Feed, app: str, count: int = 40, *, apart: bool = True) -> int:
     for _ in range(count):
         for plan in (
             lambda: global_apps.plan(feed.state, feed.state.apps),
-            lambda: rollout.plan(feed.state, 1060.0 + feed.machine.index),
+            lambda: rollout.plan(feed.state, 1060.0 + feed.fsm.index),
             lambda: replicas.plan(feed.state, feed.state.apps),
             lambda: rolling.plan(feed.state, feed.state.apps),
             lambda: placement.plan(feed.state, SILENCE),
@@ -76,7 +76,7 @@ def test_a_successor_gets_the_room_of_all_containers_of_its_predecessor() -> Non
     feed.accepted(c.CreateDeployment("web", Change(spec=replace(app, env={"NEW": "1"})), execute=True))
     (old,) = feed.tasks("web")
     for _ in range(3):
-        feed.accepted(*rollout.plan(feed.state, 1060.0 + feed.machine.index))
+        feed.accepted(*rollout.plan(feed.state, 1060.0 + feed.fsm.index))
         feed.accepted(*replicas.plan(feed.state, ["web"]))
         feed.accepted(*rolling.plan(feed.state, ["web"]))
         feed.accepted(*placement.plan(feed.state, SILENCE))

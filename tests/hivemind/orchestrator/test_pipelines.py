@@ -218,7 +218,7 @@ def test_a_run_waits_ten_minutes_from_the_loss_of_the_last_node() -> None:
     _plan(feed)
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("abc")))
     waiting = max(feed.state.pipeline_runs.values(), key=lambda run: run.number)
-    feed.machine.index += 3600  # An hour later.
+    feed.fsm.index += 3600  # An hour later.
     feed.accepted(c.EndPipelineRun(run_id=first, attempt=1), c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
     lost_s = feed.state.nodes["n1"].status_since_s
     assert lost_s > waiting.created_at_s + 3600

@@ -38,13 +38,13 @@ def place(feed: Feed) -> None:
 def test_messages_name_both_sides_and_preempted_tasks_come_back(level: int) -> None:
     feed = cluster(level)
     feed.accepted(c.DeployApp(spec("vip", 1, cpu=2, priority_class="high-priority")))
-    before = feed.machine.events.newest
+    before = feed.fsm.events.newest
     place(feed)
 
     gone = [task for task in feed.tasks("low") if not task.wanted]
     words = "preempted: it makes room for vip, which is more important"
     assert [task.placement_message for task in gone] == [words] * 2
-    events = [event.data for event in feed.machine.events.read_after(before) if event.type == "container_preempted"]  # type: ignore[union-attr]
+    events = [event.data for event in feed.fsm.events.read_after(before) if event.type == "container_preempted"]  # type: ignore[union-attr]
     assert [(data["id"], data["message"]) for data in events] == [(task.id, words) for task in gone]
     (vip,) = feed.tasks("vip")
     assert vip.placement_message == "waits for room on n1, where less important replicas stop"

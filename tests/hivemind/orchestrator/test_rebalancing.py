@@ -71,7 +71,7 @@ def rebalance(feed: Feed, node_metrics: NodeMetrics = IDLE) -> int:
         before = sum(task.serving for task in feed.tasks(feed.state.tasks[move.task_id].app))
         feed.accepted(move)
         assert sum(task.serving for task in feed.tasks(feed.state.tasks[move.task_id].app)) == before
-        assert plan(feed, 1000.0 + feed.machine.index) == []
+        assert plan(feed, 1000.0 + feed.fsm.index) == []
         serve(feed, node_metrics)
         assert move.task_id not in feed.state.tasks
         before_uneven, uneven = uneven, unevenness(feed.state)

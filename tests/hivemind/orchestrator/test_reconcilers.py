@@ -96,14 +96,14 @@ def test_no_move_of_a_deployment_is_repeated(seed: int, steps: int) -> None:
         feed(random_command(rng, feed.state))
     made: list[c.AnyCommand] = []
     for _ in range(40):
-        commands = rollout.plan(feed.state, 1000.0 + feed.machine.index)
-        assert rollout.plan(feed.state, 1000.0 + feed.machine.index) == commands
+        commands = rollout.plan(feed.state, 1000.0 + feed.fsm.index)
+        assert rollout.plan(feed.state, 1000.0 + feed.fsm.index) == commands
         assert not [command for command in commands if command in made]
         if not commands:
             break
         made += commands
         feed.accepted(*commands)
-    assert rollout.plan(feed.state, 1000.0 + feed.machine.index) == []
+    assert rollout.plan(feed.state, 1000.0 + feed.fsm.index) == []
 
 
 @pytest.mark.parametrize("name", PLANS)
@@ -133,7 +133,7 @@ def test_all_reconcilers_together_reach_a_stable_state(seed: int, steps: int) ->
     if mass_loss.pauses_rescheduling(feed.state):
         feed.accepted(c.ResolveAlert(MASS_LOSS.id))
     for _ in range(300):
-        commands: list[c.AnyCommand] = [*rollout.plan(feed.state, 5000.0 + feed.machine.index)]
+        commands: list[c.AnyCommand] = [*rollout.plan(feed.state, 5000.0 + feed.fsm.index)]
         commands += [cmd for name in ("lost", "replicas", "rolling") for cmd in PLANS[name](feed.state)]
         before = feed.state
         for command in commands:
@@ -485,7 +485,7 @@ class TestAlerts:
             feed.accepted(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST))
 
     def plan(self, feed: Feed, after_s: float = 0.0, evidence: dict[str, Evidence] | None = None) -> list[c.AnyCommand]:
-        return [*mass_loss.plan(feed.state, evidence or {}, CONFIG, 1000.0 + feed.machine.index + after_s)]
+        return [*mass_loss.plan(feed.state, evidence or {}, CONFIG, 1000.0 + feed.fsm.index + after_s)]
 
     def test_losing_more_than_a_third_of_the_nodes_raises_the_alert(self) -> None:
         feed = cluster(6)

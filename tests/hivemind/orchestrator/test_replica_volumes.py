@@ -32,7 +32,7 @@ def cluster(nodes: int = 3) -> Feed:
 def settle(feed: Feed) -> None:
     """Run the leader and the agents of live nodes."""
     for _ in range(40):
-        wall_s = 1060.0 + feed.machine.index
+        wall_s = 1060.0 + feed.fsm.index
         for plan in (
             lambda: rescheduling.plan(feed.state, wall_s),  # noqa: B023
             lambda: rollout.plan(feed.state, wall_s),  # noqa: B023

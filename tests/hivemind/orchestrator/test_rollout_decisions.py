@@ -49,7 +49,7 @@ def _deployment(feed: Feed) -> Deployment:
 
 
 def _now_s(feed: Feed) -> float:
-    return 1000.0 + feed.machine.index
+    return 1000.0 + feed.fsm.index
 
 
 def _decided(feed: Feed, wall_s: float) -> list[Move]:

@@ -48,7 +48,7 @@ def rounds(feed: Feed, count: int = 30, *, alone: bool = True, after_s: float = 
     """Run the leader and the agents of live nodes. Returns the lowest number of serving replicas."""
     least = 99
     for _ in range(count):
-        wall_s = 1000.0 + feed.machine.index + after_s
+        wall_s = 1000.0 + feed.fsm.index + after_s
         for plan in (
             lambda: rescheduling.plan(feed.state, wall_s),  # noqa: B023
             lambda: global_apps.plan(feed.state, feed.state.apps),

@@ -23,7 +23,7 @@ from consensus.raft.record import REGULAR
 from consensus.raft.storage import create_storage, open_storage
 from consensus.replica import snapshot
 from consensus.replica.dropping import DROPPABLE, remove_row
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from hivemind.cli.commands.admin.admin import admin
 from hivemind.recovery import restoring
 from hivemind.recovery.offline import replay, replay_entries
@@ -74,8 +74,8 @@ def run(*words: object) -> Result:
     return result
 
 
-def apps_of(machine: Machine) -> list[str]:
-    return sorted(map(short, machine.state.apps))
+def apps_of(fsm: StateMachine) -> list[str]:
+    return sorted(map(short, fsm.state.apps))
 
 
 def files_of(folder: Path) -> dict[Path, bytes]:
@@ -107,7 +107,7 @@ def test_a_skipped_entry_takes_its_repetitions_and_nothing_else(tmp_path: Path) 
     again = run("skip-entry", 4, 8, 99, "--from", node)
     assert again.exit_code == 0
     replayed = replay_entries(*raft_files.read(node / "raft"))
-    assert (apps_of(replayed.machine), replayed.failed) == (["after", "before", "between"], [])
+    assert (apps_of(replayed.fsm), replayed.failed) == (["after", "before", "between"], [])
 
 
 def test_an_entry_that_cannot_be_decoded_is_named_and_skipped(tmp_path: Path) -> None:
@@ -117,7 +117,7 @@ def test_an_entry_that_cannot_be_decoded_is_named_and_skipped(tmp_path: Path) ->
     assert "cannot apply entry 4 (AssignNamespace): Expected `str` matching" in run("inspect", node).stderr
     assert run("skip-entry", 4, "--from", node).exit_code == 0
     replayed = replay_entries(*raft_files.read(node / "raft"))
-    assert (apps_of(replayed.machine), replayed.failed) == (["after", "before"], [])
+    assert (apps_of(replayed.fsm), replayed.failed) == (["after", "before"], [])
 
 
 def test_an_entry_in_several_parts_is_skipped(tmp_path: Path) -> None:
@@ -126,7 +126,7 @@ def test_an_entry_in_several_parts_is_skipped(tmp_path: Path) -> None:
     assert len(parts) > 1
     assert run("skip-entry", 3 + len(parts), "--from", node).exit_code == 0
     replayed = replay_entries(*raft_files.read(node / "raft"))
-    assert (apps_of(replayed.machine), replayed.failed) == (["after", "before"], [])
+    assert (apps_of(replayed.fsm), replayed.failed) == (["after", "before"], [])
 
 
 @pytest.mark.parametrize(
@@ -160,20 +160,20 @@ def test_an_entry_of_a_newer_version_is_neither_skipped_nor_left_out(tmp_path: P
 
 def test_no_snapshot_is_made_after_a_failed_entry() -> None:
     """The log would drop the later entries for it, which the state lacks."""
-    machine = Machine()
+    fsm = StateMachine()
     for index, data in enumerate(LOG, 2):
-        machine.apply(index, data)
+        fsm.apply(index, data)
     with pytest.raises(ValueError, match="the state is incomplete: cannot apply entry 4"):
-        machine.freeze()()
+        fsm.freeze()()
 
 
 def test_a_failing_listener_stops_neither_the_replica_nor_other_listeners() -> None:
-    machine, heard = Machine(), []
-    machine.on_write(lambda rows: {}["missing"])
-    machine.on_write(heard.append)
+    fsm, heard = StateMachine(), []
+    fsm.on_write(lambda rows: {}["missing"])
+    fsm.on_write(heard.append)
     for index, data in enumerate(HEALTHY, 2):
-        machine.apply(index, data)
-    assert (machine.fault, apps_of(machine), len(heard)) == (None, ["before"], 2)
+        fsm.apply(index, data)
+    assert (fsm.fault, apps_of(fsm), len(heard)) == (None, ["before"], 2)
 
 
 def test_a_dropped_row_leaves_logs_of_any_length_equal(tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def test_an_interrupted_restore_is_repeated(tmp_path: Path, monkeypatch: pytest.
     feed = Feed()
     feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
     backup, data_dir = tmp_path / "cluster.backup", tmp_path / "data"
-    write_snapshot(backup, SnapshotHeader(5, 1, ("n1",)), feed.machine.image()())
+    write_snapshot(backup, SnapshotHeader(5, 1, ("n1",)), feed.fsm.image()())
 
     def full(identity: Identity, folder: Path) -> None:
         raise OSError(errno.ENOSPC, "no room")

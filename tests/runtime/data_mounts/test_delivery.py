@@ -39,7 +39,7 @@ class Values:
 async def memory(place: Place) -> AsyncIterator[MemoryFolder]:
     # Not below `tmp_path`, where only root gets.
     folder = MemoryFolder(usual_path(place.cluster_id))
-    place.data = DataDelivery(place.cluster.machine, place.engine, folder, Values())
+    place.data = DataDelivery(place.cluster.fsm, place.engine, folder, Values())
     about = {"created_at_s": 1.0, "created_by": "a", "updated_at_s": 1.0, "updated_by": "a"}
     for name in ("password", "lost"):
         await place.cluster.do(CreateSecret(row=Secret(name=name, **about), value=SEALED))
@@ -101,7 +101,7 @@ async def test_files_and_variables_come_change_and_go(place: Place, memory: Memo
 
 
 async def test_an_engine_on_another_machine_gets_no_files(place: Place, memory: MemoryFolder) -> None:
-    place.data = DataDelivery(place.cluster.machine, place.engine, memory, Values(), remote=True)
+    place.data = DataDelivery(place.cluster.fsm, place.engine, memory, Values(), remote=True)
     async with running(place):
         await place.cluster.deploy(spec_of_web(LOOP, secrets=[DataMount(name="password")]))
         (task,) = await place.until(lambda tasks: any(task.status.state.terminal for task in tasks))
@@ -133,14 +133,14 @@ async def test_files_are_written_again_after_a_failure_but_not_without_reason(
                 raise LookupError("sealed with a key that this node does not have")
             return super().value(kind, name, version)
 
-    data = DataDelivery(cluster.machine, FakeEngine(), memory_folder, Opened())
+    data = DataDelivery(cluster.fsm, FakeEngine(), memory_folder, Opened())
     about = {"created_at_s": 1.0, "created_by": "a", "updated_at_s": 1.0, "updated_by": "a"}
     await cluster.add_node()
     await cluster.do(CreateSecret(row=Secret(name="password", **about), value=SEALED))
     own = VolumeMount(name="data", mount_path="/data", per_replica=True)
     spec = spec_of_web(LOOP, secrets=[DataMount(name="password", on_change="write")], volumes=[own])
     (task_id,) = await cluster.deploy(spec)
-    await data.provide(task_id, cluster.machine.state.resolve_spec(cluster.machine.state.tasks[task_id]))
+    await data.provide(task_id, cluster.fsm.state.resolve_spec(cluster.fsm.state.tasks[task_id]))
     file = memory_folder.path / task_id / "_main/files/run/secrets/password"
     async with trio.open_nursery() as nursery:
         nursery.start_soon(data.follow, NODE, cluster.caught_up, lambda _: None)

@@ -49,7 +49,7 @@ async def pair() -> AsyncIterator[Pair]:
         (task_id,) = await cluster.deploy(AppSpec(name="web", image="i"))
         with trio.fail_after(5):
             while not cluster.task(task_id).serving:
-                await cluster.machine.watch.wait_past(cluster.machine.watch.index)
+                await cluster.fsm.watch.wait_past(cluster.fsm.watch.index)
         it = Pair(net, engine, cluster, task_id)
         for node_id in ("n1", "n2"):
             channel = net.channel(node_id)

@@ -43,7 +43,7 @@ class Bench:
         return ImageCleaner(
             self.engine,
             NoLogins(),
-            self.cluster.machine,
+            self.cluster.fsm,
             node_id=NODE,
             folder=self.folder,
             local=False,
@@ -141,7 +141,7 @@ async def test_the_cache_of_builds_goes_before_any_image(bench: Bench, monkeypat
     bench.cleaner = ImageCleaner(
         bench.engine,
         NoLogins(),
-        bench.cluster.machine,
+        bench.cluster.fsm,
         node_id=NODE,
         folder=bench.folder,
         local=True,

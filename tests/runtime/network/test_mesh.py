@@ -30,7 +30,7 @@ from consensus.model.node import NodeFacts
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import GivenEndpoint, ServicePort, Strategy
 from consensus.model.task import Health, TaskState, TaskStatus
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.network.dial import Dialer
 from runtime.network.mesh import Mesh, MeshConfig
 from runtime.network.routes import Backend, service_routes
@@ -55,11 +55,11 @@ class Net:
         self.accepted: list[str] = []
 
     @property
-    def machine(self) -> Machine:
-        return self.cluster.machine
+    def fsm(self) -> StateMachine:
+        return self.cluster.fsm
 
     def backends(self, service: str, host_port: int) -> list[str]:
-        state = self.machine.state
+        state = self.fsm.state
         route = service_routes(state, state.services[service])[PublishedPort(host_port, "tcp")]
         return [backend.task_id for backend in route.backends]
 
@@ -71,7 +71,7 @@ class Net:
             channel = self.peers.channel(node_id)
             mesh = self.meshes[node_id] = Mesh(
                 node_id=node_id,
-                machine=self.machine,
+                fsm=self.fsm,
                 peers=channel,
                 rng=random.Random(),
                 config=MeshConfig(bind_address=address, rebind_first_s=0.05),
@@ -113,15 +113,15 @@ class Net:
 
     async def _move(self, task_id: str, node_id: str) -> None:
         # `LocalCluster.deploy` places all replicas on one node.
-        state = self.machine.state
+        state = self.fsm.state
         task = replace(state.tasks[task_id], node_id=node_id)
-        self.machine.state = replace(state, tasks=state.tasks.set(task_id, task))
+        self.fsm.state = replace(state, tasks=state.tasks.set(task_id, task))
 
     async def running(self, task_id: str, port: int, health: Health = Health.HEALTHY) -> None:
         status = TaskStatus(
             state=TaskState.RUNNING, health=health, ip_address=self.container_address, port_map={80: port}
         )
-        node_id = self.machine.state.tasks[task_id].node_id
+        node_id = self.fsm.state.tasks[task_id].node_id
         assert node_id is not None
         await self.cluster.do(ReportTasks(node_id=node_id, reports=[TaskReport(task_id, status)]))
 

@@ -71,7 +71,7 @@ def start_update(feed: Feed, new: AppSpec) -> None:
     """Makes `new` the app's spec with one serving replica, while the old ones still serve."""
     state = feed.state
     app, task = state.apps[new.name], feed.tasks(new.name)[0]
-    feed.machine.state = replace(
+    feed.fsm.state = replace(
         state,
         apps=state.apps.set(new.name, replace(app, spec=new, revision=999)),
         specs=state.specs.set((new.name, 999), new),

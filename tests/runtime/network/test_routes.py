@@ -102,7 +102,7 @@ def test_a_replica_leaves_only_the_service_whose_check_fails() -> None:
     feed.report(replace(RUNNING, service_health={"": Health.HEALTHY, "metrics": Health.UNHEALTHY}), first.id)
     assert backends() == {8080: both, 9090: [second.id]}
     assert feed.tasks()[0].health is Health.UNHEALTHY
-    last = feed.machine.events.freeze().events[-2:]
+    last = feed.fsm.events.freeze().events[-2:]
     assert [event.data["name"] for event in last if event.type == "service_updated"] == ["web", "metrics"]
     feed.report(replace(RUNNING, service_health=Health.UNHEALTHY), first.id)
     assert backends() == {8080: [second.id], 9090: both}
@@ -151,7 +151,7 @@ def test_incremental_updates_equal_a_full_computation() -> None:
     rng = random.Random(1)
     for _ in range(3):
         feed, table, touched = Feed(), RouteTable(), set[str]()
-        feed.machine.on_touch(touched.update)
+        feed.fsm.on_touch(touched.update)
         for _ in range(400):
             before = dict(table.routes)
             feed(random_command(rng, feed.state))

@@ -207,7 +207,7 @@ class Scene:
 
     @property
     def state(self):
-        return self.world.machine.state
+        return self.world.fsm.state
 
     async def push(self, namespace, image):
         """What the registry proposes at the end of a push or a build."""
@@ -312,7 +312,7 @@ def test_no_write_of_a_tenant_changes_another_one(wiring, levels):
 
     async def check(writes):
         scene, compiler, touched = await Scene().set_up(*levels), Compiler("node-1"), set()
-        scene.world.machine.on_touch(touched.update)
+        scene.world.fsm.on_touch(touched.update)
         compiler.update(scene.state, (), {})
         wiring.load(compiler, whole=True)
         before, (arrivals, exposed) = scene.observe(), scene.follow_packets(wiring)

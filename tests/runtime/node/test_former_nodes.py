@@ -40,7 +40,7 @@ async def test_containers_of_a_node_that_is_no_member_go(
     cluster: LocalCluster, autojump_clock: trio.testing.MockClock
 ) -> None:
     engine = await _engine((CLUSTER, "gone"), (CLUSTER, NODE), (CLUSTER, "member"), ("another", "gone"))
-    former = FormerNodes(NODE, CLUSTER, cluster.machine, engine, cluster.caught_up)
+    former = FormerNodes(NODE, CLUSTER, cluster.fsm, engine, cluster.caught_up)
     cluster.caught_up_now = trio.Event()
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:

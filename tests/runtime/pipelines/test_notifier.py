@@ -50,7 +50,7 @@ def _notifier(feed: Feed, node_id: str, logs: RunLogs, *pauses_s: float) -> Noti
         feed.accepted(command)
 
     return Notifier(
-        feed.machine,
+        feed.fsm,
         Poster(LOCAL),
         node_id=node_id,
         secret=_secret,
@@ -165,7 +165,7 @@ async def test_notices_that_wait_for_their_server_outlive_the_daemon(receiver: R
         nursery.start_soon(_notifier(feed, "n1", logs).run)
         await _until(receiver, 2)
         while feed.state.pipeline_notices:
-            await feed.machine.watch.wait_past(feed.machine.watch.index)
+            await feed.fsm.watch.wait_past(feed.fsm.watch.index)
         nursery.cancel_scope.cancel()
     assert len(receiver.taken) == 2
 

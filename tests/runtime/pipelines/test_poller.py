@@ -94,7 +94,7 @@ async def test_a_repository_that_crashes_the_look_ends_no_daemon(
     spec = PipelineSpec(repository_url="https://git..invalid/ann/web", poll_interval="1m")
     feed.accepted(c.CreatePipeline(Pipeline(name="web", spec=spec)))
     tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrls())
-    made = poller.PipelinePoller(feed.machine, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
+    made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
     with record_failures() as errors:
         await made.look(feed.state.pipelines["web"])
     assert {unit: type(error) for unit, error in errors.items()} == {"pipeline web": UnicodeError}
@@ -111,7 +111,7 @@ async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monk
         urls = UserUrls([ip_network("127.0.0.0/8")])
         tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "data" / "runs", urls=urls)
         tools.folder.parent.mkdir()
-        made = poller.PipelinePoller(feed.machine, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
+        made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
         built = []
         for files in ({"src/a": "1"}, {"src/a.txt": "1", "b": "1"}, {"b": "2"}, {"src/a": "2"}):
             commit = git.push("Change", files)

@@ -73,15 +73,15 @@ class Proxies:
         self.ports = DomainSettings(http_port=ports.pop(), https_port=ports.pop())
 
     async def start(self) -> None:
-        machine = self.cluster.machine
+        fsm = self.cluster.fsm
         for key in ("domains.http_port", "domains.https_port"):
             port = Setting(key=key, value=getattr(self.ports, key.removeprefix("domains.")), set_at_s=0.0)
-            machine.state = replace(machine.state, settings=machine.state.settings.set(key, port))
+            fsm.state = replace(fsm.state, settings=fsm.state.settings.set(key, port))
         for number, (node_id, address) in enumerate(self.addresses.items()):
             facts = NodeFacts(address=address, api_port=1, peer_port=number)
             await self.cluster.do(AddNode(node_id=node_id, facts=facts))
             await self.cluster.do(StartNode(node_id=node_id, boot_id="b", facts=facts))
-            server = MeshServer(node_id, self.cluster.machine, idle_s=60.0, udp_idle_s=60.0)
+            server = MeshServer(node_id, self.cluster.fsm, idle_s=60.0, udp_idle_s=60.0)
             self.peers.channel(node_id).serve_stream(SERVICE, server.handle)
             self.run(node_id)
 
@@ -96,7 +96,7 @@ class Proxies:
         requests = self.folder / f"{node_id}.log"
         driver = self.drivers[node_id] = ProxyDriver(
             node_id=node_id,
-            machine=self.cluster.machine,
+            fsm=self.cluster.fsm,
             dialer=Dialer(node_id, self.peers.channel(node_id)),
             folder=MemoryFolder(self._memory(node_id)),
             requests=requests,
@@ -147,9 +147,9 @@ class Proxies:
         """Deploys an app with a replica on each node."""
         task_ids = await self.cluster.deploy(spec, "n1")
         for task_id, node_id in zip(task_ids, self.addresses, strict=False):
-            state = self.cluster.machine.state
+            state = self.cluster.fsm.state
             task = replace(state.tasks[task_id], node_id=node_id)
-            self.cluster.machine.state = replace(state, tasks=state.tasks.set(task_id, task))
+            self.cluster.fsm.state = replace(state, tasks=state.tasks.set(task_id, task))
         return task_ids
 
     async def running(self, task_id: str, port: int, health: Health = Health.HEALTHY) -> None:
@@ -362,9 +362,9 @@ async def _issue(net: Proxies, bundle: PemBundle) -> None:
     )
     row = Certificate(name=SHOP, source="acme", issued=issued, created_at_s=0.0, updated_at_s=0.0)
     net.certificates.bundles[SHOP] = bundle
-    machine = net.cluster.machine
-    machine.state = replace(machine.state, certificates=machine.state.certificates.set(SHOP, row))
-    await net.cluster.do(StartNode(node_id="n2", boot_id="b", facts=machine.state.nodes["n2"].facts))
+    fsm = net.cluster.fsm
+    fsm.state = replace(fsm.state, certificates=fsm.state.certificates.set(SHOP, row))
+    await net.cluster.do(StartNode(node_id="n2", boot_id="b", facts=fsm.state.nodes["n2"].facts))
 
 
 async def _served(net: Proxies) -> bytes:

@@ -26,13 +26,13 @@ class Table:
     """A table that follows a cluster."""
 
     def __init__(self, cluster: LocalCluster) -> None:
-        self._machine = cluster.machine
+        self._fsm = cluster.fsm
         self._touched: set[str] = set()
         self._table = TargetTable()
-        self._machine.on_touch(self._touched.update)
+        self._fsm.on_touch(self._touched.update)
 
     def update(self) -> bool:
-        touched, state = set(self._touched), self._machine.state
+        touched, state = set(self._touched), self._fsm.state
         self._touched.clear()
         return self._table.update(state, self._table.affected(state, touched))
 

@@ -15,7 +15,7 @@ from consensus.commands import AddNode, SetNodeStatus, StartNode
 from consensus.model.cluster_image import ClusterImage
 from consensus.model.node import NodeStatus
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
@@ -53,7 +53,7 @@ class RegistryNode:
         self.min_free = 0.0
         self.content = Content(
             folder=folder / name,
-            machine=cluster.machine,
+            fsm=cluster.fsm,
             proposer=cluster.proposer,
             nodes=cluster.net.channel(name).nodes,
             now_s=cluster.now_s,
@@ -61,7 +61,7 @@ class RegistryNode:
         self.content.blobs = Blobs(folder / name, lambda: self.min_free)  # Whatever the disk of this machine has left.
         ContentServer(self.content).serve(cluster.net.channel(name).nodes)
         self.upkeep = RegistryUpkeep(
-            name, cluster.machine, cluster.proposer, self.content, trio.lowlevel.checkpoint, now_s=cluster.now_s
+            name, cluster.fsm, cluster.proposer, self.content, trio.lowlevel.checkpoint, now_s=cluster.now_s
         )
 
     @property
@@ -94,8 +94,8 @@ class Registries:
 
     def __init__(self, folder: Path, nursery: trio.Nursery) -> None:
         self.later_s = 0.0
-        self.machine = Machine()
-        self.proposer = LocalProposer(self.machine, now_s=self.now_s)
+        self.fsm = StateMachine()
+        self.proposer = LocalProposer(self.fsm, now_s=self.now_s)
         self.net = PeerNet(nursery)
         self.nodes = {name: RegistryNode(name, folder, self) for name in NAMES}
 
@@ -110,7 +110,7 @@ class Registries:
         await self.set_status(name, NodeStatus.READY)
 
     async def set_status(self, name: str, status: NodeStatus) -> None:
-        now = self.machine.state.nodes[name].status
+        now = self.fsm.state.nodes[name].status
         await self.proposer.propose(SetNodeStatus(node_id=name, expected=now, status=status))
 
     async def look(self) -> None:
@@ -121,7 +121,7 @@ class Registries:
 
     def image(self, name: str) -> ClusterImage:
         """The row of an image of namespace shop, such as ``web:1``."""
-        return self.machine.state.cluster_images[f"shop/{name}"]
+        return self.fsm.state.cluster_images[f"shop/{name}"]
 
     def holders(self, name: str) -> list[str]:
         current = self.image(name).current

@@ -47,7 +47,7 @@ async def test_a_layer_that_was_there_at_the_begin_of_a_push_is_there_at_its_end
     assert await node.content.size("shop", digest_of(b"layer")) == 5
     await cluster.proposer.propose(RemoveImageName(namespace="shop", image="old:1"))
     await cluster.proposer.propose(ForgetImages(digests={"shop/old:1": [digest]}))
-    assert "shop/old:1" not in cluster.machine.state.cluster_images
+    assert "shop/old:1" not in cluster.fsm.state.cluster_images
     await node.publish(manifest_of(await node.upload(CONFIG), [part_of(b"layer")]), "1")
 
 
@@ -58,8 +58,8 @@ async def test_a_manifest_without_a_tag_is_there_for_an_index(cluster: Registrie
     digest = await node.publish(manifest, None)
     assert await other.content.manifest("shop", digest) == manifest
     assert await other.content.manifest("blog", digest) is None
-    assert cluster.machine.state.find_held_image(f"web@{digest}", "shop") is not None
-    assert cluster.machine.state.find_held_image("web", "shop") is None, "it has no name"
+    assert cluster.fsm.state.find_held_image(f"web@{digest}", "shop") is not None
+    assert cluster.fsm.state.find_held_image("web", "shop") is None, "it has no name"
     assert other.content.tags("shop", "web") == []
     cluster.later_s += DAY_S / 2
     await cluster.look()
@@ -69,7 +69,7 @@ async def test_a_manifest_without_a_tag_is_there_for_an_index(cluster: Registrie
     assert current.architectures == ["arm64"]
     assert digest_of(b"layer") in current.blobs
     await cluster.look()
-    assert list(cluster.machine.state.cluster_images) == ["shop/web:1"], "the index keeps what belongs to it"
+    assert list(cluster.fsm.state.cluster_images) == ["shop/web:1"], "the index keeps what belongs to it"
 
 
 async def test_a_manifest_that_nothing_uses_goes_after_a_day(cluster: Registries) -> None:
@@ -77,10 +77,10 @@ async def test_a_manifest_that_nothing_uses_goes_after_a_day(cluster: Registries
     await node.publish(manifest_of(await node.upload(CONFIG)), None)
     cluster.later_s += KEPT_S
     await cluster.look()
-    assert cluster.machine.state.cluster_images
+    assert cluster.fsm.state.cluster_images
     cluster.later_s += DAY_S
     await cluster.look()
-    assert not cluster.machine.state.cluster_images
+    assert not cluster.fsm.state.cluster_images
 
 
 async def test_an_index_gives_no_access_to_layers_of_other_namespaces(cluster: Registries) -> None:

@@ -15,7 +15,7 @@ import trio
 import trio.testing
 
 from consensus.model.registry import RegistryAnswer, RegistryRequest, refusal
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.distribution import Distribution
@@ -130,7 +130,7 @@ async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, 
 async def test_only_logins_of_users_are_passed_on(nursery: trio.Nursery, tmp_path: Path) -> None:
     """Not that of the daemon's last run, which an engine may still have: it would count as a guessed password."""
     unused: Any = None
-    content = Content(folder=tmp_path, machine=Machine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes)
+    content = Content(folder=tmp_path, fsm=StateMachine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes)
     address, asked = free_addresses(1, (PORT,))[0], list[str]()
     door = Door(Distribution(content), bind=address, port=PORT)
     await nursery.start(door.run)

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from consensus.model.node import NodeStatus
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError, ImagePullFailed
@@ -30,16 +30,16 @@ PORT = 4484
 class Outside:
     """What the engine of a node sees of its registry."""
 
-    def __init__(self, registry: RegistryNode, address: str, machine: Machine) -> None:
+    def __init__(self, registry: RegistryNode, address: str, fsm: StateMachine) -> None:
         self.door = Door(Distribution(registry.content), bind=address, port=PORT)
-        self.source = ClusterSource(lambda: machine.state, self.door, obstacle="")
+        self.source = ClusterSource(lambda: fsm.state, self.door, obstacle="")
 
 
 async def _start(cluster: Registries, nursery: trio.Nursery) -> dict[str, Outside]:
     addresses = free_addresses(len(cluster.nodes), (PORT,))
     outside = {}
     for (name, registry), address in zip(cluster.nodes.items(), addresses, strict=True):
-        outside[name] = Outside(registry, address, cluster.machine)
+        outside[name] = Outside(registry, address, cluster.fsm)
         await cluster.join(name, address=address)
         await nursery.start(outside[name].door.run)
     return outside
@@ -71,7 +71,7 @@ async def test_images_outlive_nodes_and_go_when_unused(docker_host: str, tmp_pat
         assert nodes[other].source.find(f"web:1@{first}", "default") is None
         pulled = await engine.ensure_image(source.name, login=source.login)
         assert (pulled.pulled, pulled.digest, cluster.nodes[other].blobs) == (True, first, set())
-        remote = ClusterSource(lambda: cluster.machine.state, nodes[other].door, obstacle="its engine is far away")
+        remote = ClusterSource(lambda: cluster.fsm.state, nodes[other].door, obstacle="its engine is far away")
         with pytest.raises(ImagePullFailed, match="cannot pull web:1, which the cluster holds: its engine is far away"):
             remote.find("web:1", "shop")
         elsewhere = source.name.replace("/shop/", "/default/")

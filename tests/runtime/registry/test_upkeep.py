@@ -108,7 +108,7 @@ async def test_a_node_that_left_keeps_the_images_that_no_other_has(
     data_dir = tmp_path / "data"
     data_dir.mkdir()
     (tmp_path / "n1").rename(data_dir / "registry")
-    forget_cluster(data_dir, cluster.machine.state, "n1")
+    forget_cluster(data_dir, cluster.fsm.state, "n1")
     assert (data_dir / "registry/blobs" / digest_of(b"a").removeprefix("sha256:")).exists() is not has_room
 
 

@@ -102,7 +102,7 @@ async def test_the_updates_of_debian_make_the_difference(bench: Bench, monkeypat
     ]
     assert (report.scan.system, report.scan.packages, report.warnings) == ("debian 12.11", 2, [])
     assert [one.id for one in (await bench.scan(FIXED)).vulnerabilities] == ["CVE-2023-45853"]
-    assert {scan.image for scan in bench.cluster.machine.state.image_scans.values()} == {VULNERABLE, FIXED}
+    assert {scan.image for scan in bench.cluster.fsm.state.image_scans.values()} == {VULNERABLE, FIXED}
 
     # The image is read once. A newer database is matched with the same packages.
     monkeypatch.setattr(scanning, "READ_TIMEOUT_S", 0.0)
@@ -112,17 +112,17 @@ async def test_the_updates_of_debian_make_the_difference(bench: Bench, monkeypat
 
 
 async def test_running_images_are_scanned_again_after_an_update_of_the_database(bench: Bench) -> None:
-    machine = bench.cluster.machine
-    running = RunningScans(bench.scans, bench.database, machine, node_id=NODE, caught_up=bench.cluster.caught_up)
+    fsm = bench.cluster.fsm
+    running = RunningScans(bench.scans, bench.database, fsm, node_id=NODE, caught_up=bench.cluster.caught_up)
     bench.write_database()
     await bench.scan(FIXED)
     await bench.cluster.do(DeployApp(AppSpec(name="web", image=FIXED)))
     await running.look()
-    (scan,) = machine.state.image_scans.values()
+    (scan,) = fsm.state.image_scans.values()
     assert scan.later == []
     bench.write_database(NOW_S + 60, CVE_2026_0861=Advisory("critical", fixed="2.36-9+deb12u14"))
     await running.look()
-    (scan,) = machine.state.image_scans.values()
+    (scan,) = fsm.state.image_scans.values()
     assert scan.later == ["CVE-2026-0861"]
 
 

@@ -28,7 +28,7 @@ def _bench(**fields: Any) -> Bench:
 def _stopped(bench: Bench, started_at_s: float = 200.0) -> None:
     """The outstanding stop succeeds, and the container's exit is inspected."""
     bench.give(Succeeded(bench.only(Stop).number))
-    bench.give(Succeeded(bench.machine.operations, died(143)))
+    bench.give(Succeeded(bench.lifecycle.operations, died(143)))
 
 
 def test_an_unready_replica_gets_no_requests_and_keeps_running() -> None:
@@ -109,7 +109,7 @@ def test_pre_stop_runs_after_the_drain() -> None:
     bench.none(Stop)
     bench.later()
     action = Action(CommandTarget("c1", ("bye", "now")), 20.0)
-    assert bench.only(Stop) == Stop(bench.machine.operations, "c1", 20.0, action)
+    assert bench.only(Stop) == Stop(bench.lifecycle.operations, "c1", 20.0, action)
 
 
 def test_pre_stop_runs_before_a_restart_when_the_replica_has_left_its_endpoints() -> None:

@@ -120,7 +120,7 @@ async def test_containers_start_in_order_and_stop_in_reverse(bench: Bench, autoj
         await trio.sleep(10)
         assert bench.done("stop") == ["web:1", "metrics:1", "proxy:1", HOLDER_IMAGE]
         assert not bench.engine.containers
-        assert bench.task_id not in bench.cluster.machine.state.tasks
+        assert bench.task_id not in bench.cluster.fsm.state.tasks
 
 
 @pytest.mark.parametrize("image", ["web:1", "proxy:1", "metrics:1"])
@@ -309,7 +309,7 @@ async def test_an_init_container_waits_for_the_replica_that_still_writes_to_its_
         await bench.cluster.do(RestartApp("web"))
         await bench.cluster.replace(bench.task_id, retire=False)
         await trio.sleep(10)
-        (after,) = (task for task in bench.cluster.machine.state.list_app_tasks("web") if task.id != bench.task_id)
+        (after,) = (task for task in bench.cluster.fsm.state.list_app_tasks("web") if task.id != bench.task_id)
         assert awaits_end_of(after, bench.task)
         assert bench.task.serving
         await bench.cluster.do(RemoveTasks([bench.task_id]))

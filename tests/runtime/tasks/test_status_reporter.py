@@ -29,7 +29,7 @@ async def reporting(replicas: int) -> AsyncIterator[tuple[LocalCluster, StatusRe
     cluster = LocalCluster()
     await cluster.add_node()
     ids = await cluster.deploy(AppSpec(name="web", image="busybox:local", replicas=replicas))
-    reporter = StatusReporter(NODE, cluster.machine, cluster, batch_s=BATCH_S, progress_batch_s=PROGRESS_S)
+    reporter = StatusReporter(NODE, cluster.fsm, cluster, batch_s=BATCH_S, progress_batch_s=PROGRESS_S)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reporter.run)
         yield cluster, reporter, ids
@@ -128,5 +128,5 @@ async def test_the_awaited_task_is_reported_as_data_when_all_nodes_know_the_fiel
         assert reporter.waiting == 0
         (command,) = cluster.proposed
         assert compute_level(command) <= level
-        stored = cluster.machine.state.tasks[task]
+        stored = cluster.fsm.state.tasks[task]
         assert (stored.waits_for, stored.status.message) == (wait if level == LEVEL else None, sentence(wait))

@@ -24,7 +24,7 @@ def _bench(restart: RestartPolicy, check: HealthCheck | None = None) -> Bench:
 def _dies(bench: Bench, exit_code: int, ran_s: float = 1.0) -> None:
     """The running container exits, and the machine inspects it."""
     bench.give(ContainerEvent("c1", "die"))
-    number = bench.machine.operations
+    number = bench.lifecycle.operations
     bench.give(Succeeded(number, died(exit_code, ran_s=ran_s)))
 
 
@@ -117,7 +117,7 @@ def test_only_restarts_within_the_window_count() -> None:
 def test_a_failed_pull_is_retried_under_every_policy() -> None:
     bench = _bench(RestartPolicy(policy="no"))
     bench.give(Permitted(True, True), Desired(bench.task, bench.spec), Seen(None))
-    bench.give(Failed(bench.machine.operations, "no such image"))
+    bench.give(Failed(bench.lifecycle.operations, "no such image"))
     assert not bench.status.final
     assert bench.only(NoteEnd).message == "no such image"
     bench.only(RetryAt)
@@ -133,7 +133,7 @@ def test_an_unhealthy_container_is_stopped_with_grace_and_started_again() -> Non
     bench.give(Probed(0, Health.UNHEALTHY, "exit code 1"))
     assert bench.only(Stop).grace_s == 10.0
     bench.give(Succeeded(bench.only(Stop).number))
-    bench.give(Succeeded(bench.machine.operations, died(143)))
+    bench.give(Succeeded(bench.lifecycle.operations, died(143)))
     assert bench.status.state is TaskState.FAILED
     assert bench.status.health is Health.FAILED
     assert bench.status.message == "unhealthy: exit code 1"
@@ -162,9 +162,9 @@ def test_a_container_unhealthy_before_a_daemon_restart_is_restarted_when_permitt
 def test_a_failed_service_check_removes_the_endpoint_but_stops_nothing() -> None:
     bench = Bench()
     bench.give(Permitted(True, True), Desired(TASK, bench.spec, {"": SERVICE_CHECK}), Seen(None))
-    bench.give(Succeeded(bench.machine.operations, image_id="i"))
-    bench.give(Succeeded(bench.machine.operations, container("created", started_at_s=None)))
-    bench.give(Succeeded(bench.machine.operations, container()))
+    bench.give(Succeeded(bench.lifecycle.operations, image_id="i"))
+    bench.give(Succeeded(bench.lifecycle.operations, container("created", started_at_s=None)))
+    bench.give(Succeeded(bench.lifecycle.operations, container()))
     assert not bench.status.serves
     assert [effect.service for effect in bench.effects if isinstance(effect, StartProbes)] == [None, ""]
     bench.give(Probed(0, Health.HEALTHY, service=""))

@@ -68,14 +68,14 @@ class World:
         return Host(self, host.node_id, host.disk)
 
     def backup(self) -> bytes:
-        return self.feed.machine.freeze()()
+        return self.feed.fsm.freeze()()
 
     def restore_cluster(self, backup: bytes, cluster_id: str) -> None:
         """As `hivemind admin restore`."""
         cluster = replace(CLUSTER, id=cluster_id, epoch=cluster_id, feature_level=LEVEL)
         self.feed = Feed(session=cluster_id)
         image = restore_image(snapshot.decode(backup), cluster, admin=None, time_s=1.0)
-        self.feed.machine.restore(b"".join(snapshot.encode(image)))
+        self.feed.fsm.restore(b"".join(snapshot.encode(image)))
 
     def place(self, volume: str, node_id: str, **more: object) -> None:
         """Deploy the app of a volume, and place its replicas on the node."""
@@ -146,9 +146,9 @@ class Host:
     async def clean(self) -> None:
         """Look until nothing changes, as the agent does."""
         for _ in range(5):
-            index = self.world.feed.machine.index
+            index = self.world.feed.fsm.index
             await self.cleaner.clean()
-            if self.world.feed.machine.index == index:
+            if self.world.feed.fsm.index == index:
                 return
         raise AssertionError(f"{self.node_id} does not stop reporting")
 

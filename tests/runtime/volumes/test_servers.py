@@ -76,7 +76,7 @@ class Cluster:
             SimpleNamespace(create_volume=create_volume),
             cluster_id="c1",
             node_id="node-2",
-            state=lambda: self.world.machine.state,
+            state=lambda: self.world.fsm.state,
             proposer=self.world.proposer,
             mounts=list,
             unseal=bytes,
@@ -93,7 +93,7 @@ class Cluster:
 
     async def list_backups(self, *allowed):
         urls = UserUrls(map(ip_network, allowed))
-        backups = VolumeBackups(None, state=lambda: self.world.machine.state, unseal=bytes, urls=urls)
+        backups = VolumeBackups(None, state=lambda: self.world.fsm.state, unseal=bytes, urls=urls)
         return await backups.stored("shop/nightly")
 
 
@@ -134,7 +134,7 @@ async def test_servers_of_admins_and_of_earlier_versions_are_left_to_the_engine(
     assert (await cluster.mount()).options["o"] == "addr=nas.test"
     earlier = await Cluster().found(level=3)
     await earlier.create_volume(earlier.member, NFS)
-    assert earlier.world.machine.state.volumes["shop/films"].access is None
+    assert earlier.world.fsm.state.volumes["shop/films"].access is None
 
 
 # -- backups
@@ -229,7 +229,7 @@ async def test_schedules_of_earlier_versions_keep_working(dns, stores):
 
 async def test_a_store_that_runs_in_the_cluster_is_reached_at_its_published_port(cluster, dns):
     dns["s3.test"] = [NODE]
-    urls, state = UserUrls(leads_to_apps=lambda port: port == 9000), cluster.world.machine.state
+    urls, state = UserUrls(leads_to_apps=lambda port: port == 9000), cluster.world.fsm.state
     assert list(map(str, await urls.addresses("s3.test", 9000, cluster=state))) == [NODE]
     with pytest.raises(httpx2.ConnectError):
         await urls.addresses("s3.test", 4483, cluster=state)

@@ -168,7 +168,7 @@ async def test_a_successor_prepares_and_reports_which_task_it_waits_for(
         await cluster.do(RestartApp("pg"))
         await cluster.replace(before, retire=False)
         await trio.sleep(5)
-        (after,) = (task for task in cluster.machine.state.list_app_tasks("pg") if task.id != before)
+        (after,) = (task for task in cluster.fsm.state.list_app_tasks("pg") if task.id != before)
         assert awaits_end_of(after, cluster.task(before))
         assert [container.status for container in engine.containers.values()] == ["running", "created"]
         # If the old task crashes, either it or its successor starts.

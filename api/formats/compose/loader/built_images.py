@@ -7,5 +7,5 @@ from typing import Any
 
 
 def name_image(project: str, name: str, service: Mapping[str, Any]) -> str:
-    """The image of the service `name`. Without `image`, it is called as docker compose calls it."""
+    """Return the image of the service `name`. Without `image`, it is called as docker compose calls it."""
     return str(service.get("image") or f"{project}-{name}".lower())

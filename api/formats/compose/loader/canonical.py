@@ -37,7 +37,7 @@ Convert = Callable[[Any, str, Path], Any]
 
 
 def canonicalise(document: Mapping[str, Any], folder: Path) -> dict[str, Any]:
-    """`document` with long forms only. Relative paths in it are below `folder`. Raises ComposeError."""
+    """Return `document` with long forms only. Relative paths in it are below `folder`. Raises ComposeError."""
     return _convert_fields(document, "", folder, _PROJECT)
 
 
@@ -73,7 +73,7 @@ def _make_object_converter(**known: Convert) -> Convert:
 
 
 def _make_map_converter(convert: Convert) -> Convert:
-    """A mapping from names to values of one kind. A name may have no value."""
+    """Return a mapping from names to values of one kind. A name may have no value."""
 
     def converted(value: Any, place: str, folder: Path) -> dict[str, Any]:
         result = {}
@@ -92,7 +92,7 @@ def _list(convert: Convert) -> Convert:
 
 
 def _allow_text(field: str, long: Convert) -> Convert:
-    """An object that may also be written as the text of one of its fields."""
+    """Return an object that may also be written as the text of one of its fields."""
     return lambda value, place, folder: long({field: value} if isinstance(value, str) else value, place, folder)
 
 
@@ -105,13 +105,13 @@ def _convert_path(value: Any, place: str, folder: Path) -> str:
 
 
 def _convert_context(value: Any, place: str, folder: Path) -> str:
-    """A directory, or the address of a repository."""
+    """Return a directory, or the address of a repository."""
     context = parse_text(value, place)
     return context if "://" in context or context.startswith("git@") else resolve_path(context, folder)
 
 
 def _accept_anything(value: Any, place: str, folder: Path) -> Any:
-    """A value that is not honoured, but may be given."""
+    """Return a value that is not honoured, but may be given."""
     return value
 
 
@@ -196,7 +196,7 @@ def _convert_service_networks(value: Any, place: str, folder: Path) -> dict[str,
 
 
 def _make_external_converter(**known: Convert) -> Convert:
-    """An object that exists outside of the project if it is `external`, where old files have its name."""
+    """Return an object that exists outside of the project if it is `external`, where old files have its name."""
     convert = _make_object_converter(name=_TEXT, external=_FLAG, labels=_LABELS, **known)
 
     def converted(value: Any, place: str, folder: Path) -> Any:

@@ -31,7 +31,7 @@ class Override:
 
 
 def parse_documents(data: bytes, allowance: Allowance | None = None) -> list[dict[str, Any]]:
-    """The documents in `data`: mappings of text to mappings, lists, texts and None. Raises ComposeError."""
+    """Return the documents in `data`: mappings of text to mappings, lists, texts and None. Raises ComposeError."""
     text = ""
     try:
         text = decode_file(data)
@@ -51,7 +51,7 @@ def parse_documents(data: bytes, allowance: Allowance | None = None) -> list[dic
 
 
 def _describe_syntax_error(text: str, error: yaml.MarkedYAMLError) -> str:
-    """The error with its line, and with characters there that look like spaces."""
+    """Return the error with its line, and with characters there that look like spaces."""
     mark = error.problem_mark or error.context_mark
     if mark is None:
         return f"neither YAML nor JSON: {error}"
@@ -93,7 +93,7 @@ class _Builder:
         return {name: value for mapping in (*reversed(others), own) for name, value in mapping.items()}
 
     def _list_merged(self, node: yaml.Node) -> Iterator[dict[str, Any]]:
-        """The mappings that `<<` adds; earlier ones win."""
+        """Yield the mappings that `<<` adds; earlier ones win."""
         for item in node.value if isinstance(node, yaml.SequenceNode) else [node]:
             value = self.value(item)
             if not isinstance(value, dict):

@@ -51,7 +51,7 @@ class _Assignment(Struct, frozen=True):
 def parse_env_variables(
     text: str, variables: Mapping[str, str] = {}, *, raw: bool = False, allowance: Allowance | None = None
 ) -> dict[str, str]:
-    """The variables in `text`, in order. Values may use `variables`, which take precedence, and earlier ones.
+    """Return the variables in `text`, in order. Values may use `variables`, which take precedence, and earlier ones.
 
     A name without a value has the one in `variables`, or is left out. With `raw`, quotes, dollar signs and comments
     after a value are part of it.
@@ -81,7 +81,7 @@ def parse_env_variables(
 
 
 def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[str, str]:
-    """The variables in `text`, each of which needs a value; the last of several with one name counts.
+    """Return the variables in `text`, each of which needs a value; the last of several with one name counts.
 
     `expand` says whether ``$NAME`` in a value means an earlier variable of the file, as in Docker Compose, or is text,
     as in many libraries. None: a value that has it is refused. In single quotes it is always text.
@@ -131,7 +131,7 @@ def _split_assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]
 
 
 def _read_quoted(text: str, at: int, line: int, name: str) -> tuple[str, int]:
-    """What is between the quotes at `at`, and where the next line begins."""
+    """Return what is between the quotes at `at`, and where the next line begins."""
     found = _QUOTED[text[at]].match(text, at)
     if found is None:
         raise ComposeError(f"line {line}: the quotation mark {text[at]} of {name} is never closed")
@@ -148,7 +148,7 @@ def _make_syntax_error(line: int) -> ComposeError:
 def _expand_value(
     one: _Assignment, text: str, variables: Mapping[str, str], expand: bool | None, allowance: Allowance
 ) -> str:
-    """`text` with its escapes and references replaced."""
+    """Return `text` with its escapes and references replaced."""
 
     def replaced(match: re.Match[str]) -> str:
         escape = match.groupdict().get("escape")

@@ -27,7 +27,7 @@ class _Variables(Struct, frozen=True):
 def interpolate(
     text: str, variables: Mapping[str, str], *, unset: set[str] | None = None, allowance: Allowance | None = None
 ) -> str:
-    """`text` with the values of its variables. ``$$`` is a dollar sign, and so is ``$`` before anything else.
+    """Return `text` with the values of its variables. ``$$`` is a dollar sign, and so is ``$`` before anything else.
 
     Names of variables that have no value are added to `unset`; their value is "".
 
@@ -47,7 +47,8 @@ def interpolate(
 
 
 def _read(text: str, at: int, variables: _Variables, unset: set[str], *, depth: int) -> tuple[str, int]:
-    """The text from `at` on and where it ends: at the end, or at a `depth` before the brace that closes a default."""
+    """Return the text from `at` on and where it ends: at the end, or at a `depth` before the brace that closes a
+    default."""
     check_depth(depth)
     inner = depth > 0
     parts: list[str] = []
@@ -76,7 +77,7 @@ def _read(text: str, at: int, variables: _Variables, unset: set[str], *, depth: 
 
 
 def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], depth: int) -> tuple[str, int]:
-    """The value of the form ``${…}`` at `at`, and where it ends."""
+    """Return the value of the form ``${…}`` at `at`, and where it ends."""
     name = _NAME.match(text, at + 2)
     if name is None:
         raise _make_syntax_error(text)

@@ -68,7 +68,7 @@ def load(
     name: str | None = None,
     profiles: Collection[str] = (),
 ) -> Project:
-    """The project of `files`, of which later ones override earlier ones.
+    """Return the project of `files`, of which later ones override earlier ones.
 
     Args:
         environment: the variables of the process, which take precedence over those of `env_files`.
@@ -127,7 +127,7 @@ def read_project_variables(
     environment: Mapping[str, str] = {},
     allowance: Allowance | None = None,
 ) -> dict[str, str]:
-    """The variables of `env_files`, by default of ``.env`` in `folder`. Raises ComposeError."""
+    """Return the variables of `env_files`, by default of ``.env`` in `folder`. Raises ComposeError."""
     variables: dict[str, str] = {}
     for file in [folder / ".env"] if env_files is None else env_files:
         try:
@@ -153,12 +153,12 @@ def _parse_variables(
 
 
 def _derive_name(folder: Path) -> str:
-    """The name of the folder with the characters that a project's name may have."""
+    """Return the name of the folder with the characters that a project's name may have."""
     return re.sub(r"[^a-z0-9_-]", "", folder.name.lower()).lstrip("_-")
 
 
 def _select_active(services: Mapping[str, Any], profiles: Collection[str]) -> dict[str, Any]:
-    """The services that run. A service without profiles always does."""
+    """Return the services that run. A service without profiles always does."""
 
     def runs(service: Mapping[str, Any]) -> bool:
         own = service.get("profiles", ())
@@ -180,7 +180,7 @@ def _select_active(services: Mapping[str, Any], profiles: Collection[str]) -> di
 
 
 def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
-    """`service` with a dependency on each service that it uses by another key."""
+    """Return `service` with a dependency on each service that it uses by another key."""
     shared = [service.get(key, "") for key in ("network_mode", "ipc", "pid")]
     used = [
         *(link.partition(":")[0] for link in service.get("links", ())),
@@ -198,7 +198,7 @@ def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _list_sources(document: Mapping[str, Any]) -> Iterator[str]:
-    """The sources of all mounts as they are written, in a valid document."""
+    """Yield the sources of all mounts as they are written, in a valid document."""
     for service in (document.get("services") or {}).values():
         mounts = service.get("volumes") if isinstance(service, dict) else None
         for mount in mounts if isinstance(mounts, list) else ():
@@ -206,7 +206,7 @@ def _list_sources(document: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _count_ports(document: Mapping[str, Any]) -> int:
-    """How many ports the short forms in `document` stand for. The document may be invalid."""
+    """Return how many ports the short forms in `document` stand for. The document may be invalid."""
 
     def plain(value: Any) -> Any:
         return value.value if isinstance(value, Override) else value
@@ -235,7 +235,7 @@ class _Loader:
         return self._read(file)
 
     def files(self, files: Sequence[Path], scope: _Scope, *, depth: int = 0) -> dict[str, Any]:
-        """The files as one document, with everything that they include and extend."""
+        """Return the files as one document, with everything that they include and extend."""
         if depth > _DEEPEST:
             raise ComposeError(f"{files[0]}: includes itself")
         result: dict[str, Any] = {}
@@ -270,7 +270,7 @@ class _Loader:
             raise ComposeError(f"{file}: {error.strerror}") from None
 
     def _interpolate_values(self, value: Any, place: str, variables: Mapping[str, str]) -> Any:
-        """`value` with its variables replaced, except in keys."""
+        """Return `value` with its variables replaced, except in keys."""
         match value:
             case str():
                 try:
@@ -307,7 +307,7 @@ class _Loader:
     def _extend(
         self, name: str, services: Mapping[str, Any], file: Path, scope: _Scope, chain: tuple[tuple[Path, str], ...]
     ) -> Any:
-        """The service `name` of `file` with the settings of the service that it extends."""
+        """Return the service `name` of `file` with the settings of the service that it extends."""
         service = services[name]
         extends = service.get("extends") if isinstance(service, dict) else None
         if extends is None:
@@ -331,7 +331,7 @@ class _Loader:
         return merge(base, {key: value for key, value in service.items() if key != "extends"})
 
     def _load_services_to_extend(self, file: Path, scope: _Scope) -> Mapping[str, Any]:
-        """The services of `file`, which is read once for all services that extend one of them."""
+        """Return the services of `file`, which is read once for all services that extend one of them."""
         variables, services = self._extended_files.get(file, (None, {}))
         if variables is not scope.variables:
             services = {}
@@ -341,7 +341,7 @@ class _Loader:
         return services
 
     def apply_env_files(self, service: dict[str, Any], place: str, variables: Mapping[str, str]) -> dict[str, Any]:
-        """`service` with the variables of its `env_file`, and without those that have no value.
+        """Return `service` with the variables of its `env_file`, and without those that have no value.
 
         Arguments of the build without a value get it from `variables`, too.
         """
@@ -367,7 +367,7 @@ class _Loader:
         return {**result, "environment": given} if given else result
 
     def apply_label_files(self, service: dict[str, Any], place: str) -> dict[str, Any]:
-        """`service` with the labels of its `label_file`, unless it sets them itself."""
+        """Return `service` with the labels of its `label_file`, unless it sets them itself."""
         files = service.get("label_file")
         if not files:
             return service

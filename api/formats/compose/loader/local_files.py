@@ -27,7 +27,7 @@ _VALUES_PER_FILE = 20
 
 
 def embed_local_files(project: Project, folder: Path) -> Project:
-    """`project` without references to files below `folder`, or to those that it names relative to it.
+    """Return `project` without references to files below `folder`, or to those that it names relative to it.
 
     Raises:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
@@ -111,7 +111,7 @@ class _Embedding:
         return {**service, **{key: value for key, value in changed.items() if value or key in service}}
 
     def _list_files(self, folder: Path) -> list[Path] | None:
-        """The files of a folder that can be configs; None if it must be a volume."""
+        """Return the files of a folder that can be configs; None if it must be a volume."""
         if folder in self._written or not folder.is_dir():
             return None
         files = list(islice((file for file in folder.rglob("*") if file.is_file()), _MOST_FILES + 1))

@@ -25,7 +25,7 @@ _IDENTITY: Mapping[str, Callable[[Any], object]] = {
 
 
 def merge(below: Any, above: Any, name: str = "") -> Any:
-    """`below` with the values of `above`. `name` is the key of both."""
+    """Return `below` with the values of `above`. `name` is the key of both."""
     if isinstance(above, Override):
         return above.value
     if isinstance(below, dict) and isinstance(above, dict):
@@ -47,7 +47,7 @@ def merge(below: Any, above: Any, name: str = "") -> Any:
 
 
 def drop_marks(value: Any) -> Any:
-    """`value` without the marks of `!reset` and `!override`."""
+    """Return `value` without the marks of `!reset` and `!override`."""
     if isinstance(value, Override):
         return drop_marks(value.value)
     if isinstance(value, dict):

@@ -14,7 +14,7 @@ _FORM = re.compile(
 
 
 def expand_ports(short: str, place: str) -> list[dict[str, Any]]:
-    """The long form of each port, without `published` where the engine chooses it. Raises ComposeError."""
+    """Return the long form of each port, without `published` where the engine chooses it. Raises ComposeError."""
     match = _FORM.fullmatch(short.strip())
     if match is None:
         raise ComposeError(f"{place}: expected [[IP:]PUBLISHED:]TARGET[/PROTOCOL], got {short!r}")
@@ -35,7 +35,7 @@ def expand_ports(short: str, place: str) -> list[dict[str, Any]]:
 
 
 def count_ports(short: str) -> int:
-    """How many ports `expand_ports` makes at most; 0 if it refuses the form."""
+    """Return how many ports `expand_ports` makes at most; 0 if it refuses the form."""
     match = _FORM.fullmatch(short.strip())
     try:
         return 0 if match is None else len(_parse_range(match["target"], ""))

@@ -47,7 +47,7 @@ def parse_number(value: Any, place: str) -> float:
 
 
 def parse_size(value: Any, place: str) -> str:
-    """The number of bytes as text, as `docker compose config` has it. ``-1`` is unlimited."""
+    """Return the number of bytes as text, as `docker compose config` has it. ``-1`` is unlimited."""
     given = parse_text(value, place).strip()
     match = _SIZE.fullmatch(given)
     if match is None:
@@ -98,7 +98,7 @@ def parse_labels(value: Any, place: str) -> dict[str, Any]:
 
 
 def parse_command(value: Any, place: str) -> list[str] | None:
-    """A text is split into words as a shell does, but nothing else of it is a shell's.
+    """Return a text is split into words as a shell does, but nothing else of it is a shell's.
 
     Unlike there, a backslash in double quotes escapes every character. ``\\n`` is a new line, and ``\\t`` a tab.
     """

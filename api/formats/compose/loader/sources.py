@@ -28,7 +28,7 @@ def collect_sources(
     env_files: Sequence[Path] = (),
     profiles: Collection[str] = (),
 ) -> dict[str, Any]:
-    """The fields of `api.formats.compose.files.ComposeFiles`. Contents of secrets are not in them.
+    """Return the fields of `api.formats.compose.files.ComposeFiles`. Contents of secrets are not in them.
 
     Args:
         project: with its local files.
@@ -64,7 +64,7 @@ def collect_sources(
 
 
 def write(files: ComposeFiles, folder: Path) -> list[Path]:
-    """Writes the files into `folder`, which must be empty or missing. Returns their paths. Raises OSError."""
+    """Write the files into `folder`, which must be empty or missing. Returns their paths. Raises OSError."""
     if folder.exists() and any(folder.iterdir()):
         raise FileExistsError(17, "expected an empty directory", str(folder))
     written_to = []

@@ -14,7 +14,7 @@ _PROPAGATION = ("rprivate", "private", "rshared", "shared", "rslave", "slave")
 
 
 def expand_volume(short: str, place: str, folder: Path) -> dict[str, Any]:
-    """The long form. Relative sources are below `folder`. Raises ComposeError."""
+    """Return the long form. Relative sources are below `folder`. Raises ComposeError."""
     parts = _split_parts(short)
     if not 1 <= len(parts) <= 3 or not all(parts):
         raise ComposeError(f"{place}: expected [SOURCE:]TARGET[:MODE], got {short!r}")
@@ -40,12 +40,12 @@ def expand_volume(short: str, place: str, folder: Path) -> dict[str, Any]:
 
 
 def is_path(source: str) -> bool:
-    """Whether a mount's source is a path of the machine, and not the name of a volume."""
+    """Return whether a mount's source is a path of the machine, and not the name of a volume."""
     return source.startswith((".", "/", "~", "\\")) or _DRIVE.match(source) is not None
 
 
 def resolve_path(path: str, folder: Path) -> str:
-    """`path` as an absolute path; a relative one is below `folder`."""
+    """Return `path` as an absolute path; a relative one is below `folder`."""
     if _DRIVE.match(path) or path.startswith("\\\\"):
         return str(PureWindowsPath(path))
     if path.startswith("/"):

@@ -19,7 +19,7 @@ _WORDS = {"true": True, "false": False, "null": None}
 
 
 def assign(values: dict[str, Any], text: str, kind: Kind = "typed", *, read: Read = lambda name: name) -> None:
-    """Changes `values` as `text` says, such as ``a.b=1,list[0]=x``. Raises ValueError.
+    """Change `values` as `text` says, such as ``a.b=1,list[0]=x``. Raises ValueError.
 
     `read` returns the text of a file, for the kind `file`.
     """
@@ -32,7 +32,7 @@ def assign(values: dict[str, Any], text: str, kind: Kind = "typed", *, read: Rea
 
 
 def parse_typed(text: str) -> Any:
-    """The value that `text` means: true, false, null and whole numbers have their type."""
+    """Return the value that `text` means: true, false, null and whole numbers have their type."""
     if text.lower() in _WORDS:
         return _WORDS[text.lower()]
     is_number = _WHOLE.fullmatch(text) is not None and -(2**63) <= int(text) < 2**63
@@ -54,7 +54,7 @@ class _Reader:
         return ValueError(f"expected {expected}, got {self._text!r}")
 
     def _read_until(self, stops: str) -> tuple[str, str]:
-        """The text before the next of `stops`, and that character; "" at the end. A backslash makes one text."""
+        """Return the text before the next of `stops`, and that character; "" at the end. A backslash makes one text."""
         found = ""
         while not self.at_end:
             character = self._text[self._at]
@@ -86,7 +86,7 @@ class _Reader:
             raise self._make_error("KEY=VALUE")
 
     def _read_item(self, before: Any) -> list[Any]:
-        """The list `before` with the item whose number comes next."""
+        """Return the list `before` with the item whose number comes next."""
         number, stop = self._read_until("]")
         if stop != "]" or not number.isdecimal() or int(number) > MOST_ITEMS:
             raise self._make_error(f"a number up to {MOST_ITEMS} in brackets")

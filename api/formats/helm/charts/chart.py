@@ -60,11 +60,11 @@ class Chart(Struct, frozen=True, kw_only=True):
         return self.metadata.get("dependencies") or ()
 
     def read_text(self, name: str) -> str:
-        """The file `name`; "" if there is none."""
+        """Return the file `name`; "" if there is none."""
         return self.files.get(name, b"").decode(errors="replace")
 
     def find_problems(self) -> Iterator[tuple[str, str]]:
-        """What is wrong with Chart.yaml, as ERROR or WARNING."""
+        """Yield what is wrong with Chart.yaml, as ERROR or WARNING."""
         if self.metadata.get("apiVersion") not in ("v1", "v2"):
             yield "ERROR", "Chart.yaml: apiVersion: expected v1 or v2"
         if not is_version(self.version):
@@ -86,7 +86,7 @@ class _Unpacking:
 
 
 def read_archive(data: bytes) -> Chart:
-    """The chart in a ``.tgz``. Raises ChartError."""
+    """Return the chart in a ``.tgz``. Raises ChartError."""
     return _read_archive(data, _Unpacking(), 0)
 
 
@@ -100,7 +100,7 @@ def _read_archive(data: bytes, limits: _Unpacking, level: int) -> Chart:
 
 
 def extract_files(data: bytes, allowance: Allowance | None = None) -> dict[str, bytes]:
-    """The files of a ``.tgz`` by their paths, which are below its folder. Raises ChartError."""
+    """Return the files of a ``.tgz`` by their paths, which are below its folder. Raises ChartError."""
     files: dict[str, bytes] = {}
     allowance = allowance or _Unpacking().archives
     try:
@@ -133,7 +133,7 @@ def _decompress(data: bytes, allowance: Allowance) -> io.BytesIO:
 
 
 def parse_yaml(text: str | bytes, name: str, allowance: Allowance | None = None) -> Any:
-    """The YAML document in `text`. Raises ChartError."""
+    """Return the YAML document in `text`. Raises ChartError."""
     try:
         return go_yaml.load(text, allowance)
     except (yaml.YAMLError, ValueError) as error:
@@ -141,7 +141,7 @@ def parse_yaml(text: str | bytes, name: str, allowance: Allowance | None = None)
 
 
 def make_chart(files: Mapping[str, bytes]) -> Chart:
-    """The chart of `files`, which are by their paths within it. Raises ChartError."""
+    """Return the chart of `files`, which are by their paths within it. Raises ChartError."""
     return _make_chart(files, _Unpacking(), 0)
 
 

@@ -43,7 +43,7 @@ async def complete(archive: bytes, repository_at: RepositoryAt, fetch: Fetch) ->
 
 
 def list_missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
-    """The listed dependencies that are not in ``charts/``, each version once."""
+    """Yield the listed dependencies that are not in ``charts/``, each version once."""
     listed = {(each["name"], str(each.get("version") or "")): each for each in chart.dependencies}
     names = Counter(name for name, _ in listed)
     for (name, _), dependency in listed.items():
@@ -64,7 +64,7 @@ def _make_advice(name: str, place: str) -> str:
 
 
 def find_locked_version(chart: Chart, dependency: Mapping[str, Any]) -> str:
-    """The version in Chart.lock, if it still meets the constraint of Chart.yaml; else the constraint."""
+    """Return the version in Chart.lock, if it still meets the constraint of Chart.yaml; else the constraint."""
     constraint = str(dependency.get("version") or "")
     for file in ("Chart.lock", "requirements.lock"):
         locked = (parse_yaml(chart.files[file], file) or {}).get("dependencies") if file in chart.files else None
@@ -78,7 +78,7 @@ def find_locked_version(chart: Chart, dependency: Mapping[str, Any]) -> str:
 
 
 def _add_subcharts(archive: bytes, subcharts: Mapping[str, bytes]) -> bytes:
-    """The archive with further ones in ``charts/``."""
+    """Return the archive with further ones in ``charts/``."""
     result = io.BytesIO()
     with (
         tarfile.open(fileobj=io.BytesIO(archive), mode="r:gz") as old,

@@ -22,14 +22,14 @@ _IGNORE = ".helmignore"
 
 
 def read_files(folder: Path) -> dict[str, bytes]:
-    """The files by their paths within `folder`. Links are followed. Raises ChartError, OSError."""
+    """Return the files by their paths within `folder`. Links are followed. Raises ChartError, OSError."""
     path = folder / _IGNORE
     rules = _parse_rules(decode_file(path.read_bytes()) if path.is_file() else "")
     return {each.relative_to(folder).as_posix(): each.read_bytes() for each in _walk(folder, folder, rules)}
 
 
 def pack_folder(folder: Path) -> bytes:
-    """The chart in `folder` as ``.tgz``, also with its subcharts at ``file://``. Raises ChartError, OSError."""
+    """Return the chart in `folder` as ``.tgz``, also with its subcharts at ``file://``. Raises ChartError, OSError."""
     result = io.BytesIO()
     with tarfile.open(fileobj=result, mode="w:gz") as tar:
         _add(tar, folder.resolve(), folder.resolve().name)

@@ -26,7 +26,7 @@ def _is_same(left: Any, right: Any) -> bool:
 
 
 def is_equal(first: Any, *others: Any) -> bool:
-    """Whether `first` equals one of `others`."""
+    """Return whether `first` equals one of `others`."""
     return any(_is_same(first, each) for each in others)
 
 

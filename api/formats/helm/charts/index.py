@@ -28,7 +28,7 @@ class _Chart(Struct, frozen=True):
     block: bytes
 
     def items(self) -> dict[str, bytes | dict[str, Any]]:
-        """The entries by version, in most indexes still as text."""
+        """Return the entries by version, in most indexes still as text."""
         head, _, rest = self.block.partition(b"\n")
         dash = re.match(rb" *- ", rest)
         if head.strip().endswith(b":") and dash is not None:
@@ -46,7 +46,7 @@ class _JsonIndex(Struct, frozen=True):
 
 
 def _read_version(item: bytes, depth: int) -> str | None:
-    """The version in the text of an entry, whose keys have `depth` characters before them."""
+    """Return the version in the text of an entry, whose keys have `depth` characters before them."""
     for match in _VERSION.finditer(item):
         is_first = match.start() + 2 == depth
         if is_first or (match[0].startswith(b"\n") and len(match[1]) == depth):
@@ -55,7 +55,7 @@ def _read_version(item: bytes, depth: int) -> str | None:
 
 
 def split_json_lines(index: bytes) -> bytes:
-    """The same index with a line for each field, if it is JSON, as `helm repo index --json` writes it.
+    """Return the same index with a line for each field, if it is JSON, as `helm repo index --json` writes it.
 
     Raises ChartError.
     """
@@ -75,7 +75,7 @@ def split_json_lines(index: bytes) -> bytes:
 
 
 def find_entries(index: bytes, chart: str) -> dict[str, bytes | dict[str, Any]]:
-    """The entries of `chart` by version, for `entry`. Empty if there is no such chart. Raises ChartError."""
+    """Return the entries of `chart` by version, for `entry`. Empty if there is no such chart. Raises ChartError."""
     top, indent = _locate_entries(index)
     heads = (indent + quote + chart.encode() + quote + b":" for quote in (b"", b'"', b"'") if indent)
     start = next((found for head in heads if (found := index.find(head, top)) >= 0), None)
@@ -91,7 +91,7 @@ def parse_entry(found: bytes | dict[str, Any]) -> dict[str, Any]:
 
 
 def _parse_shown_fields(found: bytes | dict[str, Any]) -> dict[str, Any]:
-    """The fields of an entry that a search shows. Parsing only their lines makes searches twice as fast."""
+    """Return the fields of an entry that a search shows. Parsing only their lines makes searches twice as fast."""
     if isinstance(found, dict):
         return found
     dash = found[: found.find(b"- ") + 2]
@@ -108,7 +108,7 @@ def _parse_shown_fields(found: bytes | dict[str, Any]) -> dict[str, Any]:
 
 
 def search(index: bytes, wanted: ChartSearch) -> Iterator[ChartVersion]:
-    """The charts in the order of their names, each with its newest version first. Raises ChartError."""
+    """Yield the charts in the order of their names, each with its newest version first. Raises ChartError."""
     keyword = wanted.keyword.lower()
     for chart in sorted(_list_charts(index), key=lambda chart: chart.name):
         if keyword.encode() not in chart.block.lower():
@@ -130,7 +130,7 @@ def search(index: bytes, wanted: ChartSearch) -> Iterator[ChartVersion]:
 
 
 def choose_version(index: bytes, chart: str, version: str, *, devel: bool = False) -> tuple[str, dict[str, Any]] | None:
-    """The newest version of `chart` that meets `version`, and its entry; None if there is no such chart.
+    """Return the newest version of `chart` that meets `version`, and its entry; None if there is no such chart.
 
     Raises ChartError, which names the versions that there are.
     """
@@ -149,7 +149,7 @@ def make_version_error(chart: str, version: str, known: Any) -> ChartError:
 
 
 def _locate_entries(index: bytes) -> tuple[int, bytes]:
-    """Where `entries` begins, and the newline and spaces before the name of each chart; b"" without charts."""
+    """Return where `entries` begins, and the newline and spaces before the name of each chart; b"" without charts."""
     top = 0 if index.startswith(b"entries:") else index.find(b"\nentries:") + 1
     if not index.startswith(b"entries:", top):
         raise ChartError("index.yaml: expected `entries`")
@@ -158,7 +158,7 @@ def _locate_entries(index: bytes) -> tuple[int, bytes]:
 
 
 def _cut_block(index: bytes, indent: bytes, start: int) -> bytes:
-    """The lines of the chart whose name begins at `start`, with the newline before it."""
+    """Return the lines of the chart whose name begins at `start`, with the newline before it."""
     # The block ends at the next key of the same depth. Its items may begin at that depth, too.
     end = re.compile(rb"^(?! )|^" + indent.strip(b"\n") + rb"(?![ #-])", re.MULTILINE).search(index, start + 2)
     return index[start + 1 : None if end is None else end.start()]

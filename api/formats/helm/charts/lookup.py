@@ -10,7 +10,7 @@ from api.formats.helm.charts.rendering import Lookup
 
 
 def make_lookup(known: Sequence[Mapping[str, Any]]) -> Lookup:
-    """Finds one object of `known`, or without a name all of its kind. Nothing is {}, as in Helm."""
+    """Find one object of `known`, or without a name all of its kind. Nothing is {}, as in Helm."""
     stored = list(map(_convert_string_data, known))
 
     def lookup(version: str, kind: str, namespace: str, name: str) -> Any:
@@ -23,7 +23,7 @@ def make_lookup(known: Sequence[Mapping[str, Any]]) -> Lookup:
 
 
 def _convert_string_data(document: Mapping[str, Any]) -> Mapping[str, Any]:
-    """`document` as Kubernetes returns it: it moves `stringData` to `data`."""
+    """Return `document` as Kubernetes returns it: it moves `stringData` to `data`."""
     plain = document.get("stringData")
     if document.get("kind") != "Secret" or not plain:
         return document

@@ -115,7 +115,7 @@ RepositoryAt = Callable[[str], ChartRepository | None]
 
 
 def overlay_values(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
-    """The values `above` over those `below`, mapping by mapping."""
+    """Return the values `above` over those `below`, mapping by mapping."""
     result = dict(below)
     for key, value in above.items():
         both = isinstance(value, dict) and isinstance(result.get(key), dict)

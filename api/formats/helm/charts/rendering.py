@@ -55,7 +55,7 @@ class Files(dict[str, bytes]):
     """`.Files`: the files of a chart besides its templates."""
 
     def __gotemplate_lookup__(self, name: str) -> object:
-        """The method that a template calls."""
+        """Return the method that a template calls."""
         return getattr(self, name)
 
     def Get(self, name: str) -> str:
@@ -85,7 +85,7 @@ def render(
     lookup: Lookup = lambda *_: {},
     checks_values: bool = True,
 ) -> Rendered:
-    """The objects of `chart`.
+    """Return the objects of `chart`.
 
     Args:
         values: those of the user, which override the chart's.
@@ -137,7 +137,7 @@ def _collect(
     *,
     is_root: bool,
 ) -> dict[str, Any]:
-    """Adds the templates of `chart` and its subcharts by their full paths. Returns the context of the chart."""
+    """Add the templates of `chart` and its subcharts by their full paths. Returns the context of the chart."""
     context: dict[str, Any] = {
         **common,
         "Chart": _convert_metadata(chart, is_root=is_root),
@@ -165,7 +165,7 @@ _KEYWORDS = ("if", "range", "with", "template", "block", "break", "continue", "d
 
 
 def _insert_spaces(text: str) -> str:
-    """`text` with ``range .Values`` for ``range.Values``, and ``(merge).Values`` for ``merge.Values``.
+    """Return `text` with ``range .Values`` for ``range.Values``, and ``(merge).Values`` for ``merge.Values``.
 
     Go allows both, and public charts have them by mistake. `.Values.AsMap` are the same values with another type of Go.
     """

@@ -155,7 +155,7 @@ class Source:
         return self._check(await self._get(blob, headers), blob)
 
     async def _fetch_token(self, challenge: str) -> dict[str, str]:
-        """The headers that the registry asks for. Raises ChartError."""
+        """Return the headers that the registry asks for. Raises ChartError."""
         repository = self._repository
         try:
             allowed = await authorization(self._client, challenge, repository.username, repository.password)

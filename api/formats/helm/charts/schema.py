@@ -44,7 +44,7 @@ def _find_faults(chart: Chart, values: Mapping[str, Any], path: str) -> Iterator
 
 
 def _drop_remote_references(schema: Any) -> Any:
-    """`schema` without references to other documents. They would need the network."""
+    """Return `schema` without references to other documents. They would need the network."""
     if isinstance(schema, dict):
         return {
             key: _drop_remote_references(value)

@@ -18,7 +18,7 @@ GLOBAL = "global"
 
 
 def prepare_values(chart: Chart, given: Mapping[str, Any]) -> tuple[Chart, Values]:
-    """`chart` with its enabled subcharts only, and the values for it and for them, under their names.
+    """Return `chart` with its enabled subcharts only, and the values for it and for them, under their names.
 
     Raises:
         ChartError: a subchart is missing, or its values are not a mapping.
@@ -33,7 +33,10 @@ def prepare_values(chart: Chart, given: Mapping[str, Any]) -> tuple[Chart, Value
 
 
 def _drop_disabled(chart: Chart, values: Mapping[str, Any], tags: Mapping[str, Any]) -> Chart:
-    """`chart` without the subcharts that a condition or a tag disables. Those with an alias have it as their name."""
+    """Return `chart` without the subcharts that a condition or a tag disables.
+
+    Those with an alias have it as their name.
+    """
     if not chart.dependencies:
         return chart
     tags = {**_get_table(values, "tags"), **tags}
@@ -61,13 +64,13 @@ def _get_name(dependency: Mapping[str, Any]) -> str:
 
 
 def fits(dependency: Mapping[str, Any], chart: Chart) -> bool:
-    """Whether `chart` is the subchart that `dependency` means."""
+    """Return whether `chart` is the subchart that `dependency` means."""
     version = str(dependency.get("version") or "")
     return chart.name == dependency["name"] and (not version or find_newest([chart.version], version) is not None)
 
 
 def _is_enabled(dependency: Mapping[str, Any], values: Mapping[str, Any], tags: Mapping[str, Any]) -> bool:
-    """The first condition that is a boolean decides, else the tags: one that is true suffices."""
+    """Return the first condition that is a boolean decides, else the tags: one that is true suffices."""
     for condition in str(dependency.get("condition") or "").split(","):
         value = _look_up(values, condition.strip()) if condition.strip() else None
         if isinstance(value, bool):
@@ -77,7 +80,7 @@ def _is_enabled(dependency: Mapping[str, Any], values: Mapping[str, Any], tags: 
 
 
 def _apply_imports(chart: Chart) -> Chart:
-    """`chart` with the values that it imports from its subcharts (`import-values`) among its defaults."""
+    """Return `chart` with the values that it imports from its subcharts (`import-values`) among its defaults."""
     chart = replace(chart, subcharts=tuple(map(_apply_imports, chart.subcharts)))
     if not any(dependency.get("import-values") for dependency in chart.dependencies):
         return chart
@@ -104,7 +107,7 @@ def _list_imports(dependency: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _complete(chart: Chart, given: Mapping[str, Any], *, keep_none: bool) -> Values:
-    """The values of `chart`, and under their names those of its subcharts, to which `global` is handed down."""
+    """Return the values of `chart`, and under their names those of its subcharts, to which `global` is handed down."""
     values = dict(given)
     names = {each.name for each in chart.subcharts}
     for key, default in chart.values.items():
@@ -127,7 +130,7 @@ def _complete(chart: Chart, given: Mapping[str, Any], *, keep_none: bool) -> Val
 
 
 def _inherit_globals(above: Mapping[str, Any], own: Mapping[str, Any]) -> Values:
-    """The `global` of a subchart, in which the values of the chart above count first."""
+    """Return the `global` of a subchart, in which the values of the chart above count first."""
     result = dict(own)
     for key, value in above.items():
         present = own.get(key)

@@ -44,7 +44,7 @@ def _add_quota_options(command: Any) -> Any:
 
 
 def _make_quotas(options: dict[str, str | None]) -> dict[str, Any]:
-    """The body of the given quotas."""
+    """Return the body of the given quotas."""
     return {
         field: None if options[name] == "none" else _parse_number(options[name])
         for name, (field, _) in _QUOTAS.items()
@@ -53,7 +53,7 @@ def _make_quotas(options: dict[str, str | None]) -> dict[str, Any]:
 
 
 def _parse_number(text: str | None) -> Any:
-    """A number where the text is one, because the API expects numbers for all quotas but sizes."""
+    """Return a number where the text is one, because the API expects numbers for all quotas but sizes."""
     try:
         return float(text or "") if "." in (text or "") else int(text or "")
     except ValueError:
@@ -71,7 +71,7 @@ add_list(tenant, "/tenants", "tenants", _COLUMNS, "List the tenants that you may
 
 
 def _format_row(answer: Row) -> Row:
-    """The tenant with its use beside its quotas."""
+    """Return the tenant with its use beside its quotas."""
     usage, quotas = answer["usage"], answer["resource_quotas"]
     rows = [
         {"resource": name, "used": format_with_unit(field, usage[field]), "quota": quotas.get(quota)}

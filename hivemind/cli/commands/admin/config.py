@@ -51,7 +51,7 @@ add_request(config, "unset", "DELETE", "/config/{key}", "Reset a setting to its 
 
 
 def _parse_scalar(text: str) -> Any:
-    """The number or boolean that `text` is in JSON; other texts stay strings."""
+    """Return the number or boolean that `text` is in JSON; other texts stay strings."""
     try:
         value = json.loads(text)
     except ValueError:

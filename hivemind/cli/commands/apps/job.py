@@ -77,7 +77,7 @@ def _make_body(
     memory: str | None,
     **options: Any,
 ) -> dict[str, Any]:
-    """`base`, overlaid by the flags.
+    """Return `base`, overlaid by the flags.
 
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
@@ -242,14 +242,14 @@ def logs(session: Session, name: str, run_id: str | None, **options: Any) -> Non
 
 
 def get_newest_run(job: Mapping[str, Any]) -> str:
-    """The id of a job's newest run. Raises click.ClickException if there is none."""
+    """Return the id of a job's newest run. Raises click.ClickException if there is none."""
     if job["last_run_id"] is None:
         raise click.ClickException(f"job {job['name']!r} has no runs yet")
     return str(job["last_run_id"])
 
 
 def wait_for_newest(session: Session, name: str, timeout_s: float) -> None:
-    """Waits for the newest run of a job, and raises click.ClickException if it fails or takes longer."""
+    """Wait for the newest run of a job, and raises click.ClickException if it fails or takes longer."""
     _wait(session, name, get_newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))), timeout_s)
 
 

@@ -148,7 +148,7 @@ def _take_name(options: dict[str, Any]) -> None:
 
 
 def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
-    """`base`, overlaid by the flags. Raises click.UsageError."""
+    """Return `base`, overlaid by the flags. Raises click.UsageError."""
     body = dict(base)
     body |= pick_given(options, _PLAIN)
     for part, names in (
@@ -286,7 +286,7 @@ def logs(session: Session, name: str, run_id: str | None, follow: bool) -> None:
 
 
 def _fetch_newest_run(session: Session, name: str) -> str:
-    """The id of the newest run."""
+    """Return the id of the newest run."""
     newest = session.ask(lambda client: client.get(_make_path(name), limit=1))["runs"]
     if not newest:
         raise click.ClickException(f"pipeline {name!r} has no runs yet")
@@ -294,7 +294,7 @@ def _fetch_newest_run(session: Session, name: str) -> str:
 
 
 def _print_log(session: Session, name: str, run_id: str, *, follow: bool) -> str:
-    """Returns why the run has failed; "" if it has not."""
+    """Return why the run has failed; "" if it has not."""
     from hivemind.cli.waits.polling import look_until
 
     async def work(client: Client) -> str:

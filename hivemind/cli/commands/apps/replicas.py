@@ -68,7 +68,7 @@ def _scale(
 
 
 def _add_name_arguments(command: Any) -> Any:
-    """Adds the argument `name`, and ``--all``."""
+    """Add the argument `name`, and ``--all``."""
     text = "All apps of the namespace."
     return click.argument("name", nargs=-1)(click.option("--all", "every", is_flag=True, help=text)(command))
 
@@ -109,7 +109,7 @@ def start(session: Session, name: Sequence[str], every: bool, detach: bool, time
 
 
 async def _fetch_replicas_before_stop(client: AsyncRequests, name: str) -> int:
-    """The current number if the app is not stopped."""
+    """Return the current number if the app is not stopped."""
     path = f"/apps/{path_part(name)}"
     if (running := (await client.get(path))["replicas"]) > 0:
         return int(running)

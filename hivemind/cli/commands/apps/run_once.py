@@ -26,12 +26,12 @@ _SHELL = ("sh",)
 
 
 def make_name(name: str) -> str:
-    """A name that no app has yet, such as ``busybox-3f9a1c``."""
+    """Return a name that no app has yet, such as ``busybox-3f9a1c``."""
     return f"{name[:40]}-{secrets.token_hex(3)}"
 
 
 def run_once(session: Session, body: dict[str, Any], *, interactive: bool, terminal: bool) -> int:
-    """Runs the app that `body` describes until its command ends, deletes it, and returns the command's exit code.
+    """Run the app that `body` describes until its command ends, deletes it, and returns the command's exit code.
 
     With `interactive`, the command has this program's standard input, and with `terminal` its terminal. It then runs
     beside the container's own command, which only waits. Raises ClientError.
@@ -71,7 +71,7 @@ def _delete(session: Session, name: str) -> None:
 
 
 def _heed_signals() -> None:
-    """Makes SIGTERM and SIGHUP end the command as Ctrl-C does, so that the app is deleted."""
+    """Make SIGTERM and SIGHUP end the command as Ctrl-C does, so that the app is deleted."""
     if threading.current_thread() is not threading.main_thread():
         return
     for each in (signal.SIGTERM, signal.SIGHUP):
@@ -80,7 +80,7 @@ def _heed_signals() -> None:
 
 
 async def _wait_for_start(client: Client, name: str) -> str:
-    """The id of the app's container, once it runs or has ended. Prints what it waits for."""
+    """Return the id of the app's container, once it runs or has ended. Prints what it waits for."""
     from hivemind.cli.waits.polling import look_on_events
 
     container: dict[str, Any] = {}
@@ -104,7 +104,7 @@ async def _wait_for_start(client: Client, name: str) -> str:
 
 
 def _follow(session: Session, container: str) -> int:
-    """Prints the output until the container ends, and returns its exit code."""
+    """Print the output until the container ends, and returns its exit code."""
     from hivemind.cli.templates.logs import print_logs
 
     if not print_logs(session, "containers", container, follow=True):

@@ -43,14 +43,14 @@ _timeout = click.option(
 
 
 def _fetch_revisions(session: Session, name: str) -> list[dict[str, Any]]:
-    """The revisions of an app, newest first."""
+    """Return the revisions of an app, newest first."""
     path = f"/apps/{path_part(name)}/history"
     revisions: list[dict[str, Any]] = session.ask(lambda client: client.get(path))["revisions"]
     return revisions
 
 
 def _fetch_present(session: Session, name: str) -> tuple[dict[str, Any], int]:
-    """The newest revision of an app, and its number of replicas, which no revision has."""
+    """Return the newest revision of an app, and its number of replicas, which no revision has."""
     app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
     return _fetch_revisions(session, name)[0], app["replicas"]
 
@@ -103,7 +103,7 @@ def update(
 
 
 def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
-    """The lists of `body` that differ from those of the spec `before`, with the items of both."""
+    """Return the lists of `body` that differ from those of the spec `before`, with the items of both."""
     return {
         name: [*before[name], *(item for item in items if item not in before[name])]
         for name, items in body.items()
@@ -135,7 +135,7 @@ def history(session: Session, name: str) -> None:
 
 
 def _add_digest(revision: dict[str, Any]) -> dict[str, Any]:
-    """Adds the image digest in the short form that container engines print."""
+    """Add the image digest in the short form that container engines print."""
     _, _, digits = (revision.get("image_digest") or "").partition(":")
     return {**revision, "digest": digits[:_SHOWN_DIGITS]}
 
@@ -163,14 +163,14 @@ def diff(session: Session, name: str, old: int | None, new: int | None, file: Pa
 
 
 def show_changes(old: Mapping[str, Any], old_name: str, new: Mapping[str, Any], new_name: str) -> None:
-    """Prints the changes between two specs, as `diff -u` does."""
+    """Print the changes between two specs, as `diff -u` does."""
     before, after = (format_yaml(drop_defaults(spec)).splitlines() for spec in (old, new))
     for line in difflib.unified_diff(before, after, old_name, new_name, lineterm=""):
         click.echo(line)
 
 
 def fetch_present_spec(session: Session, name: str) -> dict[str, Any]:
-    """The app's spec as a user would write it: without the digests that were found for its images."""
+    """Return the app's spec as a user would write it: without the digests that were found for its images."""
     spec: dict[str, Any] = session.run(lambda client: client.app_spec(name))
     for container in (spec, *spec.get("init_containers", ()), *spec.get("sidecars", ())):
         for found in ("image_digest", "image_architectures"):

@@ -88,7 +88,7 @@ def _fetch_rows(session: Session, path: str, key: str, lack: str) -> Sequence[Ro
 
 
 def parse_pairs(values: Sequence[str], option: str) -> dict[str, str]:
-    """The values of an option of the form KEY=VALUE. Raises UsageError."""
+    """Return the values of an option of the form KEY=VALUE. Raises UsageError."""
     found = {}
     for value in values:
         key, equals, text = value.partition("=")

@@ -65,7 +65,7 @@ def leave(session: Session, yes: bool) -> None:
 
 
 def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
-    """The id and the address of the node that leaves. `asked`: the node at the server.
+    """Return the id and the address of the node that leaves. `asked`: the node at the server.
 
     Raises click.UsageError if the user may mean a node of this machine, and it is not known which member that is.
     """
@@ -90,7 +90,7 @@ def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
 
 
 def _list_data_dirs() -> list[Path]:
-    """The default data-dirs of the service and of this user's daemon. They stay when their node leaves."""
+    """Return the default data-dirs of the service and of this user's daemon. They stay when their node leaves."""
     from hivemind.config import default_data_dir
 
     return [Path("/var/lib/hivemind"), default_data_dir()]

@@ -50,14 +50,14 @@ def token(session: Session, once: bool, ttl: str | None, command: bool) -> None:
 
 
 def _explain(session: Session, text: str) -> None:
-    """Tells a person, but no script, how to use the token."""
+    """Tell a person, but no script, how to use the token."""
     if sys.stdout.isatty():
         command = _install_command(session, text)
         click.echo(f"\nTo install Hivemind on another machine and join it:\n\n    {command}", err=True)
 
 
 def _install_command(session: Session, text: str) -> str:
-    """The command that installs Hivemind on another machine and joins it with the token `text`."""
+    """Return the command that installs Hivemind on another machine and joins it with the token `text`."""
     source = session.ask(find_source)
     if source.public_key_pin is not None:
         # -k skips only the check of the CA, which the new machine does not know. curl always checks the pin.

@@ -36,7 +36,7 @@ EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
 def _add_room(row: Row) -> Row:
-    """The node with its free CPU and memory, and how much it has."""
+    """Return the node with its free CPU and memory, and how much it has."""
     has = row["resources"]
     free, total = (has[name] / _GIBIBYTE for name in ("memory_available", "memory_total"))
     return {

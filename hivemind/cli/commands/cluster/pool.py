@@ -52,7 +52,7 @@ def _add_field_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def _collect_fields(file: Path | None, options: dict[str, Any]) -> dict[str, Any]:
-    """The fields of the file and of the options; options win."""
+    """Return the fields of the file and of the options; options win."""
     body: dict[str, Any] = {} if file is None else read_body(file)
     for name in ("tags", "labels"):
         options[name] = parse_pairs(options[name], f"--{name.removesuffix('s')}")

@@ -49,7 +49,7 @@ _OPTIONS = (
 
 
 def add_keyed_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the flags, which are the parameters of `read_keyed_values`."""
+    """Add the flags, which are the parameters of `read_keyed_values`."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
@@ -79,7 +79,7 @@ def read_keyed_values(
 
 
 def _list_files(text: str) -> Iterator[tuple[str, Path]]:
-    """The files that ``PATH`` or ``KEY=PATH`` means, with their keys."""
+    """Yield the files that ``PATH`` or ``KEY=PATH`` means, with their keys."""
     key, equals, name = text.rpartition("=")
     path = Path(name)
     if path.is_dir() and not equals:
@@ -91,7 +91,7 @@ def _list_files(text: str) -> Iterator[tuple[str, Path]]:
 
 
 def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, str]:
-    """The variables of a `.env` file; `expand` is as in `parse_imported_variables`. Raises click.UsageError."""
+    """Return the variables of a `.env` file; `expand` is as in `parse_imported_variables`. Raises click.UsageError."""
     from api.formats.compose.loader.env_file import parse_imported_variables
     from api.formats.compose.loader.errors import ComposeError
     from hivemind.cli.inputs.spec_file import decode_text
@@ -103,7 +103,7 @@ def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, s
 
 
 def create_all(session: Session, path: str, name: str, bodies: Mapping[str, Mapping[str, Any]]) -> None:
-    """Creates a secret or config file for each key of `bodies`, or none, by POST to `path`, and prints their names.
+    """Create a secret or config file for each key of `bodies`, or none, by POST to `path`, and prints their names.
 
     Raises click.UsageError if a key cannot be part of a name.
     """
@@ -126,7 +126,7 @@ def create_all(session: Session, path: str, name: str, bodies: Mapping[str, Mapp
 
 
 def _make_labels(name: str, key: str) -> dict[str, str]:
-    """Those of the keys in Kubernetes manifests."""
+    """Return those of the keys in Kubernetes manifests."""
     return {"kubernetes.object": name, "kubernetes.key": key}
 
 

@@ -88,7 +88,7 @@ def cp(
 
 
 def _parse_place(text: str) -> _Remote | str:
-    """A path of this machine with a colon must begin with ``/`` or ``./``, as for `docker cp`."""
+    """Return a path of this machine with a colon must begin with ``/`` or ``./``, as for `docker cp`."""
     match = _IN_CONTAINER.fullmatch(text)
     if match is None or text.startswith(("/", ".")):
         return text
@@ -127,7 +127,7 @@ async def _open_archive(
 
 
 async def _follow_links(client: Client, place: _Remote, options: _Options) -> tuple[str, tarfile.TarInfo | None]:
-    """The path behind symbolic links, and its entry; None if there is nothing. Raises ApiError."""
+    """Return the path behind symbolic links, and its entry; None if there is nothing. Raises ApiError."""
     from hivemind.client import ApiError
 
     path = place.path.removesuffix("/.").rstrip("/") or "/"
@@ -169,7 +169,7 @@ async def _copy_out(client: Client, source: _Remote, target: str, options: _Opti
 
 
 def _resolve_local_target(source: str, target: str, is_directory: bool) -> tuple[Path, str]:
-    """The directory to write to, and the name there. Raises click.ClickException."""
+    """Return the directory to write to, and the name there. Raises click.ClickException."""
     place = Path(target)
     if place.is_dir():
         return place, _choose_name(source, source)
@@ -204,7 +204,7 @@ async def _copy_in(client: Client, source: str, target: _Remote, options: _Optio
 
 
 def _resolve_local_source(source: str, follow: bool) -> tuple[bool, str]:
-    """Whether it is a directory, and its name; "." for the contents. Raises click.ClickException."""
+    """Return whether it is a directory, and its name; "." for the contents. Raises click.ClickException."""
     path = Path(source)
     if not path.exists() and not (path.is_symlink() and not follow):
         raise click.ClickException(f"{source}: no such file or directory")
@@ -213,7 +213,7 @@ def _resolve_local_source(source: str, follow: bool) -> tuple[bool, str]:
 
 
 def _choose_name(path: str, absolute: str) -> str:
-    """The name that a copy gets in a directory; "." for the contents of a directory."""
+    """Return the name that a copy gets in a directory; "." for the contents of a directory."""
     return "." if path.endswith("/.") else posixpath.basename(absolute.rstrip("/")) or "."
 
 
@@ -232,7 +232,7 @@ async def _copy_between(client: Client, source: _Remote, target: _Remote, option
 async def _resolve_remote_target(
     client: Client, name: str, target: _Remote, is_directory: bool, options: _Options
 ) -> tuple[str, str]:
-    """The directory of the container to write to, and the name there. Raises ApiError, click.ClickException."""
+    """Return the directory of the container to write to, and the name there. Raises ApiError, click.ClickException."""
     path, entry = await _follow_links(client, target, options)
     if entry is not None and entry.isdir():
         return path, name

@@ -25,7 +25,7 @@ class _Exec(click.Command):
         return super().parse_args(ctx, args)
 
     def _find_words(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """The arguments after the flags."""
+        """Return the arguments after the flags."""
         found = self.make_parser(ctx).parse_args(args=list(args))[0]
         first, rest = found.get("container_id"), found.get("command")
         return [*([first] if isinstance(first, str) else []), *(rest if isinstance(rest, tuple | list) else ())]

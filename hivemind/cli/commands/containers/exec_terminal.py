@@ -31,7 +31,7 @@ def run(
     terminal: bool,
     **settings: Any,
 ) -> int:
-    """Returns the exit code of the command. `settings` are those of `open_exec`. Raises ClientError."""
+    """Return the exit code of the command. `settings` are those of `open_exec`. Raises ClientError."""
     with _open_raw_terminal(terminal):
         return trio.run(_run, session, container_id, command, interactive, terminal, settings)
 
@@ -114,7 +114,7 @@ async def _forward_input(running: ExecSession) -> None:
 
 
 async def _read(fd: int) -> bytes:
-    """Reads the next input. It waits without a thread, so that the wait can be cancelled."""
+    """Read the next input. It waits without a thread, so that the wait can be cancelled."""
     try:
         await trio.lowlevel.wait_readable(fd)
     except PermissionError:
@@ -124,7 +124,7 @@ async def _read(fd: int) -> bytes:
 
 
 async def _print_output(running: ExecSession) -> int:
-    """Returns the exit code of the command. Raises ServerUnreachable if it is unknown."""
+    """Return the exit code of the command. Raises ServerUnreachable if it is unknown."""
     fds = {"stdout": sys.stdout.fileno(), "stderr": sys.stderr.fileno()}
     while True:
         message = await running.receive()

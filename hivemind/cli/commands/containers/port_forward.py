@@ -95,7 +95,7 @@ async def _forward(session: Session, name: str, ports: Sequence[_Port], addresse
 
 
 async def _forward_connection(session: Session, name: str, port: int, local: trio.SocketStream) -> None:
-    """Carries one connection. A failure ends it, and is printed; the others go on."""
+    """Carry one connection. A failure ends it, and is printed; the others go on."""
     import trio
 
     from hivemind.client import ClientError

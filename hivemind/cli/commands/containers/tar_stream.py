@@ -20,7 +20,7 @@ class Unsafe(Exception):
 
 
 def pack(source: Path, name: str, *, follow: bool = False, owners: bool = False) -> Iterator[bytes]:
-    """The archive of a file or directory, which is called `name` there; "." for the contents of a directory.
+    """Yield the archive of a file or directory, which is called `name` there; "." for the contents of a directory.
 
     Args:
         follow: whether `source` is followed if it is a symbolic link. Links below it are kept.
@@ -74,7 +74,7 @@ def _read_body(file: IO[bytes], size: int, name: str) -> Iterator[bytes]:
 
 
 def rename_root(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[tarfile.TarInfo]:
-    """The members, with `name` in the place of that of `root`, which has been read."""
+    """Yield the members, with `name` in the place of that of `root`, which has been read."""
     old = root.name.rstrip("/")
 
     def new(path: str) -> str:
@@ -92,7 +92,7 @@ def rename_root(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> I
 
 
 def repack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[bytes]:
-    """The archive with another name for its root."""
+    """Yield the archive with another name for its root."""
     for member in rename_root(archive, root, name):
         yield _encode_header(member)
         if member.isreg() and (file := archive.extractfile(member)) is not None:

@@ -65,7 +65,7 @@ class GoFlags(click.Command):
 
 
 def _strip_switch(text: str, switches: Iterable[str]) -> str | None:
-    """`text` without the value of a switch; None if that turns it off."""
+    """Return `text` without the value of a switch; None if that turns it off."""
     name, equals, value = text.partition("=")
     if not equals or name not in switches:
         return text
@@ -74,7 +74,7 @@ def _strip_switch(text: str, switches: Iterable[str]) -> str | None:
 
 
 def add_helm_flags(command: F) -> F:
-    """Adds the flags that `command` does not have itself, hidden from its help."""
+    """Add the flags that `command` does not have itself, hidden from its help."""
     own = {name for each in getattr(command, "__click_params__", ()) for name in each.opts}
 
     def refuse(reason: str) -> Callable[[click.Context, click.Parameter, Any], None]:

@@ -20,7 +20,7 @@ _UNDER_WAY = ("pending-install", "pending-upgrade", "pending-rollback", "uninsta
 
 
 def follow(session: Session, name: str, *, exits: bool = True) -> dict[str, Any] | None:
-    """Returns the release when no hooks run any more; None if it is gone. With `exits`, exits 1 if the change failed.
+    """Return the release when no hooks run any more; None if it is gone. With `exits`, exits 1 if the change failed.
 
     The node that carries out the change limits the time.
     """
@@ -56,6 +56,6 @@ async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] |
 
 
 def wait_for_apps(session: Session, changes: Iterable[dict[str, Any]], timeout_s: float) -> None:
-    """Returns when all apps among `changes` are ready. Exits 1 if one fails, or after `timeout_s` for one."""
+    """Return when all apps among `changes` are ready. Exits 1 if one fails, or after `timeout_s` for one."""
     for change in changes:
         wait_for(session, change, timeout_s)

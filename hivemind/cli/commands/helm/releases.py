@@ -156,7 +156,7 @@ def _make_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _make_change_fields(options: dict[str, Any]) -> dict[str, Any]:
-    """The fields that all changes have. The command follows the hooks itself."""
+    """Return the fields that all changes have. The command follows the hooks itself."""
     return {
         "hooks": not options["no_hooks"],
         "timeout": options["timeout"],
@@ -284,7 +284,7 @@ def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeou
 
 
 def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
-    """The tests that ``--filter name=a,!name=b`` means."""
+    """Return the tests that ``--filter name=a,!name=b`` means."""
     wanted, unwanted = set[str](), set[str]()
     for part in ",".join(filters).split(",") if filters else ():
         field, _, name = part.strip().partition("=")
@@ -337,7 +337,7 @@ def template(
 
 
 def _format_events(document: dict[str, Any]) -> str:
-    """Those at which a hook is created; "" if it is none."""
+    """Return those at which a hook is created; "" if it is none."""
     return str(((document.get("metadata") or {}).get("annotations") or {}).get("helm.sh/hook") or "")
 
 
@@ -452,7 +452,7 @@ def _format_manifest(objects: Iterable[dict[str, Any]]) -> str:
 
 
 def _hide_values(document: dict[str, Any]) -> dict[str, Any]:
-    """A Secret with a checksum for each value."""
+    """Return a Secret with a checksum for each value."""
     if document["kind"] != "Secret":
         return document
     hidden: dict[str, Any] = {
@@ -464,14 +464,14 @@ def _hide_values(document: dict[str, Any]) -> dict[str, Any]:
 
 
 def _compute_checksum(value: str) -> str:
-    """The API has already replaced the values of an installed release by their checksums."""
+    """Return the API has already replaced the values of an installed release by their checksums."""
     if value.startswith("<hidden> "):
         return value.removeprefix("<hidden> ")
     return f"sha256 {hashlib.sha256(value.encode()).hexdigest()[:12]}"
 
 
 def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -> None:
-    """Prints the warnings, waits for hooks and apps, and prints the changes and the notes.
+    """Print the warnings, waits for hooks and apps, and prints the changes and the notes.
 
     If a hook fails or an app does not become ready, `atomic` undoes everything.
     """

@@ -144,7 +144,7 @@ def search_hub(keyword: Sequence[str]) -> None:
 
 
 def _fetch_archive(session: Session, chart: str, options: dict[str, Any]) -> bytes:
-    """The chart as .tgz, from this machine or from its repository."""
+    """Return the chart as .tgz, from this machine or from its repository."""
     body = make_source(chart, options)
     if "archive" in body:
         return base64.b64decode(body["archive"])

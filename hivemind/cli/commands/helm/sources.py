@@ -27,12 +27,12 @@ _SETS: tuple[tuple[str, Kind, str], ...] = (
 
 
 def send(session: Session, method: str, path: str, body: dict[str, Any] | None = None, **query: Any) -> dict[str, Any]:
-    """The answer to a request. Raises ClientError."""
+    """Return the answer to a request. Raises ClientError."""
     return dict(session.ask(lambda client: client.request(method, path, body=body, params=query)).data)
 
 
 def add_source_options(command: F) -> F:
-    """Where the chart is."""
+    """Return where the chart is."""
     for option in reversed((
         click.option("--version", default="", help="Version or constraint such as ^1.2 (default: the newest)."),
         click.option("--devel", is_flag=True, help="Also use pre-releases."),
@@ -45,7 +45,7 @@ def add_source_options(command: F) -> F:
 
 
 def add_values_options(command: F) -> F:
-    """The chart's values."""
+    """Return the chart's values."""
     options = [
         click.option(
             "--values", "-f", "files", multiple=True, metavar="FILE", help="File or URL with values (repeatable)."
@@ -64,7 +64,7 @@ def add_values_options(command: F) -> F:
 
 
 def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:
-    """The body that names the chart, or has it if it is a file or a folder. Raises click.UsageError."""
+    """Return the body that names the chart, or has it if it is a file or a folder. Raises click.UsageError."""
     names = ("version", "devel", "repo", "username", "password")
     body = {"chart": chart, **{name: options[name] for name in names if options.get(name)}}
     path = Path(chart)
@@ -76,7 +76,7 @@ def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:
 
 
 def pack_chart(path: Path) -> bytes:
-    """The chart in a file or a folder as .tgz. Raises click.UsageError."""
+    """Return the chart in a file or a folder as .tgz. Raises click.UsageError."""
     from api.formats.helm.charts.folder import pack_folder
 
     try:
@@ -105,7 +105,7 @@ def _split_files(files: Sequence[str]) -> list[str]:
 
 
 def _load_values(file: str) -> dict[str, Any]:
-    """The values in a file or at a URL, as Helm reads them."""
+    """Return the values in a file or at a URL, as Helm reads them."""
     import yaml
 
     from api.formats import go_yaml

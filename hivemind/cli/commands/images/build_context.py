@@ -38,7 +38,7 @@ class Context(Struct, frozen=True, kw_only=True):
     ignored: PathPatterns
 
     def list_files(self) -> Iterator[tuple[str, Path]]:
-        """The files and directories to send, by their names in the archive. Raises OSError."""
+        """Yield the files and directories to send, by their names in the archive. Raises OSError."""
 
         def refuse(error: OSError) -> None:
             raise error
@@ -52,7 +52,7 @@ class Context(Struct, frozen=True, kw_only=True):
                     yield prefix + name, Path(place, name)
 
     def fingerprint(self) -> str:
-        """Changes with the contents, names and permissions of the files, but not with their times. Raises OSError."""
+        """Change with the contents, names and permissions of the files, but not with their times. Raises OSError."""
         total = hashlib.sha256(self.dockerfile.encode() + b"\0" + (self.added or b""))
         for name, path in self.list_files():
             status = path.lstat()
@@ -125,7 +125,7 @@ class _Sink:
 
 
 def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> Context:
-    """The context in `folder`. `dockerfile` is relative to it, as in compose files. Raises click.UsageError."""
+    """Return the context in `folder`. `dockerfile` is relative to it, as in compose files. Raises click.UsageError."""
     if not folder.is_dir():
         raise click.UsageError(f"{folder}: expected the directory with the files of the image")
     added, ignore_files = None, [folder / _IGNORE_FILE]

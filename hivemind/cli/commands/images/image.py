@@ -71,7 +71,7 @@ def ls(session: Session, node: str | None) -> Sequence[Row]:
 
 
 def _list_only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
-    """The images that the cluster holds and no node has on its engine yet, as rows without a node."""
+    """Return the images that the cluster holds and no node has on its engine yet, as rows without a node."""
     present = {name for row in rows for name in row["names"]}
     return [
         {
@@ -118,7 +118,7 @@ def _choose_node(node: str | None) -> str | None:
 
 
 def _format_row(row: dict[str, Any]) -> dict[str, Any]:
-    """The row with one name and with sizes in MiB, for tables."""
+    """Return the row with one name and with sizes in MiB, for tables."""
     names = row["names"] or row.get("digests") or [row["id"][:_ID_WIDTH]]
     sizes: dict[str, Any] = {name: f"{row[name] / _MEBIBYTE:.1f}MiB" for name in ("size", "freed") if name in row}
     return {**row, "image": ", ".join(names), **sizes}
@@ -158,7 +158,7 @@ def pull(session: Session, image: str, node: str | None) -> None:
 
 
 def sum_pulls(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], int]) -> tuple[int, int]:
-    """The bytes that have arrived, and all that will.
+    """Return the bytes that have arrived, and all that will.
 
     `pulls` lacks those that have ended, so `sizes` collects the sizes of all.
     """
@@ -198,7 +198,7 @@ def prune(session: Session, node: str | None, everything: bool, dry_run: bool) -
 
 
 def _finish(session: Session, answer: dict[str, Any]) -> None:
-    """Prints the answer. Exits with 1 if a node failed."""
+    """Print the answer. Exits with 1 if a node failed."""
     if session.output == "table":
         click.echo(answer["message"])
         for problem in answer["problems"]:

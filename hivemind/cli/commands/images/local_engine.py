@@ -94,7 +94,7 @@ class LocalEngine:
         return found
 
     def _find(self, name: str) -> str:
-        """The id of the image with this name; "" if there is none."""
+        """Return the id of the image with this name; "" if there is none."""
         try:
             return self.fetch_image_id(name)
         except ImageNotFound:
@@ -123,7 +123,7 @@ class LocalEngine:
     def _request_lines(
         self, method: str, path: str, headers: Mapping[str, str], timeout_s: float | None = None
     ) -> Iterator[bytes]:
-        """The lines of the answer, as they arrive. `timeout_s`: the longest pause."""
+        """Yield the lines of the answer, as they arrive. `timeout_s`: the longest pause."""
         try:
             connection = HttpConnection(self._address, _CONNECT_TIMEOUT_S, self._tls)
             try:

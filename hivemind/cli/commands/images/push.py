@@ -64,7 +64,7 @@ def push(session: Session, image: str, name: str | None) -> None:
 
 
 def _find_held_digest(session: Session, image: str) -> str | None:
-    """The digest of an image that the cluster holds."""
+    """Return the digest of an image that the cluster holds."""
     namespace = session.namespace or DEFAULT
     held = {
         (each["namespace"], each["name"]): each["digest"] for each in fetch_all_rows(session, "/images/held", "images")
@@ -73,7 +73,7 @@ def _find_held_digest(session: Session, image: str) -> str | None:
 
 
 def _push(session: Session, credentials: Credentials, image: str, name: str) -> str:
-    """Returns the digest. Raises EngineError."""
+    """Return the digest. Raises EngineError."""
     from hivemind.cli.commands.images.local_engine import LocalEngine
     from runtime.registry.paths import name_at
 
@@ -104,13 +104,13 @@ def _open_registry(session: Session, credentials: Credentials) -> Iterator[Regis
 
 
 async def _find_server(client: AsyncRequests) -> str:
-    """The first server that answers."""
+    """Return the first server that answers."""
     await client.request("GET", "/health")
     return client.server
 
 
 def _find_local_registry(server: str, credentials: Credentials, ca: str | None) -> str:
-    """The address on loopback of the registry of the server's node, if that is this machine; otherwise ""."""
+    """Return the address on loopback of the registry of the server's node, if that is this machine; otherwise ""."""
     from hivemind.client.plain import is_plain
     from hivemind.client.trust import trusted
 
@@ -124,7 +124,7 @@ def _find_local_registry(server: str, credentials: Credentials, ca: str | None) 
 
 
 def _fetch_registry_address(server: str, headers: dict[str, str], tls: ssl.SSLContext | None) -> str:
-    """What the registry of `server` says about its place on loopback; "" if there is none."""
+    """Return what the registry of `server` says about its place on loopback; "" if there is none."""
     import h11
 
     from hivemind.client.http_connection import HttpConnection

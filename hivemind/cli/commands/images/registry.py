@@ -85,7 +85,7 @@ async def _check(client: AsyncRequests, place: str, username: str, password: str
 
 
 async def _find_login(client: AsyncRequests, session: Session, place: str) -> str | None:
-    """The secret with the login for `place` in the session's namespace."""
+    """Return the secret with the login for `place` in the session's namespace."""
     namespace = session.namespace or "default"
     data = await client.get(_PATH, type="registry", host=place, namespace=namespace)
     return next((str(row["name"]) for row in data["secrets"]), None)

@@ -52,7 +52,7 @@ async def _serve(server: str, credentials: Credentials, ca: str | None, *, task_
 
 
 async def _coalesce(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
-    """The engine sends 32 KiB at a time, and each piece costs both sides the same CPU whatever its size."""
+    """Yield the engine sends 32 KiB at a time, and each piece costs both sides the same CPU whatever its size."""
     buffer = bytearray()
     async for piece in body:
         buffer += piece
@@ -64,7 +64,7 @@ async def _coalesce(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
 
 
 async def _forward(cluster: httpx2.AsyncClient, request: RegistryRequest) -> RegistryAnswer:
-    """The cluster's answer to a request of the engine."""
+    """Return the cluster's answer to a request of the engine."""
     headers = {name: value for name, value in request.headers.items() if name in _PASSED_ON}
     content = _coalesce(request.body) if request.method in ("POST", "PUT", "PATCH") else None
     try:

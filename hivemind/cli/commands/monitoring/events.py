@@ -45,7 +45,7 @@ def events(
     since = since if is_id else None
 
     async def past(client: AsyncRequests) -> str | None:
-        """Returns the id of the newest event."""
+        """Return the id of the newest event."""
         filters = {"types": types, "resources": resources, "since": since}
         rows = (await client.get("/events", limit=1000, **filters))["events"]
         times = [row["data"].get("timestamp") or "" for row in rows]
@@ -79,7 +79,7 @@ def events(
 
 
 def _parse_time(text: str | None) -> str | None:
-    """A time of events, as RFC 3339 in UTC, from the forms that `logs` accepts. Raises click.UsageError."""
+    """Return a time of events, as RFC 3339 in UTC, from the forms that `logs` accepts. Raises click.UsageError."""
     if text is None:
         return None
     from api.http.times import parse_time

@@ -95,7 +95,7 @@ async def _find_log(client: AsyncRequests, name: str, *, previous: bool) -> LogS
 
 
 async def _add_side_logs(client: AsyncRequests, source: LogSource) -> list[LogSource]:
-    """The log, and those of the init containers and sidecars beside it."""
+    """Return the log, and those of the init containers and sidecars beside it."""
     kind, name = source.owner[:2]
     if kind == "jobs":
         found = (await client.get(f"/jobs/{path_part(name)}"))["spec"]
@@ -133,7 +133,7 @@ def inspect(session: Session, name: Sequence[str], template: str | None, kind: s
 
 
 async def _find(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple[str, Any]:
-    """The kind and the details of the first resource with this name. Raises ApiError."""
+    """Return the kind and the details of the first resource with this name. Raises ApiError."""
     from hivemind.client import ApiError
 
     for kind in kinds:
@@ -165,7 +165,7 @@ def stats(session: Session, name: Sequence[str]) -> list[Row]:
 
 
 async def _fetch_metrics(client: AsyncRequests, namespace: str | None) -> list[Row]:
-    """All containers with their metrics."""
+    """Return all containers with their metrics."""
     found: list[Row] = []
     while True:
         variables = {"namespace": namespace, "offset": len(found)}
@@ -177,7 +177,7 @@ async def _fetch_metrics(client: AsyncRequests, namespace: str | None) -> list[R
 
 
 async def _fetch_history(client: AsyncRequests) -> dict[str, dict[str, Any]]:
-    """The newest metrics in the nodes' history by container, for those that were not measured in time."""
+    """Return the newest metrics in the nodes' history by container, for those that were not measured in time."""
     from hivemind.client import ApiError
 
     since = f"{time.time() - _NEWEST_S:.0f}"
@@ -200,14 +200,14 @@ async def _fetch_history(client: AsyncRequests) -> dict[str, dict[str, Any]]:
 
 
 def _names(container: dict[str, Any]) -> set[str]:
-    """The container's id, its short names and that of its app or job."""
+    """Return the container's id, its short names and that of its app or job."""
     numbered = container["id"].rpartition(".")[0]
     name, _, slot = numbered.rpartition(".")
     return {container["id"], numbered, f"{name}-{slot}", name}
 
 
 def _format_row(container: dict[str, Any]) -> dict[str, Any]:
-    """The row with units and a short percentage, for tables."""
+    """Return the row with units and a short percentage, for tables."""
     metrics = container["metrics"]
     sizes = {
         column: None if (value := metrics[field]) is None else format_size(value) for column, field in _SIZES.items()

@@ -87,7 +87,7 @@ def wait(
 
 
 def _resolve_app(session: Session, name: str) -> str:
-    """The app of a container such as ``web-1``; other names are returned as they are."""
+    """Return the app of a container such as ``web-1``; other names are returned as they are."""
     if _CONTAINER.fullmatch(name) is None:
         return name
 

@@ -76,7 +76,7 @@ def _format_row(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def _format_rate(values: list[float | None]) -> str | None:
-    """The latest value."""
+    """Return the latest value."""
     known = _drop_missing(values)
     return f"{known[-1]:.1f}" if known else None
 
@@ -86,12 +86,12 @@ def _drop_missing(values: list[float | None]) -> list[float]:
 
 
 def _format_peak(values: list[float]) -> str | None:
-    """The largest value with a unit."""
+    """Return the largest value with a unit."""
     return format_size(max(values)) if values else None
 
 
 def draw_graph(values: list[float | None]) -> str:
-    """A bar for each value, relative to the highest; a dot where there is none."""
+    """Return a bar for each value, relative to the highest; a dot where there is none."""
     highest = max(_drop_missing(values), default=0.0)
     if highest <= 0:
         return "".join("·" if value is None else _BARS[0] for value in values)

@@ -26,7 +26,7 @@ _OPEN = serialization.NoEncryption()
 
 
 def read_pem(file: Path) -> str:
-    """The certificates and keys in `file` as PEM, without a passphrase, for which it asks.
+    """Return the certificates and keys in `file` as PEM, without a passphrase, for which it asks.
 
     Raises:
         click.UsageError: the file has none of the known formats, or the passphrase is wrong.
@@ -44,7 +44,7 @@ def read_pem(file: Path) -> str:
 
 
 def describe_certificate(chain: str) -> dict[str, str]:
-    """What people look for in the first certificate of `chain`, which is in PEM."""
+    """Return what people look for in the first certificate of `chain`, which is in PEM."""
     first = x509.load_pem_x509_certificate(chain.encode())
     return {
         "subject": first.subject.rfc4514_string(),

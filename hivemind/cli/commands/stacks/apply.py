@@ -76,7 +76,10 @@ def delete(session: Session, files: Sequence[str], volumes: bool) -> None:
 
 
 def _read_documents(given: str) -> Iterator[Any]:
-    """The YAML documents in a file or at a URL, or in the files of a directory by name. Raises click.UsageError."""
+    """Yield the YAML documents in a file or at a URL, or in the files of a directory by name.
+
+    Raises click.UsageError.
+    """
     file = Path(given)
     if file.is_dir():
         for each in sorted(file.iterdir()):

@@ -57,13 +57,13 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
     always: bool
 
     def fingerprint(self) -> str:
-        """Changes with the files and the options. Raises OSError."""
+        """Change with the files and the options. Raises OSError."""
         text = json.dumps(self.options, sort_keys=True)
         return hashlib.sha256(f"{self.context.fingerprint()} {text}".encode()).hexdigest()
 
 
 def list_builds(project: Project) -> list[ServiceBuild]:
-    """The images to build, each once. Raises click.UsageError for what cannot be honoured."""
+    """Return the images to build, each once. Raises click.UsageError for what cannot be honoured."""
     builds: dict[str, ServiceBuild] = {}
     for name, service in project.document["services"].items():
         given = service.get("build")
@@ -98,7 +98,7 @@ def list_builds(project: Project) -> list[ServiceBuild]:
 
 
 def _parse_options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields of `consensus.model.image_build.BuildOptions`. Raises click.UsageError."""
+    """Return the fields of `consensus.model.image_build.BuildOptions`. Raises click.UsageError."""
     platforms = given.get("platforms") or []
     if len(platforms) > 1:
         raise click.UsageError(f"{place}.platforms: expected one platform, got {', '.join(platforms)}")
@@ -122,7 +122,7 @@ def _parse_options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def find_outdated(session: Session, builds: Collection[ServiceBuild], *, again: bool = False) -> Iterator[ServiceBuild]:
-    """The images that no reachable node has, or whose files or options changed; with `again`, all of them."""
+    """Yield the images that no reachable node has, or whose files or options changed; with `again`, all of them."""
     rows = fetch_all_rows(session, "/images/held", "images") if builds else []
     # Older daemons answer no status.
     held = {row["name"]: row for row in rows if row.get("status", "available") == "available"}
@@ -142,7 +142,7 @@ def build_all(session: Session, builds: Collection[ServiceBuild]) -> None:
 
 
 def add_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Project:
-    """`project` with the images of its builds. Those that are `pending` have a digest that no image has.
+    """Return `project` with the images of its builds. Those that are `pending` have a digest that no image has.
 
     So the cluster can check the project before they are built.
     """

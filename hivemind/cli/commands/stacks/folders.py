@@ -21,7 +21,7 @@ _CLEANUP_S = 30.0
 
 
 async def fill_volumes(client: Client, project: Project, present: Mapping[str, str | None]) -> set[str]:
-    """Creates the volumes of `project.folders` that are not `present`, with their files. Returns their names.
+    """Create the volumes of `project.folders` that are not `present`, with their files. Returns their names.
 
     A volume whose files did not arrive is deleted, so that the next deploy tries again. `present` has the node of each
     volume of the stack.
@@ -52,7 +52,8 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
 
 
 def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | None]) -> str | None:
-    """The node of another volume of a service that mounts the volume `name`: a container needs all on one node."""
+    """Return the node of another volume of a service that mounts the volume `name`: a container needs all on one
+    node."""
     for service in project.document["services"].values():
         mounted = [mount.get("source") for mount in service.get("volumes", ()) if mount["type"] == "volume"]
         if name in mounted:

@@ -55,7 +55,7 @@ def run(
 
 
 def _list_container_fields() -> set[str]:
-    """The fields of a spec that are about its containers: those that apps and jobs share."""
+    """Return the fields of a spec that are about its containers: those that apps and jobs share."""
     from consensus.model.app_spec import AppSpec
     from consensus.model.job import JobSpec
 

@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 def select_services(project: Project, names: Sequence[str], *, with_needed: bool) -> Project:
-    """The project with only the services `names`, and `with_needed` those that they need. Raises click.UsageError."""
+    """Return the project with only the services `names`, and `with_needed` those that they need.
+
+    Raises click.UsageError.
+    """
     services = project.document["services"]
     _require(services, names)
     kept = set(_list_needed(services, names)) if with_needed else set(names)
@@ -21,7 +24,7 @@ def select_services(project: Project, names: Sequence[str], *, with_needed: bool
 
 
 def scale_services(project: Project, numbers: Sequence[str]) -> Project:
-    """The project with the replicas in `numbers`, each as ``web=3``. Raises click.UsageError."""
+    """Return the project with the replicas in `numbers`, each as ``web=3``. Raises click.UsageError."""
     services = dict(project.document["services"])
     for text in numbers:
         name, _, number = text.partition("=")

@@ -269,7 +269,10 @@ def logs(session: Session, name: str, service: Sequence[str], **options: Any) ->
 def _read_project(
     name: str | None, files: Sequence[Path], profiles: Sequence[str], env_files: Sequence[Path]
 ) -> tuple[Project, dict[str, Any]]:
-    """The project with the contents of its local files, and its files as they are written. Raises click.UsageError."""
+    """Return the project with the contents of its local files, and its files as they are written.
+
+    Raises click.UsageError.
+    """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import load
     from api.formats.compose.loader.local_files import embed_local_files
@@ -303,7 +306,7 @@ def _read_project(
 
 
 def _create_folder_volumes(session: Session, project: Project, *, prune: bool) -> Collection[str]:
-    """Creates the missing volumes that begin with files of the project. Returns their names."""
+    """Create the missing volumes that begin with files of the project. Returns their names."""
     from hivemind.cli.commands.stacks.folders import fill_volumes
 
     # First see whether the stack can be deployed.
@@ -334,7 +337,7 @@ def format_changes(answer: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def wait_for(session: Session, change: dict[str, Any], timeout_s: float) -> None:
-    """Waits for the deployment of a changed app, or else for its replicas. Exits 1 if they fail."""
+    """Wait for the deployment of a changed app, or else for its replicas. Exits 1 if they fail."""
     from hivemind.cli.waits.app_progress import wait_for_replicas
     from hivemind.cli.waits.deployment_progress import wait_for_deployment
 

@@ -21,7 +21,7 @@ from runtime.volumes.thread_streams import ThreadReader, in_turn
 async def write_backup(
     archive: AbstractAsyncContextManager[AsyncIterator[bytes]], file: Path, passphrase_file: Path | None
 ) -> int:
-    """Replaces `file` by a backup whose checksum is right, or leaves it as it was. Returns the size in bytes.
+    """Replace `file` by a backup whose checksum is right, or leaves it as it was. Returns the size in bytes.
 
     Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
     """

@@ -18,7 +18,7 @@ _TIMEOUT_S = 7 * 86400.0
 
 
 def add_backup_options(command: Any) -> Any:
-    """Adds the options of a backup to a file."""
+    """Add the options of a backup to a file."""
     compression = click.option(
         "--compression",
         type=click.Choice(["zstd", "gzip"]),

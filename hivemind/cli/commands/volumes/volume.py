@@ -107,7 +107,7 @@ def delete(session: Session, name: Sequence[str], force: bool) -> None:
 
 
 async def _is_released(client: AsyncRequests, path: str) -> bool:
-    """Whether only containers of deleted apps use the volume, which still stop, as after ``rm web``."""
+    """Return whether only containers of deleted apps use the volume, which still stop, as after ``rm web``."""
     users = (await client.get(path))["used_by"]
     for container in users:
         try:

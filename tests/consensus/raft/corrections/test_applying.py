@@ -15,7 +15,7 @@ def commit(bench, commands):
 
 def test_a_state_machine_that_raises_does_not_stop_the_log(bench):
     commit(bench, [b"\0one", b"\0raise", b"\0two"])
-    assert bench.machine.entries == [b"one", b"two"]
+    assert bench.fsm.entries == [b"one", b"two"]
     assert bench.core.raftLastApplied == 4
 
 
@@ -35,31 +35,31 @@ def test_a_callback_that_raises_applies_the_entry_once(bench):
     bench.core._SyncObj__commandsWaitingCommit[2].append((1, callback))
     commit(bench, [b"\0one", b"\0two"])
     bench.tick()
-    assert bench.machine.entries == [b"one", b"two"]
+    assert bench.fsm.entries == [b"one", b"two"]
 
 
 def test_applying_is_sliced(bench):
     """Stock PySyncObj applies all committed entries in one go."""
-    original = bench.machine.apply_in_steps
+    original = bench.fsm.apply_in_steps
 
     def slow(index, entry):
         bench.now_s += 0.003
         return run_steps(original(index, entry))
         yield
 
-    bench.machine.apply_in_steps = slow
+    bench.fsm.apply_in_steps = slow
     commit(bench, [b"\0x"] * 10)
-    assert len(bench.machine.entries) == 2
+    assert len(bench.fsm.entries) == 2
     assert bench.core.wants_pump
     for _ in range(4):
         bench.tick()
-    assert len(bench.machine.entries) == 10
+    assert len(bench.fsm.entries) == 10
     assert not bench.core.wants_pump
 
 
 def test_a_large_entry_is_applied_in_several_slices(bench):
     """Batches of hundreds of commands held the event loop for 150 ms."""
-    original, steps = bench.machine.apply_in_steps, []
+    original, steps = bench.fsm.apply_in_steps, []
 
     def large(index, entry):
         for number in range(10):
@@ -68,12 +68,12 @@ def test_a_large_entry_is_applied_in_several_slices(bench):
             yield
         return (yield from original(index, entry))
 
-    bench.machine.apply_in_steps = large
+    bench.fsm.apply_in_steps = large
     commit(bench, [b"\0x"])
     assert steps == [0, 1]
     assert bench.core.wants_pump
-    assert not bench.machine.entries
+    assert not bench.fsm.entries
     while bench.core.wants_pump:
         bench.tick()
     assert steps == list(range(10)), "each step once"
-    assert len(bench.machine.entries) == 1
+    assert len(bench.fsm.entries) == 1

@@ -86,10 +86,10 @@ class SimulatedNode:
         self.linked: set[str] = set()
         self.flush: Flush | None = None
         journal, voters, snapshots = self.disk.open()
-        self.machine = _Digest(world.properties, self.name)
+        self.fsm = _Digest(world.properties, self.name)
         if self.disk.snapshot is not None:
             state = msgpack.unpackb(self.disk.snapshot)[3]
-            self.machine.load(memoryview(state))()
+            self.fsm.load(memoryview(state))()
         self.durability = Durability(journal)
         header = snapshots.header
         applied = journal.first.index if header is None else header.index
@@ -99,7 +99,7 @@ class SimulatedNode:
             config=world.config,
             journal=journal,
             voters=voters,
-            machine=self.machine,
+            fsm=self.fsm,
             snapshots=snapshots,
             durability=self.durability,
             transport=transport_over(self),

@@ -140,7 +140,7 @@ def _rolled_out(feed: Feed, strategy: Strategy) -> Deployment:
     outcome = feed.accepted(c.CreateDeployment("web", Change(image="new"), strategy, execute=True))
     assert isinstance(outcome, Recorded)
     for _ in range(10):
-        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.machine.index))
+        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.fsm.index))
         plan(feed)
         for task in feed.tasks():
             if task.wanted and feed.state.resolve_spec(task).image == "new" and task.node_id is not None:

@@ -85,7 +85,7 @@ def test_a_client_is_in_the_namespace_of_its_container(cluster: Feed) -> None:
 
 async def test_a_new_container_is_answered_when_its_namespace_is_known(cluster: Feed) -> None:
     """Its first question can come before the report of its address has been applied."""
-    resolver = Resolver(cluster.machine, dead=frozenset, upstream=Upstream(lambda: ResolvConf((), ())))
+    resolver = Resolver(cluster.fsm, dead=frozenset, upstream=Upstream(lambda: ResolvConf((), ())))
     outcome = cluster.accepted(c.DeployApp(replace(spec("web", 1), namespace="shop")))
     (task_id,) = outcome.task_ids  # type: ignore[union-attr]
     cluster.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
@@ -125,7 +125,7 @@ async def test_a_new_container_is_answered_when_the_packet_rules_know_it(cluster
     """They drop the first packet of a container that they do not know, which is sent again after a second."""
     rules = Rules(cluster.state)
     upstream = Upstream(lambda: ResolvConf((), ()))
-    resolver = Resolver(cluster.machine, dead=frozenset, upstream=upstream, filter_=rules)
+    resolver = Resolver(cluster.fsm, dead=frozenset, upstream=upstream, filter_=rules)
     outcome = cluster.accepted(c.DeployApp(replace(spec("web", 1), namespace="shop")))
     (task_id,) = outcome.task_ids  # type: ignore[union-attr]
     cluster.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))

@@ -36,7 +36,7 @@ async def serving(cluster: Cluster, *search: str) -> AsyncIterator[tuple[Resolve
     async with running(upstream) as (servers, upstream_port), trio.open_nursery() as nursery:
         conf = ResolvConf(tuple(servers), search)
         asked = Upstream(lambda: conf, port=upstream_port, timeouts=Timeouts(server_s=0.5, total_s=1))
-        resolver = Resolver(cluster.machine, dead=lambda: dead, upstream=asked)
+        resolver = Resolver(cluster.fsm, dead=lambda: dead, upstream=asked)
 
         async def serve(task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED) -> None:
             await resolver.run(_HOST, port=free_port(_HOST), task_status=task_status)

@@ -28,11 +28,11 @@ class FakeOverlay:
 async def test_containers_get_this_nodes_resolver_unless_its_port_is_taken(
     autojump_clock: trio.abc.Clock, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    machine, overlay, folder = Cluster().machine, FakeOverlay(), tmp_path_factory.mktemp("dns")
+    fsm, overlay, folder = Cluster().fsm, FakeOverlay(), tmp_path_factory.mktemp("dns")
     overlay.plan = plan = replace(overlay.plan, subnet="127.0.55.0/24")
     own, other = "127.0.55.1", "10.244.1.1"
-    resolver = Resolver(machine, dead=frozenset, upstream=Upstream(ResolvConf))
-    standby = StandbyKeeper(machine, cluster_id="c", node_id="n1", dead=frozenset, identity=folder, path=folder / "s")
+    resolver = Resolver(fsm, dead=frozenset, upstream=Upstream(ResolvConf))
+    standby = StandbyKeeper(fsm, cluster_id="c", node_id="n1", dead=frozenset, identity=folder, path=folder / "s")
     with ResolverSockets.bind(own, 0) as taken:
         names = NameService(resolver, standby, trio.sleep_forever, port=taken.address[1])
         assert names.resolvers(plan) == (own, other)

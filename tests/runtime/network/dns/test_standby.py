@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.node import NodeStatus
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.network.dns import service, standby_keeper
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
@@ -54,11 +54,11 @@ class Node:
         self.caught_up = trio.Event()
 
     @asynccontextmanager
-    async def daemon(self, machine: Machine, *, cluster_id: str = "c1") -> AsyncIterator[NameService]:
+    async def daemon(self, fsm: StateMachine, *, cluster_id: str = "c1") -> AsyncIterator[NameService]:
         self.failures = Failures()
-        self.resolver = Resolver(machine, dead=lambda: _NOBODY, upstream=Upstream(ResolvConf))
+        self.resolver = Resolver(fsm, dead=lambda: _NOBODY, upstream=Upstream(ResolvConf))
         keeper = StandbyKeeper(
-            machine, cluster_id=cluster_id, node_id="n1", dead=lambda: _NOBODY, identity=self.identity, path=self.path
+            fsm, cluster_id=cluster_id, node_id="n1", dead=lambda: _NOBODY, identity=self.identity, path=self.path
         )
         names, overlay = NameService(self.resolver, keeper, self.caught_up.wait, port=self.port), FakeOverlay()
         overlay.plan = replace(overlay.plan, subnet="127.0.54.0/24")
@@ -72,7 +72,7 @@ class Node:
             yield names
             nursery.cancel_scope.cancel()
 
-    async def wait_standby(self, machine: Machine, *, other_than: psutil.Process | None = None) -> psutil.Process:
+    async def wait_standby(self, fsm: StateMachine, *, other_than: psutil.Process | None = None) -> psutil.Process:
         """Waits until there is exactly one standby, and it has the machine's state."""
 
         async def ready() -> psutil.Process | None:
@@ -80,7 +80,7 @@ class Node:
             if found is None:
                 return None
             found.close()
-            is_ready = found.greeting.index == machine.index and len(processes) == 1 and processes[0] != other_than
+            is_ready = found.greeting.index == fsm.index and len(processes) == 1 and processes[0] != other_than
             return processes[0] if is_ready else None
 
         return await wait_until_async(ready, 60, "a standby")
@@ -121,25 +121,25 @@ async def test_no_query_is_lost_while_daemons_come_and_go(node: Node) -> None:
         await wait_until_async(lambda: _is_true(rounds > before + 10), 60, "ten look-ups")
 
     async with trio.open_nursery() as nursery:
-        async with node.daemon(cluster.machine):
-            first = await node.wait_standby(cluster.machine)
+        async with node.daemon(cluster.fsm):
+            first = await node.wait_standby(cluster.fsm)
             nursery.start_soon(keep_asking)
             cluster.deploy("db", 1)
-            await node.wait_standby(cluster.machine)
+            await node.wait_standby(cluster.fsm)
         assert await node.look_up("db") == await node.look_up("db", tcp=True) == {"10.244.0.3"}
 
         # The replica of the next daemon is behind at first, and would deny both names.
-        restarted = Machine()
+        restarted = StateMachine()
         async with node.daemon(restarted) as names:
             await wait_ten_rounds()
             # Then it learns that the cluster has counted the node as lost, which leaves both names without addresses.
             cluster.accepted(c.DeleteApp("db"), c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST, "b1"))
-            restarted.restore(cluster.machine.freeze()())
+            restarted.restore(cluster.fsm.freeze()())
             node.caught_up.set()
             await wait_ten_rounds()
             assert node.resolver.counters.queries == 0
             cluster.accepted(c.StartNode("n1", "b2", cluster.state.nodes["n1"].facts))
-            restarted.restore(cluster.machine.freeze()())
+            restarted.restore(cluster.fsm.freeze()())
             await node.wait_standby(restarted, other_than=first)
             assert await node.look_up("db") == set()
             assert node.resolver.counters.queries > 0
@@ -153,10 +153,10 @@ async def test_a_daemon_without_a_leader_takes_over_in_the_end(node: Node, monke
     monkeypatch.setattr(service, "_RETURN_S", 0.1)
     cluster = Cluster()
     cluster.deploy("web", 1)
-    async with node.daemon(cluster.machine):
-        first = await node.wait_standby(cluster.machine)
-    async with node.daemon(cluster.machine):
-        await node.wait_standby(cluster.machine, other_than=first)
+    async with node.daemon(cluster.fsm):
+        first = await node.wait_standby(cluster.fsm)
+    async with node.daemon(cluster.fsm):
+        await node.wait_standby(cluster.fsm, other_than=first)
         assert (await node.look_up("web"), node.resolver.counters.queries) == ({"10.244.0.2"}, 1)
 
 
@@ -169,17 +169,17 @@ async def test_a_standby_that_dies_or_hangs_is_reported_and_replaced(
 ) -> None:
     cluster = Cluster()
     cluster.deploy("web", 1)
-    async with node.daemon(cluster.machine):
-        first = await node.wait_standby(cluster.machine)
+    async with node.daemon(cluster.fsm):
+        first = await node.wait_standby(cluster.fsm)
         first.kill()
-        second = await node.wait_standby(cluster.machine, other_than=first)
+        second = await node.wait_standby(cluster.fsm, other_than=first)
         assert [failure.unit for failure in node.failures.list_current()["dns"]] == ["standby"]
         with monkeypatch.context() as patch:
             patch.setattr(standby_keeper, "_CONFIRMATION_TIMEOUT_S", 0.1)
             second.suspend()
             cluster.deploy("db", 1)
             await wait_until_async(lambda: _is_true(second not in processes_of(node.folder)), 60, "its end")
-        third = await node.wait_standby(cluster.machine, other_than=second)
+        third = await node.wait_standby(cluster.fsm, other_than=second)
     assert await node.look_up("db") == {"10.244.0.3"}
 
     third.suspend()
@@ -191,17 +191,17 @@ async def test_a_standby_that_dies_or_hangs_is_reported_and_replaced(
 async def test_the_standby_ends_when_nobody_wants_it(node: Node) -> None:
     cluster, empty = Cluster(), Cluster()
     cluster.deploy("web", 1)
-    async with node.daemon(cluster.machine):
-        await node.wait_standby(cluster.machine)
+    async with node.daemon(cluster.fsm):
+        await node.wait_standby(cluster.fsm)
     await end_standby(node.path, owner="c1/another-node")
     assert await node.look_up("web") == {"10.244.0.2"}
     # A daemon of another cluster does not wait for the old records. Without tasks, it starts no standby.
-    async with node.daemon(empty.machine, cluster_id="c2"):
+    async with node.daemon(empty.fsm, cluster_id="c2"):
         await node.wait_no_standby()
         await wait_until_async(lambda: node.look_up("localhost", timeout_s=0.1), 60, "its own port", errors=(Timeout,))
         assert (await node.look_up("web"), processes_of(node.folder)) == (set(), [])
         empty.deploy("other", 1)
-        await node.wait_standby(empty.machine)
+        await node.wait_standby(empty.fsm)
     node.identity.rmdir()
     await node.wait_no_standby()
 
@@ -210,7 +210,7 @@ async def test_the_standby_answers_what_the_daemon_has_left_unanswered(node: Nod
     cluster, query = Cluster(), dns.message.make_query("web", "A")
     cluster.deploy("web", 1)
     keeper = StandbyKeeper(
-        cluster.machine, cluster_id="c1", node_id="n1", dead=lambda: _NOBODY, identity=node.identity, path=node.path
+        cluster.fsm, cluster_id="c1", node_id="n1", dead=lambda: _NOBODY, identity=node.identity, path=node.path
     )
     with (
         ResolverSockets.bind(_HOST, node.port) as sockets,
@@ -220,7 +220,7 @@ async def test_the_standby_answers_what_the_daemon_has_left_unanswered(node: Nod
         await client.connect(sockets.address)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keeper.keep, sockets, pending, None)
-            await node.wait_standby(cluster.machine)
+            await node.wait_standby(cluster.fsm)
             pending.remove(pending.add(dns.message.make_query("answered", "A").to_wire(), client.getsockname()))
             pending.add(query.to_wire(), client.getsockname())
             nursery.cancel_scope.cancel()
@@ -232,7 +232,7 @@ async def test_a_resolver_that_stops_finishes_a_forwarded_query() -> None:
     slow, query = FakeResolver({"example.com": "198.51.100.7"}, "silent"), dns.message.make_query("example.com", "A")
     async with running(slow) as (servers, port):
         upstream = Upstream(lambda: ResolvConf(tuple(servers)), port=port)
-        resolver = Resolver(Cluster().machine, dead=lambda: _NOBODY, upstream=upstream)
+        resolver = Resolver(Cluster().fsm, dead=lambda: _NOBODY, upstream=upstream)
         with (
             ResolverSockets.bind(_HOST, 0) as sockets,
             PendingQueries() as pending,
@@ -254,7 +254,7 @@ async def test_a_resolver_that_stops_finishes_a_forwarded_query() -> None:
 async def test_a_container_that_the_last_records_lack_learns_no_names_of_others() -> None:
     feed = test_isolation.cluster()
     test_isolation.run(feed, "db", "10.244.0.2", networks=["back"])
-    resolver = Resolver(feed.machine, dead=lambda: _NOBODY, upstream=Upstream(ResolvConf), refuses_unknown=True)
+    resolver = Resolver(feed.fsm, dead=lambda: _NOBODY, upstream=Upstream(ResolvConf), refuses_unknown=True)
     query = dns.message.make_query("db", "A").to_wire()
     answer = await resolver._complete_answer(query, "10.244.0.9", resolver._client_at("10.244.0.9"), tcp=False)
     assert dns.message.from_wire(query[:2] + answer).rcode() == dns.rcode.SERVFAIL

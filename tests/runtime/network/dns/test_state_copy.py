@@ -47,11 +47,11 @@ def test_a_copy_that_follows_the_writes_answers_like_the_state(apps: Any, tenant
     feed, copy = cluster(), StateCopy()
 
     def send(keys: Any) -> None:
-        for update in state_copy.encode_updates(feed.state, keys, feed.machine.index, _NOBODY):
+        for update in state_copy.encode_updates(feed.state, keys, feed.fsm.index, _NOBODY):
             copy.apply(update)
 
     send(state_copy.list_keys(feed.state))
-    feed.machine.on_write(lambda written: send(key for key in written if key[0] in ROW_TYPES))
+    feed.fsm.on_write(lambda written: send(key for key in written if key[0] in ROW_TYPES))
     for name, level in tenants.items():
         about = {"owner_id": "u1", "namespaces": [name], "isolation_level": level}
         feed.accepted(c.CreateTenant(Tenant(id=name, name=name, created_at_s=1.0, updated_at_s=1.0, **about)))

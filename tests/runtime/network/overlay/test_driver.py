@@ -167,7 +167,7 @@ async def running(
 ) -> AsyncIterator[Overlay]:
     overlay = Overlay(
         node_id="n1",
-        machine=feed.machine,
+        fsm=feed.fsm,
         networks=machine,  # type: ignore[arg-type]
         kernel=machine,
         labels=_OWN,

@@ -12,7 +12,7 @@ from consensus import commands as c
 from consensus.log.errors import Unavailable
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import Machine
+from consensus.replica.state_machine import StateMachine
 from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import FinishedBackup
@@ -45,8 +45,8 @@ class PlayedBackups:
 class Shaky:
     """A proposer that finds no leader at first."""
 
-    def __init__(self, machine: Machine) -> None:
-        self._inner = LocalProposer(machine, now_s=lambda: 5000.0)
+    def __init__(self, fsm: StateMachine) -> None:
+        self._inner = LocalProposer(fsm, now_s=lambda: 5000.0)
         self.failures = 0
 
     async def propose(self, command: Any, **more: Any) -> Any:
@@ -59,7 +59,7 @@ class Shaky:
 @pytest.fixture
 async def world(nursery: trio.Nursery) -> Any:
     feed = feed_with(spec(), spec("elsewhere", volume="data"))
-    played, proposer = PlayedBackups(), Shaky(feed.machine)
+    played, proposer = PlayedBackups(), Shaky(feed.fsm)
 
     async def caught_up() -> None:
         await trio.lowlevel.checkpoint()
@@ -67,7 +67,7 @@ async def world(nursery: trio.Nursery) -> Any:
     def keeper() -> BackupRunner:
         made: Any = played
         given: Any = proposer
-        return BackupRunner("n1", feed.machine, given, made, caught_up)
+        return BackupRunner("n1", feed.fsm, given, made, caught_up)
 
     with record_failures():
         nursery.start_soon(keeper().run)

@@ -36,7 +36,7 @@ type SlackTarget struct {
 	rest string // of a newer server
 }
 
-// EmailTarget is part of what GET /alert-receivers answers.
+// EmailTarget is the mail server and the addresses to which alerts are sent.
 type EmailTarget struct {
 	To   []string `json:"to"`
 	From string   `json:"from"`
@@ -50,7 +50,7 @@ type EmailTarget struct {
 	rest string // of a newer server
 }
 
-// AlertmanagerTarget is part of what GET /alert-receivers answers.
+// AlertmanagerTarget is an Alertmanager to which alerts are sent.
 type AlertmanagerTarget struct {
 	// URL: such as http://alertmanager:9093.
 	URL string `json:"url"`
