@@ -23,7 +23,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from trio.testing import wait_all_tasks_blocked
 
-from api import latest
+from api import catch_up
 from consensus import commands as c
 from consensus.log.features import LEVEL
 from consensus.model.cluster_image import ImageVersion, tagged
@@ -365,7 +365,7 @@ def deploy(name, image="postgres:16", **spec):
 
 @pytest.fixture(autouse=True)
 def _no_pause_between_questions(monkeypatch):
-    monkeypatch.setattr(latest, "PAUSE_S", 0.0)
+    monkeypatch.setattr(catch_up, "PAUSE_S", 0.0)
 
 
 def test_no_write_of_a_tenant_changes_what_the_engine_gets_for_others(tmp_path_factory):

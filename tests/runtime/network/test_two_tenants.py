@@ -19,7 +19,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from api import latest
+from api import catch_up
 from consensus import commands as c
 from consensus.log.features import LEVEL
 from consensus.model.cluster_image import ImageVersion
@@ -296,7 +296,7 @@ class Scene:
 
 @pytest.fixture
 def wiring(own_network, monkeypatch):
-    monkeypatch.setattr(latest, "PAUSE_S", 0.0)
+    monkeypatch.setattr(catch_up, "PAUSE_S", 0.0)
     with ExitStack() as stack:
         yield Wiring([WEB, DB, OTHER, OUTSIDE], stack, ipv6=True)
 
