@@ -26,7 +26,8 @@ from consensus.model.network import DEFAULT_SERVICE_RANGE, OverlayMode
 from consensus.model.node import Node, NodeFacts, NodeStatus
 from consensus.model.service import Service, free_address
 from consensus.model.task import Health, Task, TaskState, TaskStatus
-from consensus.store.state import State, with_indexes
+from consensus.store.indexes import rebuild_indexes
+from consensus.store.state import State
 from runtime.network.nft.compiler import Compiler
 from runtime.network.nft.nft import Nft
 from runtime.network.nft.ruleset import Command, Ruleset, changes, replace_table
@@ -61,7 +62,7 @@ def state_of(services: int) -> State:
                 id=task_id, app=name, slot=slot, revision=1, generation=1, created_at_s=0.0, node_id="n1", status=status
             )
     tables = {"apps": apps, "specs": specs, "tasks": tasks, "services": known, "nodes": {"n1": node}}
-    return with_indexes(replace(State(), **{name: Map(rows) for name, rows in tables.items()}))
+    return rebuild_indexes(replace(State(), **{name: Map(rows) for name, rows in tables.items()}))
 
 
 def to_kernel(commands: list[Command]) -> None:

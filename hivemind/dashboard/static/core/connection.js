@@ -1,4 +1,4 @@
-// All requests of the page over one WebSocket (api/request_socket.py). When its node ends, the page goes on with another.
+// All requests of the page over one WebSocket (api/dispatch/request_socket.py). When its node ends, the page goes on with another.
 
 import { Store } from "./store.js";
 import { expired, greeting, token } from "./session.js";

@@ -5,7 +5,7 @@ import { Store } from "./store.js";
 const KEY = "hivemind.token";
 
 /**
- * What the node tells about its user (`Greeting` in api/request_socket.py).
+ * What the node tells about its user (`Greeting` in api/dispatch/request_socket.py).
  * @typedef {object} Greeting
  * @property {string} user_id
  * @property {string} username
