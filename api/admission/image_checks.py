@@ -86,7 +86,7 @@ async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[Brou
 
 
 def _make_unscanned_error(policy: SecurityPolicy, image: str, problem: GatewayError | None) -> ApiError:
-    """`problem`: why there is no result; None while the scan goes on."""
+    """Return the error for an image without a scan. `problem`: why there is no result; None while the scan goes on."""
     text = f"security policy {policy.id!r} requires a scan of image {image}"
     if problem is None:
         return Unavailable(f"{text}, which goes on; try again", retry_after_s=AGAIN_S)

@@ -54,7 +54,7 @@ def pick_tighter(one: Budget | None, other: Budget | None) -> Budget | None:
 
 
 def make_limit_headers(budget: Budget, now_s: float) -> dict[str, str]:
-    """`X-RateLimit-Reset` is unix time in seconds."""
+    """Return the headers that report a budget. `X-RateLimit-Reset` is unix time in seconds."""
     return {
         "X-RateLimit-Limit": str(budget.limit),
         "X-RateLimit-Remaining": str(budget.remaining),
@@ -63,6 +63,6 @@ def make_limit_headers(budget: Budget, now_s: float) -> dict[str, str]:
 
 
 def enforce(budget: Budget | None) -> None:
-    """Raises RateLimited where the budget is spent."""
+    """Raise RateLimited where the budget is spent."""
     if budget is not None and not budget.allowed:
         raise RateLimited(budget.retry_after_s)

@@ -75,7 +75,9 @@ async def merge_logs(
     former: Sequence[Task] = (),
     notices: Sequence[LogLine] = (),
 ) -> AsyncIterator[AsyncIterator[list[LogLine]]]:
-    """Lines of all containers in order of arrival. With `follow`, containers that are created later are included.
+    """Open the lines of all containers in order of arrival.
+
+    With `follow`, containers that are created later are included.
 
     If a log cannot be read, for example because its node does not answer, a line says so.
 
@@ -144,7 +146,7 @@ class _Reader:
                     last_s = await self._read_once(task, query, send, after_s=last_s)
 
     async def _wait_for_change(self, seen: Task) -> Task | None:
-        """Wait until the row of the task differs from `seen`, and returns it; None if no more lines can follow."""
+        """Wait until the row of the task differs from `seen`, and return it; None if no more lines can follow."""
         while True:
             index, state = self._fsm.watch.index, self._fsm.state
             task = state.tasks.get(seen.id)

@@ -36,7 +36,7 @@ class Target(Struct, frozen=True):
 
 
 def find_targets(state: State, scheme: str) -> Iterator[Target]:
-    """`scheme`: that of the nodes' API."""
+    """Yield the targets that Prometheus should scrape. `scheme`: that of the nodes' API."""
     nodes = [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT]
     for node in sorted(nodes, key=lambda node: node.id):
         yield _make_target(node, scheme, "/api/metrics", {"job": "hivemind", "instance": node.id})

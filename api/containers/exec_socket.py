@@ -68,7 +68,7 @@ def parse_command(text: str | None) -> tuple[str, ...]:
 async def run(
     socket: Socket, command: ExecStream, closing: Closing, *, check_s: float, still_allowed: Callable[[], bool]
 ) -> None:
-    """Connects `socket` with `command` until the command ends, the server shuts down, or the credentials end.
+    """Connect `socket` with `command` until the command ends, the server shuts down, or the credentials end.
 
     `still_allowed` is called every `check_s`. The server cancels this function when the client disconnects.
     """

@@ -108,7 +108,7 @@ async def run_atomically(batch: Call, operations: Sequence[Operation], *, titles
 
 
 async def rehearse(batch: Call, operations: Sequence[Operation], titles: Sequence[str], *, applied: bool) -> None:
-    """Raises the ApiError that `run_atomically` would, and changes nothing.
+    """Raise the ApiError that `run_atomically` would, and change nothing.
 
     `applied`: whether to look for the cluster's refusals, too, and not only for those of the handlers.
     """
@@ -225,7 +225,7 @@ class _Prepared:
 def _prepare(
     batch: Call, operation: Operation, number: int, *, propose: Propose | None = None, after: State | None = None
 ) -> tuple[Route[Call], Call]:
-    """Raises ApiError."""
+    """Find the route of an operation, and authorise it. Raises ApiError."""
     parts = urlsplit(operation.path)
     match = batch.services.table.find(operation.method.upper(), parts.path)
     if match is None:

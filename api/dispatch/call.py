@@ -196,14 +196,14 @@ class Call:
         return await trio.to_thread.run_sync(decode) if self._has_large_body else decode()
 
     async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
-        """As `refuse_problems`, for a generator of the problems of the body. A large body is checked in a thread."""
+        """Refuse the problems of the body as `refuse_problems` does. A large body is checked in a thread."""
         if self._has_large_body:
             await trio.to_thread.run_sync(refuse_problems, problems)
         else:
             refuse_problems(problems)
 
     async def place_new_row(self, body: N) -> N:
-        """`body`, the declaration of a new row, with the prefix of its `name` removed and its `namespace` set.
+        """Return `body`, the declaration of a new row, with the prefix of its `name` removed and its `namespace` set.
 
         The namespace comes from the name (``shop/web``), the body or the query, in this order. Without any, it is the
         only namespace that the client may use, or `default`. Raises InvalidRequest if name and body contradict.
@@ -224,7 +224,7 @@ class Call:
         return next(iter(allowed)) if allowed is not None and len(allowed) == 1 else DEFAULT
 
     async def place_replacement(self, body: N, variable: str, before: N | None) -> N:
-        """`body`, which replaces `before`, the row that the path's `variable` names, with key and namespace set.
+        """Return `body`, which replaces `before`, the row that the path's `variable` names, with key and namespace set.
 
         If neither name nor body gives a namespace, the row keeps its own. Raises InvalidRequest if the names differ.
         """
@@ -252,7 +252,7 @@ class Call:
         return bool((await self._read_body()).strip())
 
     async def propose(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
-        """Propose `command` and returns its outcome when this node has applied it.
+        """Propose `command` and return its outcome when this node has applied it.
 
         `about`: table and key of the row that If-Match refers to; by default the route's subject.
         Raises the ApiError of a Refusal, and consensus.errors.Unavailable and OutcomeUnknown.
@@ -405,7 +405,7 @@ class Call:
         return self.reach.holds(item.namespace)
 
     async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Answer:
-        """Convert `sources` with `show`, and returns the page that the query selects.
+        """Convert `sources` with `show`, and return the page that the query selects.
 
         The conversion runs in slices, so that other requests are not delayed. Without filters and sorting, only the
         requested page is converted. `sources` must not change meanwhile, so they come from a single State.
@@ -436,7 +436,7 @@ class Call:
 
 
 def refuse_problems(problems: Iterable[tuple[str, str]]) -> None:
-    """Raises InvalidRequest if there are `problems`, which are pairs of a field's path and the expected value."""
+    """Raise InvalidRequest if there are `problems`, which are pairs of a field's path and the expected value."""
     lines = [f"{path}: {expected}" for path, expected in problems]
     if lines:
         raise InvalidRequest("; ".join(lines))

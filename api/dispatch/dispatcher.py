@@ -64,7 +64,7 @@ class Dispatcher(Struct, frozen=True):
         enforce(caller.budget)
 
     def require_fit(self) -> None:
-        """Raises Unavailable while this node must not answer from its replica."""
+        """Raise Unavailable while this node must not answer from its replica."""
         reason = self.services.deps.cluster.unfit
         if reason is not None:
             raise Unavailable(reason)
@@ -78,7 +78,10 @@ class Dispatcher(Struct, frozen=True):
     async def dispatch(
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool = False
     ) -> Reply:
-        """`free`: whether the request counts for no rate limit of its user."""
+        """Run a request through all steps, and return its reply.
+
+        `free`: whether the request counts for no rate limit of its user.
+        """
         if not route.reads:
             await self.services.catch_up.prepare_write()
         elif not route.probe:
@@ -226,7 +229,7 @@ class _Operation(Protocol):
 
 
 def take_namespace(route: Route[Call], query: Query) -> str | None:
-    """Remove the namespace for the names in a request from `query` and returns it.
+    """Remove the namespace for the names in a request from `query` and return it.
 
     None for routes that take none, such as lists: there the parameter stays in `query` as a filter.
     Raises InvalidRequest.
@@ -252,7 +255,7 @@ def _lacks(state: State, place: Subject | None, path: Mapping[str, str]) -> bool
 def authorise(
     services: Services, names: Names, route: _Operation, *, path: Mapping[str, str], target: str, address: str
 ) -> tuple[Mapping[str, str], Reach]:
-    """Resolve the names in `path` to keys, and checks the client's permission.
+    """Resolve the names in `path` to keys, and check the client's permission.
 
     Returns the variables with keys, and the namespaces in which the client may perform the operation.
 
@@ -291,8 +294,11 @@ def _check_permission(
 def _audit_refusals(
     services: Services, names: Names, route: _Operation, *, target: str, address: str
 ) -> Iterator[None]:
-    """The audit log gets a record of refusals, but none of reads that find nothing: whether it grows must not depend on
-    rows that the client may not see."""
+    """Record refusals in the audit log.
+
+    The audit log gets a record of refusals, but none of reads that find nothing: whether it grows must not depend on
+    rows that the client may not see.
+    """
     try:
         yield
     except (PermissionDenied, NotFound) as error:

@@ -76,7 +76,9 @@ def declare_plain_noun(
     listing: Listing | None = None,
     item: Callable[[ReadContext, R], Any] = lambda context, row: row,
 ) -> PlainNoun:
-    """The noun for the rows of type `row`. `item` converts a row for clients; by default they get the row itself.
+    """Return the noun for the rows of type `row`.
+
+    `item` converts a row for clients; by default they get the row itself.
 
     `plural`: by default the name of the table.
     """
@@ -115,7 +117,7 @@ def make_plain_routes(
     changes: Access = Access.OPERATE,
     check: Callable[[Call, Any], Awaitable[None]] | None = None,
 ) -> tuple[Route[Call], ...]:
-    """The routes that list, create, get, replace and delete rows.
+    """Return the routes that list, create, get, replace and delete rows.
 
     `creation` and `replacement` make the command from a row, `deletion` from a name. A row's optional method `problems`
     reports invalid values that its type cannot exclude. `changes`: who may create, replace and delete rows.
@@ -160,7 +162,7 @@ def make_plain_routes(
     def route(
         method: str, verb: str, handler: Callable[[Call], Awaitable[Answer]], text: str, **more: Any
     ) -> Route[Call]:
-        """Sets the handler's module and docstring, which the OpenAPI document and the clients are generated from."""
+        """Set the handler's module and docstring, which the OpenAPI document and the clients are generated from."""
         handler.__module__, handler.__doc__ = f"api.routes.{noun.plural}", text
         access = Access.VIEW if verb == "read" else changes
         return Route(method=method, access=access, permission=f"{resource}:{verb}", handler=handler, **more)
@@ -180,6 +182,6 @@ def make_plain_routes(
 
 
 def _refuse_problems(row: Struct) -> None:
-    """Raises InvalidRequest."""
+    """Check the values of a row. Raises InvalidRequest."""
     if (problems := getattr(row, "problems", None)) is not None:
         refuse_problems(problems())

@@ -127,7 +127,7 @@ class Conversation:
         await self._socket.close(reason.code, reason.reason)
 
     async def _watch(self) -> CloseReason:
-        """Greets the client, again after each change, until the credentials end or the server shuts down."""
+        """Greet the client, again after each change, until the credentials end or the server shuts down."""
         while True:
             try:
                 identity = await self._services.authenticator.identify(self._authorization, self._address)
@@ -188,7 +188,7 @@ class Conversation:
             await self._send(encode({"id": message.id, "status": 0}))
 
     async def _dispatch(self, message: _Message) -> Reply:
-        """Raises ApiError."""
+        """Run one request, and return its reply. Raises ApiError."""
         parts = urlsplit(message.path)
         match = self._services.table.find(message.method, parts.path)
         if match is None:

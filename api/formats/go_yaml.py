@@ -50,7 +50,7 @@ class Loader(bounded_yaml.FastLoader):  # type: ignore[misc]
         return self.construct_scalar(node).lower() in _TRUE
 
     def construct_number(self, node: Any) -> float:
-        """As Go prints it: ``1e3`` and ``1.0`` are whole numbers."""
+        """Read a number as Go prints it: ``1e3`` and ``1.0`` are whole numbers."""
         number = float(self.construct_yaml_float(node))
         return int(number) if number.is_integer() else number
 
@@ -83,7 +83,7 @@ def load_all(text: str | bytes) -> Iterator[Any]:
 
 
 def dump(value: Any) -> str:
-    """Without a newline at the end."""
+    """Return `value` as YAML, without a newline at the end."""
     text: str = yaml.dump(value, Dumper=_Dumper, allow_unicode=True, default_flow_style=False, width=_NO_FOLDING)
     return text.removesuffix("\n...\n").removesuffix("\n")
 

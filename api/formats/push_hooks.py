@@ -108,7 +108,7 @@ class Push(Struct, frozen=True):
 
 
 def make_signing_token(secret: str) -> str:
-    """`secret`, which is hexadecimal, in the form of the Standard Webhooks specification."""
+    """Return `secret`, which is hexadecimal, in the form of the Standard Webhooks specification."""
     return f"whsec_{base64.b64encode(bytes.fromhex(secret)).decode()}"
 
 

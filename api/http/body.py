@@ -102,7 +102,7 @@ def _describe_bad_json(data: bytes, error: Exception) -> str:
 
 
 def explain(complaint: str, kind: Any) -> str:
-    """Rewrites msgspec's error message about a `kind` so that it begins with the path of the field.
+    """Rewrite msgspec's error message about a `kind` so that it begins with the path of the field.
 
     For example: ``ports[0].container_port: expected `int`, got `str```.
     """

@@ -27,7 +27,7 @@ class Closing:
 
     @contextmanager
     def wait_scope(self, timeout_s: float) -> Iterator[trio.CancelScope]:
-        """A cancel scope that ends after `timeout_s`, or when the server shuts down.
+        """Open a cancel scope that ends after `timeout_s`, or when the server shuts down.
 
         An async generator must not `yield` inside it.
         """

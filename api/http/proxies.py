@@ -69,7 +69,7 @@ def find_client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) ->
 
 
 def find_client_scheme(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
-    """``https`` if the client has used TLS, else ``http``. A trusted proxy says so in its headers."""
+    """Return ``https`` if the client has used TLS, else ``http``. A trusted proxy says so in its headers."""
     peer = _read(str(scope["client"][0])) if scope.get("client") else None
     if peer is not None and _is_trusted(peer, trusted):
         headers: Sequence[tuple[bytes, bytes]] = scope["headers"]

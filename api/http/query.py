@@ -35,7 +35,7 @@ class Query:
                 raise InvalidRequest(f"unknown parameter {name!r}; there are: {expected}")
 
     def take(self, name: str) -> str | None:
-        """Remove the parameter `name` and returns its text."""
+        """Remove the parameter `name` and return its text."""
         return self.values.pop(name, None)
 
     def text(self, name: str) -> str | None:

@@ -38,7 +38,7 @@ class Request:
         self._query_string: bytes = scope["query_string"]
 
     def parse_query(self) -> Query:
-        """Raises InvalidRequest if a parameter is given twice."""
+        """Parse the query string. Raises InvalidRequest if a parameter is given twice."""
         return Query(parse_qsl(self._query_string.decode("latin1"), keep_blank_values=True))
 
 

@@ -9,7 +9,7 @@ _KNOWN = frozenset((*VERSIONS, "1"))
 
 
 def check(accept: str | None) -> None:
-    """Accepts headers without a version, which get the newest one.
+    """Accept headers without a version, which get the newest one.
 
     Raises:
         NotAcceptable: every media range requests an unknown version.

@@ -31,5 +31,5 @@ class Installer(Protocol):
         ...
 
     async def program(self, nonce: str) -> Program:
-        """Raises consensus.errors.Unavailable."""
+        """Return the archive of the program. Raises consensus.errors.Unavailable."""
         ...

@@ -13,11 +13,11 @@ class Tracer(Protocol):
     """
 
     def request(self, name: str, traceparent: str | None) -> AbstractContextManager[str]:
-        """A span of a request. `traceparent`: the client's header (W3C Trace Context)."""
+        """Open the span of a request. `traceparent`: the client's header (W3C Trace Context)."""
         ...
 
     def span(self, name: str, parent: str) -> AbstractContextManager[str]:
-        """A span within `parent`."""
+        """Open a span within `parent`."""
         ...
 
 

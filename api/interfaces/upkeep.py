@@ -35,7 +35,7 @@ class ClusterUpkeep(Protocol):
         ...
 
     def backup(self) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        """The replicated state at one log index, as a file for `hivemind admin restore`.
+        """Open the replicated state at one log index, as a file for `hivemind admin restore`.
 
         Raises:
             consensus.errors.Unavailable: on entering the context, if the backup cannot be made now.

@@ -253,7 +253,8 @@ def _select_fields(page: list[Any], wanted: Sequence[str], item: type[Struct]) -
 
 @cache
 def _list_field_names(item: type[Struct]) -> frozenset[str]:
-    """Every name that the parameter `fields` accepts, including Structs, lists, and fields of Structs in lists."""
+    """Return every name that the parameter `fields` accepts, including Structs, lists, and fields of Structs in
+    lists."""
 
     def walk(annotation: Any, prefix: str) -> Iterator[str]:
         annotation = _unwrap(annotation)

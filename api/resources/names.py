@@ -55,7 +55,7 @@ def get_read_need(table: str) -> Need:
 
 @cache
 def map_named_variables(path: str) -> Mapping[str, str]:
-    """Variable → table, for the variables in a route's `path` that hold names: {"name": "jobs"} for
+    """Map the variables of a route's `path` that hold names to their tables: {"name": "jobs"} for
     ``/jobs/{name}/runs/{run_id}``."""
     pairs = re.findall(r"([\w-]+)/\{(\w+)\}", path)
     return {variable: table for part, variable in pairs if (table := part.replace("-", "_")) in NAMED_TABLES}
@@ -127,7 +127,7 @@ class Names(Struct, frozen=True):
         return {variable: key(variable, value) for variable, value in variables.items()}
 
     def _require_id(self, state: State, table: str, row_id: str) -> None:
-        """Raises NotFound if the client may not see the row, and for those who may not see all rows also if there is
+        """Raise NotFound if the client may not see the row, and for those who may not see all rows also if there is
         none: handlers could answer otherwise, for example about the request's body."""
         is_missing = not self._exists(state, table, row_id) and not self.sees(table).everywhere
         # Logs are kept longer than their containers, whose ids are random.
@@ -169,7 +169,7 @@ class Names(Struct, frozen=True):
 
 
 def _make_not_found(table: str, name: str) -> NotFound:
-    """Return the answer of the handlers, too."""
+    """Return the error for a missing row, which is the same as the handlers'."""
     return NotFound(f"there is no {TABLES[table].kind.replace('-', ' ')} {name!r}")
 
 
@@ -200,7 +200,7 @@ class Selector(Struct, frozen=True):
 
 
 def _list_candidates(visible: Reach, reference: str, tables: Iterable[Iterable[str]]) -> Iterable[str]:
-    """Keys among which are those of all visible rows that `reference` may name."""
+    """Return keys among which are those of all visible rows that `reference` may name."""
     if visible.namespaces is None:
         return chain.from_iterable(tables)
     name = short(reference)
@@ -209,7 +209,7 @@ def _list_candidates(visible: Reach, reference: str, tables: Iterable[Iterable[s
 
 @contextmanager
 def _refuse_ambiguity() -> Iterator[None]:
-    """Raises an AmbiguousName as InvalidRequest."""
+    """Raise an AmbiguousName as InvalidRequest."""
     try:
         yield
     except AmbiguousName as error:

@@ -141,7 +141,7 @@ class Noun(Struct, frozen=True, kw_only=True):
         return self.hide_values(context, key, (self.detail or self.item)(context, key))
 
     def hide_values(self, context: ReadContext, key: str, details: T) -> T:
-        """`details` of the row `key`, without values of environment variables if the client may not see them."""
+        """Return `details` of the row `key`, without values of environment variables if the client may not see them."""
         need = self.env_need
         if need is None or context.identity.reach(need).holds(find_namespace(context.state, self.table, key)):
             return details

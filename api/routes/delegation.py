@@ -17,7 +17,7 @@ from consensus.encoding.timestamp import format_utc
 
 
 def find_excess(needs: Iterable[Need], identity: Identity, grant: Grant, *limits: Grant) -> Need | None:
-    """The first of `needs` that `grant` allows, within `limits`, in a namespace in which `identity` lacks it."""
+    """Return the first of `needs` that `grant` allows, within `limits`, in a namespace in which `identity` lacks it."""
     for need in needs:
         reach = grant.reach(need)
         for limit in limits:
@@ -28,7 +28,7 @@ def find_excess(needs: Iterable[Need], identity: Identity, grant: Grant, *limits
 
 
 def require_rights(call: Call, grant: Grant, *limits: Grant, what: str) -> None:
-    """Raises PermissionDenied unless the client has all that `grant` allows within `limits`.
+    """Raise PermissionDenied unless the client has all that `grant` allows within `limits`.
 
     `what` names the holder of the grant in the message: ``role admin``.
     """
@@ -39,7 +39,7 @@ def require_rights(call: Call, grant: Grant, *limits: Grant, what: str) -> None:
 
 
 def require_lasting(call: Call, what: str) -> None:
-    """Raises PermissionDenied if the client's API key expires. `what` names the access without end: ``a user``."""
+    """Raise PermissionDenied if the client's API key expires. `what` names the access without end: ``a user``."""
     end_s = call.identity.key_expires_at_s
     if end_s is not None:
         raise PermissionDenied(
@@ -49,13 +49,13 @@ def require_lasting(call: Call, what: str) -> None:
 
 
 def authorise_grant(call: Call, grant: Grant, *, what: str) -> None:
-    """Checks that the client may give somebody `grant` without an end. Raises PermissionDenied."""
+    """Check that the client may give somebody `grant` without an end. Raises PermissionDenied."""
     require_rights(call, grant, what=what)
     require_lasting(call, what)
 
 
 def limit_expiry(call: Call, wanted_s: float | None) -> float | None:
-    """The end of a new key or join token: `wanted_s`, or the end of the client's API key if that is earlier.
+    """Return the end of a new key or join token: `wanted_s`, or the end of the client's API key if that is earlier.
 
     Times are Unix time, and None is never.
     """

@@ -43,6 +43,9 @@ async def lock_out(call: Call, node_id: str) -> None:
 
 
 async def _replace_join_tokens(call: Call, node_id: str) -> None:
-    """Tokens that the machine has not used stay, such as those of cloud machines that are starting."""
+    """Replace the join token, and revoke those that the machine has used.
+
+    Tokens that the machine has not used stay, such as those of cloud machines that are starting.
+    """
     used = sorted(token.id for token in call.state.join_tokens.values() if node_id in token.used_by)
     await call.follow_up().propose(Batch(commands=[plan_rotation(call), *map(DeleteJoinToken, used)]))

@@ -37,7 +37,7 @@ class TenantBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     labels: dict[str, str] = field(default_factory=dict)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message; in the other bodies, too."""
+        """Yield the errors that the types cannot catch, as pairs of field and message; in the other bodies, too."""
         yield from _within("resource_quotas", self.resource_quotas)
         yield from _within("defaults", self.defaults)
 

@@ -18,7 +18,7 @@ assert {*_TABLES, *_DATA} == NAMED_TABLES, "deletions would leave something behi
 
 
 def deletions(state: State, tenant: Tenant, *, volumes: bool) -> Iterator[Operation]:
-    """In an order that the cluster accepts. Services of apps end with them."""
+    """List the deletions in an order that the cluster accepts. Services of apps end with them."""
     tables = _TABLES + _DATA if volumes else _TABLES
     for table in tables:
         for key in sorted(getattr(state, table)):

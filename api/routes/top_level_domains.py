@@ -19,5 +19,5 @@ def _read_names() -> frozenset[str]:
 
 
 def is_top_level_domain(name: str) -> bool:
-    """Whether `name` is in use as one. All names of two letters count, because they are kept for countries."""
+    """Return whether `name` is in use as one. All names of two letters count, because they are kept for countries."""
     return (len(name) == 2 and name.isalpha()) or name.startswith("xn--") or name in _read_names()

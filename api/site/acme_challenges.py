@@ -9,7 +9,7 @@ from consensus.replica.challenges import Challenges
 
 
 async def respond(challenges: Challenges, request: Request) -> Reply:
-    """Raises NotFound, MethodNotAllowed."""
+    """Return the response to an ACME challenge. Raises NotFound, MethodNotAllowed."""
     if request.method not in ("GET", "HEAD"):
         raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "GET, HEAD"})
     text = await challenges.find_response(request.path)

@@ -25,7 +25,10 @@ _compressed = lru_cache(512)(compression.compress_now)
 
 
 def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
-    """`members`: returns the origins of all nodes, with which an app goes on when its own node ends."""
+    """Return the content security policy of a file.
+
+    `members`: returns the origins of all nodes, with which an app goes on when its own node ends.
+    """
     if not (file.app or file.framed):
         return _POLICY
     nodes = ("'self'", *members())

@@ -50,7 +50,8 @@ async def record(call: Call, command: CreateDeployment) -> Recorded:
 
 
 def list_update_warnings(call: Call, recorded: Recorded, pins: Pins, requested: Strategy | None = None) -> list[str]:
-    """Warnings about unresolved images, and about what the deployment cannot keep of the `requested` strategy."""
+    """Return warnings about unresolved images, and about what the deployment cannot keep of the `requested`
+    strategy."""
     deployment, app = call.state.deployments.get(recorded.deployment_id), call.state.apps.get(recorded.app)
     broken = "" if deployment is None or app is None else describe_broken_limit(call.state, app, deployment.strategy)
     replaced = [] if deployment is None else warn_of_strategy(call.state, requested or deployment.strategy, deployment)

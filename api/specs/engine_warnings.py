@@ -17,13 +17,13 @@ from consensus.queries.domains import get_domain_ports
 
 
 def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
-    """The warnings about `spec` on the present nodes."""
+    """Return the warnings about `spec` on the present nodes."""
     ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_placement(call.state, [spec])]
     return [*_warn_of_stored_variables(call, spec), *ignored, *warn_of_domain_ports(call, [spec])]
 
 
 def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
-    """Warnings about apps that publish the ports of domains, if one of `specs` has a domain."""
+    """Return warnings about apps that publish the ports of domains, if one of `specs` has a domain."""
     if not any(isinstance(spec, AppSpec) and spec.routes for spec in specs):
         return []
     return [
@@ -38,7 +38,7 @@ def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]
 
 
 def warn_of_ignored_settings(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
-    """Warnings about settings that the process engine ignores, if there are nodes with it."""
+    """Return warnings about settings that the process engine ignores, if there are nodes with it."""
     if not any(
         node.facts.engine == PROCESS for node in call.state.nodes.values() if node.status is not NodeStatus.LEFT
     ):
@@ -48,7 +48,7 @@ def warn_of_ignored_settings(call: Call, specs: Iterable[WorkloadSpec]) -> list[
 
 
 def _warn_of_stored_variables(call: Call, spec: WorkloadSpec) -> list[str]:
-    """Warnings about secrets that are environment variables, where a container engine stores them."""
+    """Return warnings about secrets that are environment variables, where a container engine stores them."""
     variables = sorted(
         {short(mount.name) for mount in data_uses.list_data_mounts(spec, "secrets") if mount.env is not None}
     )

@@ -44,7 +44,7 @@ class Pins(Struct, frozen=True):
         return with_digest(spec, self.resolved).with_sides(lambda side: with_digest(side, self.resolved))
 
     def pin_strategy(self, given: Strategy | None, default: Strategy | None = None) -> Strategy | None:
-        """`given`, or else `default`, with the digests of its images; `given` unchanged if none was resolved."""
+        """Return `given`, or else `default`, with the digests of its images; `given` unchanged if none was resolved."""
         wanted = given or default
         if wanted is None or self.resolved.keys().isdisjoint(images_without_digest(wanted)):
             return given

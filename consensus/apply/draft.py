@@ -101,7 +101,7 @@ class Draft:
         return self.reach is None or namespace in self.reach
 
     def mint(self) -> str:
-        """Ten hex digits, unique for all time and the same on every node: made from the command's id."""
+        """Return ten hex digits, unique for all time and the same on every node: made from the command's id."""
         self._minted += 1
         seed = f"{self._command_id.session}/{self._command_id.number}/{self._minted}"
         return hashlib.sha256(seed.encode()).hexdigest()[:10]
@@ -118,7 +118,7 @@ class Draft:
         )
 
     def _find_namespace(self, resources: list[str]) -> str | None:
-        """Of what is deleted, as it was before."""
+        """Return the namespace of the resources; for a deleted row, the namespace that it had."""
         for resource in resources:
             for state in (self.state, self.before):
                 namespace = find_resource_namespace(state, resource)
@@ -127,13 +127,13 @@ class Draft:
         return None
 
     def _put(self, table: str, key: Any, row: Any, **indexes: Any) -> None:
-        """The one way to write a row of a table, with the indexes that follow from it."""
+        """Write a row of a table, and update its indexes. All writes go through here."""
         self.written[table, key] = None
         changes = {table: getattr(self.state, table).set(key, row), **indexes}
         self.state = msgspec.structs.replace(self.state, **changes)
 
     def _delete(self, table: str, key: Any, **indexes: Any) -> None:
-        """The one way to delete a row. Raises KeyError where there is none."""
+        """Delete a row. All deletions go through here. Raises KeyError where there is none."""
         self.written[table, key] = None
         changes = {table: getattr(self.state, table).delete(key), **indexes}
         self.state = msgspec.structs.replace(self.state, **changes)
@@ -157,7 +157,10 @@ class Draft:
         self._put("nodes", node.id, node)
 
     def delete_node(self, node_id: str) -> None:
-        """Leaves a tombstone, until a node of that id is put again or it is older than any certificate."""
+        """Delete a node.
+
+        Its tombstone stays until a node of that id is put again, or it is older than any certificate.
+        """
         for old in [r.id for r in self.state.removed_nodes.values() if r.removed_at_s <= self.time_s - TOMBSTONE_S]:
             self._delete("removed_nodes", old)
         self._put("removed_nodes", node_id, RemovedNode(node_id, self.time_s))
@@ -335,7 +338,7 @@ class Draft:
         self.forget_unused_specs(run.owner, [run.revision])
 
     def put_deployment(self, deployment: Deployment) -> None:
-        """Forgets the oldest of REMEMBERED_DEPLOYMENTS finished ones; what goes on, or waits, crowds out none."""
+        """Store a deployment, and forget the oldest finished ones beyond REMEMBERED_DEPLOYMENTS."""
         self._put("deployments", deployment.id, deployment)
         deployments = self.state.deployments
         if len(deployments) > REMEMBERED_DEPLOYMENTS:
@@ -386,7 +389,7 @@ class Draft:
         return by_namespace
 
     def count_use(self) -> Steps[None]:
-        """Updates the index of what quotas count, once for all that the draft has written."""
+        """Update the index of what quotas count, once for all that the draft has written."""
         rows = frozenset(list_counted_rows(self.before, self.state, self.written))
         changed = yield from compute_changed_uses(self.before, self.state, rows)
         if changed:
@@ -411,7 +414,7 @@ class Draft:
             self._delete("audit", number - REMEMBERED)
 
     def put_once(self, record: OnceRecord) -> None:
-        """Forgets the older half where there are too many."""
+        """Remember an idempotency key, and forget the older half if there are too many."""
         known = self.state.once
         if len(known) >= MAX_ONCE:
             for old in sorted(known.values(), key=lambda r: (r.time_s, r.key))[: MAX_ONCE // 2]:

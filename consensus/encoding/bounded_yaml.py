@@ -63,7 +63,10 @@ def _measure(text: str | bytes, loader_class: Any, allowance: Allowance) -> None
 
 
 def _count(event: Any, parents: list[_Size], anchors: dict[str, _Size | None], allowance: Allowance) -> None:
-    """`parents` are the open collections. `anchors` has None for those among them."""
+    """Count one event of the document against the limits.
+
+    `parents` are the open collections. `anchors` has None for those among them.
+    """
     is_key = bool(parents) and parents[-1].expects_key
     size: _Size | None
     if isinstance(event, yaml.ScalarEvent):
@@ -96,7 +99,7 @@ def _count(event: Any, parents: list[_Size], anchors: dict[str, _Size | None], a
 
 @contextmanager
 def open_loader(text: str | bytes, loader_class: Any, allowance: Allowance | None = None) -> Iterator[Any]:
-    """A loader of `loader_class` for `text`, which is within the limits."""
+    """Open a loader of `loader_class` for `text`, which is within the limits."""
     _measure(text, loader_class, allowance or Allowance())
     loader = loader_class(text)
     try:

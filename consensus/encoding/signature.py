@@ -8,7 +8,7 @@ import hmac
 
 
 def sign_hex(secret: str, body: bytes) -> str:
-    """As GitHub, Gitea and Forgejo sign the body of a request."""
+    """Sign the body of a request as GitHub, Gitea and Forgejo do."""
     return hmac.new(secret.encode(), body, hashlib.sha256).hexdigest()
 
 

@@ -74,7 +74,8 @@ def encode(entry: Entry) -> list[bytes]:
 
 
 def encode_checked(entry: Entry) -> list[bytes]:
-    """As `encode`, for an entry that every node must be able to read: one that cannot be decoded would stop them all.
+    """Encode an entry as `encode` does, and check that it can be decoded: any other would stop the state machines of
+    all nodes.
 
     Structs check their types and bounds only when they are decoded, so a command can be made with any value.
 

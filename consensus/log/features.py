@@ -440,7 +440,8 @@ class _Field(Struct, frozen=True):
 
 @cache
 def _list_fields(kind: type[Struct]) -> list[_Field]:
-    """msgspec.inspect would examine the fields of inner structs, too, which takes 14 ms for the spec of an app."""
+    """List the fields of a Struct. msgspec.inspect would examine the fields of inner structs, too, which takes 14 ms
+    for the spec of an app."""
     return [
         _Field(
             name=field.name,

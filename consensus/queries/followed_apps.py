@@ -50,8 +50,10 @@ def must_restart(state: State, app: App) -> bool:
 
 
 def _compute_version(state: State, name: str) -> str:
-    """Differs after each update that replaces replicas, and after each restart by a user. Other restarts do not
-    count."""
+    """Return a value that differs after each update that replaces replicas, and after each restart by a user.
+
+    Other restarts do not count.
+    """
     app = state.apps.get(name)
     return "" if app is None else f"{app.revision}.{app.generation}"
 

@@ -86,7 +86,7 @@ def find_objections(policy: SecurityPolicy, registry: str, scan: ImageScan | Non
 
 
 def describe_findings(findings: Sequence[Finding]) -> str:
-    """As in "it has 12 vulnerabilities, such as CVE-2023-4911 (High)"."""
+    """Describe findings, as in "it has 12 vulnerabilities, such as CVE-2023-4911 (High)"."""
     worst = sorted(findings, key=lambda one: (-one.severity, not one.fixable, one.id))[:_SHOWN]
     names = ", ".join(f"{one.id} ({one.severity.word})" for one in worst)
     if len(findings) == 1:

@@ -57,8 +57,8 @@ def may_run_on(state: State, owner: str, spec: AppSpec, node: Node) -> bool:
 
 
 def find_unguarded(state: State) -> dict[str, float]:
-    """`Cluster.unguarded` for a state of an older version: the apps and jobs with guards that may depend on a node
-    without the overlay, because they have a task on one, or have no task on any node."""
+    """Return `Cluster.unguarded` for a state of an older version: the apps and jobs with guards that may depend on a
+    node without the overlay, because they have a task on one, or have no task on any node."""
     bare = {node.id for node in state.nodes.values() if not node.filters_packets and node.status is not NodeStatus.LEFT}
     found = {}
     for (owner, _), spec in state.specs.items() if bare else ():

@@ -56,7 +56,10 @@ def _was_before(task: Task, deployment: Deployment) -> bool:
 
 
 def _find_serving_since_s(task: Task, wall_s: float) -> float:
-    """Since when the task has served, by its node's clock. If that clock is wrong, since the task was created."""
+    """Return since when the task has served, by its node's clock.
+
+    If that clock is wrong, since the task was created.
+    """
     since_s = task.serving_since_s
     if since_s is None or not task.created_at_s - CLOCK_SKEW_S <= since_s <= wall_s + CLOCK_SKEW_S:
         return task.created_at_s

@@ -61,7 +61,7 @@ def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> li
 
 
 def describe_missing(state: State, volume: Volume, node_id: str) -> str:
-    """Says that a volume's data is missing on a node, and gives the commands to go on."""
+    """Say that a volume's data is missing on a node, and give the commands to go on."""
     name, where = short(volume.name), f"-n {volume.namespace}"
     ways = [
         f"use the copy on node {copy.node_id} with `hivemind volume kept restore {copy.id} {where}`"
@@ -79,7 +79,7 @@ def describe_missing(state: State, volume: Volume, node_id: str) -> str:
 
 
 def describe_kept(copy: KeptCopy) -> str:
-    """Announces a kept copy, and gives the commands that deal with it."""
+    """Announce a kept copy, and give the commands that deal with it."""
     name, rest = short(copy.volume), f"-n {copy.namespace}"
     return (
         f"node {copy.node_id} has a copy of volume {name} that is not in use ({REASONS[copy.reason]}):"

@@ -33,7 +33,7 @@ def resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
 
 
 async def follow(fsm: StateMachine, position: EventPosition) -> AsyncIterator[Event | Gap]:
-    """All events after `position`, without an end. A Gap replaces forgotten ones.
+    """Yield all events after `position`, without an end. A Gap replaces forgotten ones.
 
     Close the stream after use, with `contextlib.aclosing`.
     """

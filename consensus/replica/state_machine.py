@@ -142,7 +142,10 @@ class StateMachine:
         return run_steps(self.apply_in_steps(index, data))
 
     def apply_in_steps(self, index: int, data: bytes) -> Steps[AnyOutcome]:
-        """As `apply`. The state changes in the last step; no other entry may be applied in between."""
+        """Apply an entry as `apply` does, in steps.
+
+        The state changes in the last step; no other entry may be applied in between.
+        """
         if self.fault is not None:
             return conflict(self.fault)
         before, self._applying = self.state, data[1:]
@@ -286,12 +289,12 @@ class StateMachine:
         return lambda: self._put_in_place(image, events, sessions)
 
     def freeze(self) -> Callable[[], bytes]:
-        """As `image`, in one piece."""
+        """Freeze the state as `image` does, for an encoding in one piece."""
         pieces = self.image()
         return lambda: b"".join(pieces())
 
     def restore(self, data: bytes) -> None:
-        """As `load`, at once."""
+        """Load a snapshot as `load` does, and put it in place at once."""
         self.load(data)()
 
     def _put_in_place(self, image: snapshot.Image, events: EventLog, sessions: dict[str, _Session]) -> Iterator[None]:

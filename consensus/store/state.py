@@ -269,7 +269,8 @@ class State(Struct, frozen=True, kw_only=True):
         return self.tenants.get(self.tenant_by_namespace.get(namespace or "", ""))
 
     def find_isolation(self, spec: AppSpec) -> Isolation | None:
-        """Whom the replicas of `spec` reach, and who reaches them; None if they have the network of their node."""
+        """Return whom the replicas of `spec` reach, and who reaches them; None if they have the network of their
+        node."""
         tenant = self.find_tenant(spec.namespace) if self.tenants else None
         own = spec.isolation
         return own if own is None or tenant is None or not tenant.isolates else own.of_tenant(tenant.id)
@@ -371,7 +372,7 @@ class State(Struct, frozen=True, kw_only=True):
         return selector.selects({"app": short(task.app), **spec.labels}, spec.namespace)
 
     def find_deployment(self, app: App) -> Deployment | None:
-        """The app's running deployment, or None."""
+        """Return the app's running deployment, or None."""
         return self.deployments.get(app.rollout)
 
     def is_on_standby(self, task: Task) -> bool:

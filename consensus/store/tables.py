@@ -37,7 +37,7 @@ def find_command_table(command: type[Struct]) -> Table:
 
 
 def get_row_table(kind: type[Struct]) -> Table:
-    """Raises LookupError if no table has rows of this type."""
+    """Return the table of a type of row. Raises LookupError if no table has rows of this type."""
     if kind not in TABLE_OF:
         raise LookupError(f"State (consensus/store/state.py) has no table of {kind.__name__}: add a field with a Table")
     return TABLE_OF[kind]
@@ -58,7 +58,7 @@ def find_row_namespace(state: State, table: Table, row: Struct) -> str | None:
 
 
 def find_resource_namespace(state: State, resource: str) -> str | None:
-    """`resource` is named as in events: ``app/web``."""
+    """Return the namespace of a resource. `resource` is named as in events: ``app/web``."""
     kind, _, key = resource.partition("/")
     table = _BY_KIND.get(kind)
     return None if table is None else find_namespace(state, table.name, key)

@@ -65,7 +65,7 @@ def _make_hint(name: str, names: Sequence[str]) -> str:
 
 
 def _rank(topic: str, word: re.Pattern[str]) -> int:
-    """Pages with the word in many places come first."""
+    """Rank a page for a search. Pages with the word in many places come first."""
     return -next(len(word.findall(page.text)) for page in pages() if page.topic == topic)
 
 

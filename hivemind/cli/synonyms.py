@@ -110,14 +110,17 @@ class Words(ExitCodes):
         return canonicalise(self, args)
 
     def _explain_missing_kind(self, args: Sequence[str]) -> str:
-        """For a command of kubectl without a kind that exists here."""
+        """Return the message for a command of kubectl without a kind that exists here."""
         kinds = "`hivemind --help` lists the kinds of resources"
         if len(args) < 2 or args[1].startswith("-"):
             return f"expected a kind after {args[0]!r}, such as `hivemind {args[0]} pods`; {kinds}"
         return f"There is no kind {args[1]!r} here: {kinds}"
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Without a command, prints the help as `--help` does, so that it can be piped into a pager."""
+        """Parse the arguments.
+
+        Without a command, print the help as `--help` does, so that it can be piped into a pager.
+        """
         # The flags after `kubectl` are those of this command.
         return super().parse_args(ctx, _drop_tool(args) if args or ctx.resilient_parsing else ["--help"])
 
@@ -136,12 +139,12 @@ class Words(ExitCodes):
             raise click.UsageError(f"No such command {word!r}. Did you mean `hivemind {word}`?", error.ctx) from None
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The commands come first."""
+        """Write the help, with the commands before the options."""
         self.format_commands(ctx, formatter)
         click.Command.format_options(self, ctx, formatter)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The commands by topic. Those of the first topics have a line each, the others are only named."""
+        """List the commands by topic. Those of the first topics have a line each, the others are only named."""
         assert isinstance(self.commands, CommandTable)
         for heading, names in self.commands.list_sections():
             with formatter.section(heading):
@@ -231,7 +234,7 @@ def _translate_flags(words: Sequence[str]) -> Meaning | None:
 
 
 def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
-    """`words`, the arguments of the command `root`, with its own names for nouns and verbs.
+    """Return `words`, the arguments of the command `root`, with its own names for nouns and verbs.
 
     ``nodes`` and ``get nodes`` become ``node ls``, and ``app rm web`` becomes ``app delete web``.
     """
@@ -253,7 +256,7 @@ def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
 
 
 def _find_kubectl_noun(root: click.Group, word: str) -> str | None:
-    """As `_find_noun`, but a deployment of kubectl is an app."""
+    """Find a noun as `_find_noun` does, but take a deployment of kubectl for an app."""
     return "app" if word.removesuffix("s") == "deployment" else _find_noun(root, word)
 
 

@@ -157,7 +157,7 @@ def _create_deployment(state: State, author: Author, command: commands.CreateDep
 
 
 def _execute(state: State, author: Author, command: commands.ExecuteDeployment) -> None:
-    """The app may have got power since the deployment was created."""
+    """Check the start of a deployment. The app may have got power since the deployment was created."""
     deployment = state.deployments.get(command.deployment_id)
     if deployment is not None and deployment.status is DeploymentStatus.PENDING:
         _change_app(state, author, deployment.app, deployment.change, deployment.strategy)
@@ -185,7 +185,10 @@ def _update_config_file(state: State, author: Author, command: commands.UpdateCo
 
 
 def _authorise_data(state: State, author: Author, table: str, key: str, field: str) -> None:
-    """A mounted file or variable can be a script, or name a library to load."""
+    """Check a change of a secret or config file.
+
+    A mounted file or variable can be a script, or name a library to load.
+    """
     if author.may_change_nodes and author.reach.everywhere:
         return
     for name in data_uses.list_users(state, table, key):
@@ -222,7 +225,10 @@ def _create_volume(state: State, author: Author, command: commands.CreateVolume)
 def _write_schedule(
     state: State, author: Author, command: commands.CreateBackupSchedule | commands.UpdateBackupSchedule
 ) -> None:
-    """A target that stays is checked, too: other fields decide what is written there, and what is deleted."""
+    """Check a backup schedule.
+
+    A target that stays is checked, too: other fields decide what is written there, and what is deleted.
+    """
     authorise_values(state, author, map_homes(state, "volumes")(command.spec.volume) or "", command.spec)
 
 

@@ -21,7 +21,7 @@ from consensus.store.state import State
 
 
 def authorise_indirect_change(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
-    """Raises PermissionDenied if a member changes `what`, and the stored `spec` may get onto the process engine."""
+    """Raise PermissionDenied if a member changes `what`, and the stored `spec` may get onto the process engine."""
     if not author.reach.everywhere and (node := _find_untrusting_node(state, spec)) is not None:
         raise PermissionDenied(
             f"{what}: {short(spec.name)!r} may be placed on node {node.id}, which has the process engine. Update"
@@ -31,7 +31,7 @@ def authorise_indirect_change(state: State, author: Author, spec: WorkloadSpec, 
 
 
 def refuse_inherited_commands(state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None) -> None:
-    """Raises Conflict if the change from `before` to `spec` gives the command of a service's check power over a node.
+    """Raise Conflict if the change from `before` to `spec` gives the command of a service's check power over a node.
 
     Services do not record who has written their checks, so an admin's own are refused, too.
     """

@@ -60,7 +60,7 @@ def find_powers(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
 def authorise_program(
     state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec, strategy: Strategy | None = None
 ) -> None:
-    """Raises PermissionDenied if the change from `before` to `spec` runs something new with power over the node.
+    """Raise PermissionDenied if the change from `before` to `spec` runs something new with power over the node.
 
     `strategy` is that of the deployment. Its hooks run with the settings of either spec.
     """
@@ -96,13 +96,13 @@ def _describe(state: State, spec: WorkloadSpec) -> dict[str, object]:
 
 
 def authorise_control(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
-    """Raises PermissionDenied unless the user may change, by `what`, what the containers of a stored spec run."""
+    """Raise PermissionDenied unless the user may change, by `what`, what the containers of a stored spec run."""
     _authorise_power(state, author, spec, what)
     authorise_engine(state, author, spec, what)
 
 
 def authorise_entry(state: State, author: Author, task: Task, what: str) -> None:
-    """Raises PermissionDenied unless the user may run commands in the containers of `task`, copy files or connect."""
+    """Raise PermissionDenied unless the user may run commands in the containers of `task`, copy files or connect."""
     spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
     _authorise_power(state, author, spec, what)
     if not author.reach.everywhere and node is not None and not is_open_to_roles(node, spec.namespace):
@@ -122,7 +122,7 @@ def _guarded(what: str, spec: WorkloadSpec, powers: Iterable[str]) -> Permission
 
 
 def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str, *, has_hooks: bool = False) -> None:
-    """Raises PermissionDenied if a user of some namespaces writes `spec`, and the process engine would run it.
+    """Raise PermissionDenied if a user of some namespaces writes `spec`, and the process engine would run it.
 
     Where other nodes can run it, the scheduler keeps it off the process engine (`App.confined`).
     """

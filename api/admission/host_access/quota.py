@@ -16,7 +16,7 @@ from consensus.store.tenancy import describe_overdraft
 
 
 def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
-    """Raises Conflict if the replicas of `spec` need more volumes than before, and the tenant has no room for them."""
+    """Raise Conflict if the replicas of `spec` need more volumes than before, and the tenant has no room for them."""
     tenant = state.find_tenant(spec.namespace)
     if tenant is None or tenant.resource_quotas.storage_limit is None or not spec.has_own_volumes:
         return

@@ -122,14 +122,20 @@ def labels(given: Mapping[str, str], owner: object, scene: Scene) -> Objections:
 
 
 def bound_volume(name: str, mount: VolumeMount, scene: Scene) -> Objections:
-    """Earlier versions let every user create such volumes, so their existence proves no admin's consent."""
+    """Check the mount of a volume that leads to the node.
+
+    Earlier versions let every user create such volumes, so their existence proves no admin's consent.
+    """
     volume = _volume(name, scene)
     if volume is not None and volume.is_disguised_bind:
         yield volume.name, ""
 
 
 def host_sub_path(path: str, mount: VolumeMount, scene: Scene) -> Objections:
-    """Another container can replace the directory by a link between the node's check and the engine's mount."""
+    """Check a `sub_path` in a directory of the node.
+
+    Another container can replace the directory by a link between the node's check and the engine's mount.
+    """
     volume = _volume(mount.name, scene)
     if volume is not None and volume.type == "hostpath":
         yield (volume.name, path), "in a volume of type hostpath, a symbolic link can lead it to any file of the node"
@@ -143,7 +149,9 @@ def _volume(name: str, scene: Scene) -> Volume | None:
 
 
 def networks(names: Sequence[str], owner: object, scene: Scene) -> Objections:
-    """Names of networks are those of the whole cluster, except in tenants that are isolated.
+    """Check the networks of a spec.
+
+    Names of networks are those of the whole cluster, except in tenants that are isolated.
 
     A namespace may stay in a network that it is in, so an admin admits it by deploying one app there.
     """
@@ -183,7 +191,10 @@ def _is_known(state: State, namespace: str) -> bool:
 
 
 def host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: Scene) -> Objections:
-    """After a reboot, a published port may be opened before the program that it is meant for."""
+    """Check the published ports of a spec.
+
+    After a reboot, a published port may be opened before the program that it is meant for.
+    """
     state, kept = scene.state, dict(_NODE_PORTS)
     for facts in (node.facts for node in state.nodes.values()):
         kept[facts.api_port, "tcp"] = "the API"
@@ -242,7 +253,7 @@ def server(host: str, volume: Volume, scene: Scene) -> Objections:
 
 
 def exported_path(path: str, volume: Volume, scene: Scene) -> Objections:
-    """An NFS server trusts the node, so it does not keep the namespaces apart."""
+    """Check the directory of an NFS volume. An NFS server trusts the node, so it does not keep the namespaces apart."""
     if scene.reach.everywhere or not _is_nfs(volume):
         return
     wanted = PurePosixPath(normal(path))

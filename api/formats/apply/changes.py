@@ -53,7 +53,7 @@ class Planned(Struct, frozen=True):
     deployment_id: str | None = None
 
     def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> Planned:
-        """With the result of `complete` for `spec` as the body of the operation."""
+        """Return a copy whose operation has the result of `complete` for `spec` as its body."""
         if self.operation is None or self.spec is None:
             return self
         return replace(self, operation=replace(self.operation, body=_make_body(complete(self.spec))))
@@ -167,7 +167,7 @@ def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: boo
 def _plan_policies(
     state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool
 ) -> Iterator[Planned]:
-    """Network policies come before the apps that they protect."""
+    """Plan the changes of network policies. Network policies come before the apps that they protect."""
     for name, policy in wanted.policies.items():
         existing = state.network_policies.get(name)
         if existing == policy:
@@ -225,7 +225,7 @@ def _plan_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Plan
 
 
 def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Iterator[Note]:
-    """Notes on settings of `wanted` that volumes do not get, because they exist with other ones."""
+    """Yield notes on settings of `wanted` that volumes do not get, because they exist with other ones."""
     for name, volume in wanted.volumes.items():
         present = state.volumes.get(_find_key(state, "volumes", namespace, name))
         if present is None:
@@ -254,7 +254,7 @@ def _uses(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
 
 
 def _plan_contents(state: State, namespace: str, wanted: Wanted, same_secrets: Collection[str]) -> Iterator[Planned]:
-    """Secrets and configs."""
+    """Plan the changes of secrets and configs."""
     kinds = (
         ("secret", "secrets", "/security/secrets", "/security/secrets/create", "value", wanted.secrets),
         ("config-file", "config_files", "/config-files", "/config-files", "content", wanted.configs),
@@ -333,13 +333,16 @@ def _sort_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:
 
 
 def _is_present(state: State, present: AppSpec, wanted: AppSpec, *, is_unsized: bool) -> bool:
-    """`is_unsized`: whether any number of replicas will do."""
+    """Return whether the app has the wanted spec already. `is_unsized`: whether any number of replicas will do."""
     wanted = replace(wanted, replicas=present.replicas) if is_unsized else wanted
     return _is_same(upgraded(as_written(state, present)), upgraded(wanted))
 
 
 def _is_same(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
-    """Digests count only where `wanted` has them, because the cluster adds the others."""
+    """Return whether two specs are the same.
+
+    Digests count only where `wanted` has them, because the cluster adds the others.
+    """
     digests = zip(_list_digests(present), _list_digests(wanted), strict=False)
     return _unpin(present) == _unpin(wanted) and all(new in ("", old) for old, new in digests)
 

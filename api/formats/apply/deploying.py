@@ -62,7 +62,7 @@ async def deploy(
     follows_hooks: bool = False,
     more: Mapping[str, Operation] = {},
 ) -> Deployed:
-    """Creates, updates and deletes objects of `namespace`: all of them, or none. See `changes` for `owner` and `prune`.
+    """Create, update and delete objects of `namespace`: all of them, or none. See `changes` for `owner` and `prune`.
 
     `more` are further operations of the same change, by their names for messages. `follows_hooks`: whether
     hooks, which a dry run leaves out, may first create what the objects need.
@@ -158,7 +158,7 @@ async def delete(
 
 
 def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
-    """Raises Conflict if containers use one of `volumes` whose app or job is not in `deleted`. Both are keys.
+    """Raise Conflict if containers use one of `volumes` whose app or job is not in `deleted`. Both are keys.
 
     Volumes that are deleted together with their apps are deleted by force, because the containers still end.
     """
@@ -177,7 +177,7 @@ async def _carry_out(call: Call, planned: Sequence[Planned], more: Mapping[str, 
 
 
 def _describe_object(planned: Planned, done: object = None) -> DeployedObject:
-    """`done`: the answer of the operation."""
+    """Describe the change of one object for the client. `done`: the answer of the operation."""
     return DeployedObject(
         kind=planned.kind,
         name=planned.name,

@@ -76,11 +76,11 @@ class Wanted(Struct, frozen=True, kw_only=True):
     notes: tuple[Note, ...]
 
     def set_owner(self, owner: Owner) -> Wanted:
-        """With the label of `owner` on all apps, jobs and network policies."""
+        """Return a copy with the label of `owner` on all apps, jobs and network policies."""
         return self.add_labels({owner.label: owner.name})
 
     def add_labels(self, labels: Mapping[str, str]) -> Wanted:
-        """With `labels` on all apps, jobs and network policies."""
+        """Return a copy with `labels` on all apps, jobs and network policies."""
 
         def changed(rows: Mapping[str, W]) -> dict[str, W]:
             return {name: replace(row, labels={**row.labels, **labels}) for name, row in rows.items()}

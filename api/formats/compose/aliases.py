@@ -30,7 +30,7 @@ def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> di
 
 
 def _list_given(services: Mapping[str, ComposeService]) -> Iterator[tuple[str, str, str]]:
-    """Service, place in the file, and alias."""
+    """Yield service, place in the file, and alias."""
     for name, service in services.items():
         place = f"services.{name}"
         for key in ("container_name", "hostname"):

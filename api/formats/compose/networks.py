@@ -35,7 +35,10 @@ class Networks:
         return self._project.networks.get(key) or ComposeNetwork()
 
     def _make_name(self, key: str) -> str:
-        """As on Docker, a network has the stack's name before its own, unless the file gives it a whole name."""
+        """Return the cluster's name of a network.
+
+        As on Docker, a network has the stack's name before its own, unless the file gives it a whole name.
+        """
         declared = self._get_declared(key)
         if declared.external:
             return declared.name or key

@@ -409,7 +409,7 @@ def _parse_port_number(value: str | int) -> int:
 
 
 def _parse_tmpfs(text: str) -> ScratchMount:
-    """From ``/tmp`` or ``/tmp:size=64m,mode=1777``."""
+    """Parse ``/tmp`` or ``/tmp:size=64m,mode=1777``."""
     path, _, options = text.partition(":")
     size = _TMPFS_SIZE.search(options)
     return ScratchMount(mount_path=path, memory=True, size=size[1] if size else None)

@@ -16,7 +16,7 @@ from consensus.model.side_container import SETTINGS, SideContainer
 def join_shared_networks(
     services: Mapping[str, ComposeService], apps: Mapping[str, AppSpec], notes: list[Note]
 ) -> dict[str, AppSpec]:
-    """`apps` of `services`, where each group with one network is one app.
+    """Return `apps` of `services`, where each group with one network is one app.
 
     Containers start in the order of their dependencies. The last one is the main container, which gives the app its
     name; the others are its sidecars, and their names are aliases. What cannot be joined is in `notes`.
@@ -102,6 +102,6 @@ def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
 
 
 def _make_sidecar(app: AppSpec, *, checked: bool) -> SideContainer:
-    """`checked`: whether the next container waits until this one is healthy."""
+    """Turn an app into a sidecar. `checked`: whether the next container waits until this one is healthy."""
     side = SideContainer(name=app.name, **{name: getattr(app, name) for name in SETTINGS})
     return replace(side, startup_check=app.health_check) if checked else side

@@ -270,7 +270,7 @@ def _may_refuse(middleware: Options) -> bool:
 
 
 def _add(result: Labelled, route: HttpRoute, where: str) -> None:
-    """A router for HTTP and one for HTTPS make one route."""
+    """Add the route of a router. A router for HTTP and one for HTTPS make one route."""
     problem = next(route.problems(), None)
     if problem is not None:
         raise NotCarried(f"{problem[0]}: {problem[1]}")
@@ -399,7 +399,7 @@ def _apply_strip(settings: Mapping[str, Any], path: str) -> dict[str, Any]:
 
 
 def _choose_port(service: Options, ports: Iterable[int]) -> int | None:
-    """As in Traefik, the lowest port of the container where no label names one."""
+    """Choose the port that a label names, or else the container's lowest, as Traefik does."""
     given = service.get("loadbalancer.server.port", "")
     return int(given) if is_count(given) else min(ports, default=None)
 

@@ -55,7 +55,7 @@ def read_named(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]
 
 
 def read_declared(services: Iterable[Mapping[str, str]], static: Static) -> Declared:
-    """`services`: the labels of each one."""
+    """Read what the labels of all services declare. `services`: the labels of each one."""
     middlewares: dict[str, Options] = {}
     routers: dict[str, Options] = {}
     conflicting = set()

@@ -45,7 +45,10 @@ def estimate_rule(rule: str) -> list[Match]:
 
 
 def _tokenise(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match]]:
-    """Operators and brackets, and the matches of functions. Unless `is_strict`, unknown functions match everything."""
+    """Yield operators and brackets, and the matches of functions.
+
+    Unless `is_strict`, unknown functions match everything.
+    """
     position = 0
     while position < len(rule):
         token = _TOKEN.match(rule, position)

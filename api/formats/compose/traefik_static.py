@@ -92,7 +92,10 @@ def is_traefik(service: ComposeService) -> bool:
 
 
 def read_static(service: ComposeService, contents: Mapping[str, ComposeContent]) -> Static:
-    """`contents`: the project's configs and secrets. Raises ValueError if the configuration is not understood."""
+    """Read the static configuration of Traefik.
+
+    `contents`: the project's configs and secrets. Raises ValueError if the configuration is not understood.
+    """
     flags = dict(_read_flags([*(service.entrypoint or ()), *(service.command or ())]))
     variables = {
         name.lower().removeprefix("traefik_").replace("_", "."): value or ""
@@ -182,7 +185,7 @@ def _read_file(
 
 
 def _flatten(tree: Any) -> dict[str, str]:
-    """Options as flags name them. The values of a list are joined by commas."""
+    """Return the options as flags name them. The values of a list are joined by commas."""
     found: dict[str, list[str]] = {}
     waiting = [("", tree)]
     for name, value in waiting:

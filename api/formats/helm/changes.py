@@ -105,7 +105,10 @@ class Change:
         options: Options,
         unwanted: Sequence[Revision] = (),
     ) -> None:
-        """`event`: install, upgrade, rollback, delete or test. `unwanted`: the revisions whose objects are deleted."""
+        """Prepare a change of a release.
+
+        `event`: install, upgrade, rollback, delete or test. `unwanted`: the revisions whose objects are deleted.
+        """
         self.objects: list[DeployedObject] = []
         self.warnings: list[str] = []
         self.error: ApiError | None = None
@@ -136,7 +139,7 @@ class Change:
         return bool(self._hooks_before or self._hooks_after)
 
     def check(self) -> None:
-        """Refuses what cannot be done, before the first step. Raises ApiError."""
+        """Refuse what cannot be done, before the first step. Raises ApiError."""
         if self._before is not None and is_under_way(self._call.state, self._present):
             node = self._present.node.partition("/")[0]
             raise Conflict(f"release {self.name!r}: another change ({self._present.change}) is under way on {node}")
@@ -166,7 +169,7 @@ class Change:
         self.objects = (await self._rehearse_objects()).objects
 
     async def check_rights(self) -> None:
-        """Raises PermissionDenied if a later step would, so that a change that is not allowed does not stop halfway."""
+        """Raise PermissionDenied if a later step would, so that a change that is not allowed does not stop halfway."""
         rehearsals = [partial(self._rehearse_hooks, group) for group in (*self._hooks_before[1:], *self._hooks_after)]
         if self._installs and self._hooks_before:
             rehearsals.append(partial(self._rehearse_objects))
@@ -233,7 +236,7 @@ class Change:
     # -- steps
 
     async def _run_hooks(self, groups: Iterable[Sequence[Hook]]) -> list[Hook]:
-        """Create the hooks one group after the other, and waits for their jobs. Returns those that succeeded.
+        """Create the hooks one group after the other, and wait for their jobs. Returns those that succeeded.
 
         Raises HookFailed.
         """
@@ -264,7 +267,7 @@ class Change:
     """Whether the apps are deleted already."""
 
     async def _change_objects(self, finished: Sequence[Hook]) -> None:
-        """Creates, updates and deletes the objects of the release."""
+        """Create, update and delete the objects of the release."""
         progress = self._make_pending_progress("its hooks") if self._hooks_after else self._make_final_progress()
         if self._event == "delete":
 
@@ -291,7 +294,7 @@ class Change:
         await self._run_step(progress, install)
 
     async def _finish(self, finished: Sequence[Hook], kept: Hook | None = None) -> None:
-        """The last step after hooks: removes those that are not to be kept, and ends the change.
+        """Take the last step after hooks: remove those that are not to be kept, and end the change.
 
         `kept`: a failed hook of a deleted release.
         """
@@ -374,7 +377,7 @@ class Change:
         return find_release_secret(state, self.namespace, self.name)
 
     def _make_pending_progress(self, at: str) -> Progress:
-        """That of a change which is not over. If the node stops, the message is what remains of it."""
+        """Return the progress of a change that is not over. If the node stops, the message is what remains of it."""
         node = self._node.partition("/")[0]
         message = f"node {node} stopped during the {self._event}, at {at}"
         if self._installs:
@@ -429,7 +432,7 @@ class Change:
         return self._translate([]) if release is None else select_own_part(self._call.state, release, wanted)
 
     def _warn_of_replaced(self, before: State) -> Iterator[str]:
-        """Warnings about the secrets and config files of others to which the change has given a new version."""
+        """Return warnings about the secrets and config files of others to which the change has given a new version."""
         release = self._find_secret(before)
         for each in self.objects:
             if each.change == "update" and (table := _TABLES.get(each.kind)):

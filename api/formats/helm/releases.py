@@ -74,7 +74,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     message: str = ""
 
     def next(self, number: int) -> Progress:
-        """That of the revision after `number`."""
+        """Return the progress of the revision after `number`."""
         return Progress(failed=self.failed | {number} if self.status == "failed" else self.failed)
 
 
@@ -97,7 +97,7 @@ def is_under_way(state: State, progress: Progress) -> bool:
 
 
 def make_driver_id(state: State, node_id: str) -> str:
-    """`Progress.node` for a change that this node carries out."""
+    """Return `Progress.node` for a change that this node carries out."""
     node = state.nodes.get(node_id)
     return f"{node_id}/{'' if node is None else node.boot_id}"
 
@@ -151,7 +151,7 @@ def get_release_name(secret: Secret) -> str:
 
 
 def load_revision(call: Call, secret: Secret, number: int) -> Revision:
-    """Raises NotFound."""
+    """Load a revision of a release. Raises NotFound."""
     if number not in secret.versions:
         known = ", ".join(map(str, secret.versions))
         raise NotFound(f"release {get_release_name(secret)!r} has no revision {number}; there are: {known}")

@@ -87,7 +87,7 @@ def _locate_chart(call: Call, source: ChartSource) -> tuple[ChartRepository, str
 
 
 def check_url(text: str, field: str) -> str:
-    """Raises InvalidRequest."""
+    """Return the URL of a repository in its normal form. Raises InvalidRequest."""
     url = text.strip().rstrip("/")
     if not url.startswith(("https://", "http://", "oci://")) or not url.partition("://")[2].strip("/"):
         raise InvalidRequest(f"{field}: expected https://, http:// or oci:// with a host, got {without_login(text)!r}")
@@ -105,7 +105,7 @@ async def render_chart(
     revision: int,
     known: list[dict[str, Any]],
 ) -> RenderedChart:
-    """Raises ApiError."""
+    """Fetch and render a chart. Raises ApiError."""
     charts = call.services.get_shared(HelmCharts)
     archive = await fetch_archive(call, source, namespace)
     if source.archive is not None:

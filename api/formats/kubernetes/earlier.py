@@ -62,7 +62,7 @@ def keep_ports(ports: list[Fields], earlier: AppSpec, services: Collection[str])
 
 
 def _is_same(port: Fields, earlier: Port) -> bool:
-    """Services find ports by their names, if these have one."""
+    """Return whether two ports are the same. Services find ports by their names, if these have one."""
     if earlier.name is not None and "name" in port:
         return bool(port["name"] == earlier.name)
     return bool(port["container_port"] == earlier.container_port)
@@ -83,7 +83,7 @@ def keep_others(fields: Fields, earlier: AppSpec) -> None:
 
 
 def drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> list[Fields]:
-    """Copies of `ports` without what the `services` gave them."""
+    """Return copies of `ports` without what the `services` gave them."""
     result: list[Fields] = []
     for i, port in enumerate(ports):
         if port.get("service") in services:

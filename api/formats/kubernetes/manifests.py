@@ -82,7 +82,7 @@ def translate_manifests(
 
 
 def flatten_lists(documents: Iterable[Any]) -> Iterator[Document]:
-    """The objects, also those inside a List. What is no object at all becomes one without a kind."""
+    """Yield the objects, also those inside a List. What is no object at all becomes one without a kind."""
     for document in documents:
         if not isinstance(document, dict):
             yield {}
@@ -99,7 +99,7 @@ def is_named(document: Document) -> bool:
 
 
 def read_metadata(document: Document) -> Metadata | None:
-    """None if it is malformed."""
+    """Return the metadata of an object; None if it is malformed."""
     try:
         return msgspec.convert(document.get("metadata") or {}, Metadata)
     except msgspec.ValidationError:
@@ -443,7 +443,7 @@ class _Manifests:
         return app, names[wanted] if isinstance(wanted, str) else wanted
 
     def _add_certificates(self, spec: IngressSettings) -> None:
-        """Those in Secrets of the manifests. Routes of the domains use them by themselves."""
+        """Add the certificates in Secrets of the manifests. Routes of the domains use them by themselves."""
         for name in {each.secret_name for each in spec.tls or () if each.secret_name}:
             keys = self._contents.get(("Secret", name), {})
             chain, key = (keys[each].text if each in keys else None for each in ("tls.crt", "tls.key"))
@@ -505,7 +505,7 @@ class _Manifests:
                 yield policy.name, policy
 
     def _note_others(self) -> None:
-        """Notes on the objects that have no counterpart."""
+        """Add notes on the objects that have no counterpart."""
         known = {*APPS, "ConfigMap", "Secret", "Service", "Job", "CronJob", "PersistentVolumeClaim"}
         known |= {"PersistentVolume", "Ingress", "PodDisruptionBudget", "HorizontalPodAutoscaler", "NetworkPolicy"}
         without_token = {
@@ -531,7 +531,7 @@ class _Manifests:
 
 
 def _drop_owned(documents: Sequence[Document]) -> Iterator[Document]:
-    """Without the objects that Kubernetes made for others of `documents`: `kubectl get all -o yaml` prints both."""
+    """Leave out the objects that Kubernetes made for others of `documents`: `kubectl get all -o yaml` prints both."""
     present = {(document["kind"], document["metadata"]["name"]) for document in documents}
     for document in documents:
         metadata = read_metadata(document)
@@ -560,7 +560,9 @@ def _format_place(document: Document) -> str:
 
 
 def _free_domain_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note]) -> None:
-    """Ports 80 and 443 of apps with routes are those of services of type LoadBalancer.
+    """Stop publishing the ports of domains.
+
+    Ports 80 and 443 of apps with routes are those of services of type LoadBalancer.
 
     In Kubernetes, these have an address of their own.
     """

@@ -35,7 +35,7 @@ _ADVICE: Mapping[str, str] = {"imagePullSecrets": "use `hivemind registry login`
 
 
 def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
-    """Notes on what `value`, the object at `place`, has beyond the fields of `kind`. It is valid for `kind`."""
+    """Yield notes on what `value`, the object at `place`, has beyond the fields of `kind`. It is valid for `kind`."""
     ignored = []
     for path, name, given in _find_unknown(value, inspect.type_info(kind), ""):
         if name in _WITHOUT_EFFECT or given == _DEFAULTS.get(name):
@@ -51,7 +51,7 @@ def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
 
 
 def _find_unknown(value: Any, info: inspect.Type, path: str) -> Iterator[tuple[str, str, Any]]:
-    """Path, name and value of each unknown field. Empty values are as if they were missing."""
+    """Yield path, name and value of each unknown field. Empty values are as if they were missing."""
     for each in info.types if isinstance(info, inspect.UnionType) else (info,):
         each = each.type if isinstance(each, inspect.Metadata) else each
         if isinstance(each, inspect.StructType) and isinstance(value, Mapping):

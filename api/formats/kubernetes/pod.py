@@ -71,7 +71,7 @@ class PodMapping:
         self.notes.append(Note(f"{self._place}.{field}", message, refused))
 
     def _parse_quantity(self, field: str, value: str | float) -> float:
-        """0 if it is malformed, which a note says."""
+        """Parse a quantity; 0 if it is malformed, which a note says."""
         try:
             return parse_quantity(value)
         except ValueError as error:
@@ -348,7 +348,7 @@ class PodMapping:
         return fields
 
     def _list_files(self, place: str, volume: PodVolume) -> Iterator[tuple[str, str, str, int | None]]:
-        """Field, name, relative path and mode of each file of a configMap, secret or projected volume."""
+        """Yield field, name, relative path and mode of each file of a configMap, secret or projected volume."""
         sources: list[ConfigMapVolume | SecretVolume | None] = [volume.config_map, volume.secret]
         default = None
         if volume.projected is not None:
@@ -435,7 +435,8 @@ class PodMapping:
         return fields
 
     def _read_resource(self, place: str, resources: Limits, reference: ResourceReference) -> str | None:
-        """``limits.cpu`` in whole cores, ``limits.memory`` in bytes, or in the unit `divisor`, rounded up."""
+        """Return ``limits.cpu`` in whole cores, ``limits.memory`` in bytes, or either in the unit `divisor`, rounded
+        up."""
         kind, _, resource = reference.resource.partition(".")
         limits, requests = resources.limits or {}, resources.requests or {}
         amount = {**limits, **requests}.get(resource, 0) if kind == "requests" else limits.get(resource)

@@ -28,7 +28,7 @@ class NotCarried(Exception):
 
 
 def make_policy_name(namespace: str, name: str) -> str:
-    """Names of network policies are those of the whole cluster."""
+    """Return the cluster's name for a namespace's policy. Names of network policies are those of the whole cluster."""
     return name_from(f"{namespace}.{name}")
 
 
@@ -56,7 +56,7 @@ def translate_policy(namespace: str, name: str, policy: PolicySettings, port_num
 
 
 def _translate_rule(place: str, rule: PolicyRule, peers_field: str, port_numbers: PortNumbers) -> dict[str, Any] | None:
-    """None for a rule whose peers select nothing, because it allows nothing."""
+    """Translate a rule; None if its peers select nothing, because it then allows nothing."""
     given = (rule.from_ if peers_field == "from" else rule.to) or ()
     peers = [found for i, peer in enumerate(given) for found in _translate_peers(f"{place}.{peers_field}[{i}]", peer)]
     if given and not peers:

@@ -20,7 +20,7 @@ _FACTORS = {
 
 
 def parse_quantity(text: str | float) -> float:
-    """Raises ValueError."""
+    """Parse a quantity. Raises ValueError."""
     match = _FORM.fullmatch(str(text).strip())
     if match is None:
         raise ValueError(f"expected a quantity such as 100m, 0.5 or 128Mi, got {text!r}")

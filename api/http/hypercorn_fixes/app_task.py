@@ -23,7 +23,7 @@ class AppTasks(TaskGroup):
     async def spawn_app(
         self, app: AppWrapper, config: Config, scope: Scope, send: Send
     ) -> Callable[[ASGIReceiveEvent], Awaitable[None]]:
-        """Start the app, and returns the function that passes the client's messages to it."""
+        """Start the app, and return the function that passes the client's messages to it."""
         messages, taken = trio.open_memory_channel[ASGIReceiveEvent](config.max_app_queue_size)
         running = trio.CancelScope()
 

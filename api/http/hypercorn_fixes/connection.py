@@ -144,13 +144,13 @@ class Connection:
         return self._idle and not self._in_head
 
     def finish(self) -> None:
-        """For the shutdown: closes now if no request is in flight, else after the response (`context.terminated`)."""
+        """Close for the shutdown: now if no request is in flight, else after the response (`context.terminated`)."""
         if self._idle:
             self._opening.cancel()
             self._set_deadline(0)
 
     def abort(self) -> None:
-        """Closes the socket at once, which also ends a shielded send."""
+        """Close the socket at once, which also ends a shielded send."""
         self._socket.close()
 
     def _set_deadline(self, after_s: float) -> None:
@@ -215,7 +215,7 @@ class Connection:
             await self._protocol.handle(Closed())
 
     async def _close(self) -> None:
-        """Closes the sending side. `_read` continues until the client closes its side, at most for `LINGER_S`."""
+        """Close the sending side. `_read` continues until the client closes its side, at most for `LINGER_S`."""
         if self._closing:
             return
         self._set_deadline(LINGER_S)

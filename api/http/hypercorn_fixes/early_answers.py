@@ -94,7 +94,7 @@ class Http11(H11Protocol):
             await self.send(RawData(data))
 
     async def refuse(self, status_code: int) -> None:
-        """Answers data that is not a complete request with an error, and closes the connection."""
+        """Answer data that is not a complete request with an error, and close the connection."""
         if self.stream is None and self.connection.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             await self._send_error_response(status_code)
         await self.send(Closed())
@@ -170,7 +170,7 @@ class Http11(H11Protocol):
         await self._create_stream(request)
 
     async def _drain(self, event: h11.Data | h11.EndOfMessage) -> bool:
-        """Discards a part of the body. Returns whether the connection stays open."""
+        """Discard a part of the body. Returns whether the connection stays open."""
         if isinstance(event, h11.Data):
             self._drained_bytes = (self._drained_bytes or 0) + len(event.data)
             if self._drained_bytes <= MAX_DRAINED_BYTES:
@@ -182,7 +182,7 @@ class Http11(H11Protocol):
         return not self._closed
 
     async def _maybe_recycle(self) -> None:
-        """Called after the response: drains the rest of the request's body, or prepares for the next request."""
+        """Drain the rest of the request's body after the response, or prepare for the next request."""
         connection = self.connection
         if (
             not isinstance(connection, H11WSConnection)

@@ -381,7 +381,7 @@ def _take_word(part: str, left: list[str], values: dict[str, str]) -> bool:
 
 
 def _take_value(pattern: str, value: str, values: dict[str, str]) -> bool:
-    """`pattern` is ``{name}``, or ``{name}={other}`` for a value with two parts."""
+    """Match a word with a placeholder. `pattern` is ``{name}``, or ``{name}={other}`` for a value with two parts."""
     names = _PLACEHOLDER.findall(pattern)
     parts = value.split("=", len(names) - 1)
     values.update(zip(names, parts, strict=False))
@@ -395,6 +395,7 @@ def drop_kind(names: Sequence[str]) -> list[str]:
 
 
 def split_kind(name: str) -> list[str]:
-    """``deploy/web`` → ``deploy``, ``web``. Other names, such as ``shop/web`` with a namespace, stay whole."""
+    """Split ``deploy/web`` into ``deploy`` and ``web``. Other names, such as ``shop/web`` with a namespace, stay
+    whole."""
     kind, _, rest = name.partition("/")
     return [kind, rest] if rest and _KINDS.fullmatch(kind) else [name]

@@ -96,7 +96,7 @@ def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
 
 
 def _translate_exec(given: Sequence[str], *, on_terminal: bool) -> list[str]:
-    """As docker compose, `exec` has a terminal unless ``-T`` is given."""
+    """Translate `exec`, which has a terminal unless ``-T`` is given, as in docker compose."""
     place = 0
     while place < len(given) and given[place].startswith("-"):
         place += 2 if given[place] in _EXEC_VALUES else 1

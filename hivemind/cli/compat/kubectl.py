@@ -27,7 +27,8 @@ _RESOURCES = {
 
 
 def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[list[str]]:
-    """``get deploy,svc web`` and ``get deploy/web svc/web`` as a command for each kind, all with the same flags.
+    """Split ``get deploy,svc web`` and ``get deploy/web svc/web`` into a command for each kind, all with the same
+    flags.
 
     Other words of ``get``, ``describe`` and ``delete`` make one command. Names come before the flags. ``delete web``
     is ``rm web``.
@@ -67,7 +68,7 @@ def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[
 
 
 def _translate_template(flags: list[str]) -> list[str]:
-    """``--template T`` as ``--output=go-template=T``, or as a part of the ``-o`` that needs it."""
+    """Turn ``--template T`` into ``--output=go-template=T``, or into a part of the ``-o`` that needs it."""
     templates = [flag.partition("=")[2] for flag in flags if flag.startswith("--template=")]
     if not templates:
         return flags
@@ -81,7 +82,7 @@ def _translate_template(flags: list[str]) -> list[str]:
 
 
 def _parse_kind(name: str) -> str:
-    """``deployments.apps/web`` → ``deployments``"""
+    """Return the kind in a name: ``deployments`` for ``deployments.apps/web``."""
     return name.partition("/")[0].partition(".")[0]
 
 
@@ -134,7 +135,7 @@ def _split_flags(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
 
 
 def _translate_assignments(words: Sequence[str], sets: str, removes: str, prefix: str = "") -> list[str]:
-    """``A=1`` sets A, and ``A-`` removes it."""
+    """Translate assignments to flags. ``A=1`` sets A, and ``A-`` removes it."""
     return [
         part for word in words for part in ((sets, word) if "=" in word else (removes, prefix + word.removesuffix("-")))
     ]

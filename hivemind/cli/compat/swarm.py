@@ -88,7 +88,7 @@ def translate_swarm(words: Sequence[str]) -> Meaning | None:
 
 
 def _translate_affinity(constraint: str) -> list[str]:
-    """``node.labels.disk==ssd`` → ``disk=ssd``. All nodes have the same role."""
+    """Translate ``node.labels.disk==ssd`` to ``disk=ssd``. All nodes have the same role."""
     match = _CONSTRAINT.fullmatch(constraint.strip())
     if match is None:
         return [constraint]

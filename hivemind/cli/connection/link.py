@@ -102,7 +102,7 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
 
 
 def _load_contexts() -> list[Context]:
-    """The saved contexts, the current one first."""
+    """Return the saved contexts, the current one first."""
     try:
         saved = contexts.load()
     except (PermissionError, NotADirectoryError):
@@ -120,7 +120,7 @@ def _shares_a_node(context: Context, servers: Sequence[str]) -> bool:
 
 
 def _get_place(server: str) -> str:
-    """Host and port, which are the same with and without TLS."""
+    """Return host and port, which are the same with and without TLS."""
     url = urlsplit(server.strip())
     place = url.netloc.rpartition("@")[2].lower()
     has_port = place.rpartition(":")[2].isdecimal()
@@ -190,7 +190,7 @@ def _is_vouched_for(server: str) -> bool:
 
 
 def _ask(server: str, ca: str) -> None:
-    """Raises ServerUnreachable or click.Abort unless a person accepts the CA."""
+    """Raise ServerUnreachable or click.Abort unless a person accepts the CA."""
     found = f"{server} belongs to a cluster that is not known yet. The fingerprint of its CA is"
     if not sys.stdin.isatty():
         raise ServerUnreachable(

@@ -60,7 +60,7 @@ def read_saved_token() -> str | None:
 
 
 def load() -> Contexts:
-    """Raises click.UsageError if the file is damaged."""
+    """Load the saved contexts. Raises click.UsageError if the file is damaged."""
     try:
         return msgspec.json.decode(_get_path().read_bytes(), type=Contexts)
     except FileNotFoundError:
@@ -70,21 +70,21 @@ def load() -> Contexts:
 
 
 def log_in(name: str | None, server: str, token: str, ca: str | None) -> None:
-    """Saves a context, by default under the name of the server's host, and makes it the current one."""
+    """Save a context, by default under the name of the server's host, and make it the current one."""
     name = name or _get_host(server)
     saved = load()
     _save(Contexts(name, {**saved.contexts, name: Context(server, token, ca)}))
 
 
 def pin(context: Context, ca: str) -> None:
-    """Saves `ca` (PEM) in a context that has none."""
+    """Save `ca` (PEM) in a context that has none."""
     saved = load()
     pinned = {name: replace(each, ca=ca) if each == context else each for name, each in saved.contexts.items()}
     _write(_get_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2))
 
 
 def log_out() -> None:
-    """Forgets the token of the current context."""
+    """Forget the token of the current context."""
     saved = load()
     if saved.current in saved.contexts:
         context = replace(saved.contexts[saved.current], token=None)
@@ -100,7 +100,7 @@ def use(name: str) -> None:
 
 
 def remove(name: str) -> None:
-    """Raises click.UsageError if there is no such context."""
+    """Remove a context. Raises click.UsageError if there is no such context."""
     saved = load()
     find(saved, name)
     others = {other: context for other, context in saved.contexts.items() if other != name}
@@ -111,7 +111,7 @@ def remove(name: str) -> None:
 
 
 def find(saved: Contexts, name: str) -> Context:
-    """Raises click.UsageError."""
+    """Return the context with this name. Raises click.UsageError."""
     if name not in saved.contexts:
         raise click.UsageError(f"there is no context {name!r}; there are: {', '.join(saved.contexts) or 'none'}")
     return saved.contexts[name]

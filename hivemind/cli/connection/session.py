@@ -96,7 +96,7 @@ class Session(Struct, frozen=True, dict=True):
         return replace(self, namespace=str(own))
 
     def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]], *, anonymous: bool = False) -> T:
-        """Call `work` with a client for requests, and returns its result. `work` must wait for nothing else.
+        """Call `work` with a client for requests, and return its result. `work` must wait for nothing else.
 
         It mostly runs without an event loop and httpx, whose import takes longer than the requests.
         """
@@ -111,7 +111,7 @@ class Session(Struct, frozen=True, dict=True):
             return finished(work(client))
 
     def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
-        """Call `work` with a client under trio, and returns its result."""
+        """Call `work` with a client under trio, and return its result."""
         import trio
 
         async def with_client() -> T:
@@ -122,7 +122,7 @@ class Session(Struct, frozen=True, dict=True):
 
 
 def _find_default_server() -> str:
-    """That of the last login, or of `context use`."""
+    """Return the server of the last login, or of `context use`."""
     return load().server or DEFAULT_SERVER
 
 
@@ -213,7 +213,7 @@ def add_outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
 def pass_session(
     command: Callable[..., Any], *, outputs: click.Choice[str] = OUTPUTS, with_context: bool = True
 ) -> Callable[..., Any]:
-    """Add the options of a Session, such as ``--server``, and passes one as the first argument.
+    """Add the options of a Session, such as ``--server``, and pass one as the first argument.
 
     Options after the command's name override those before it, and both override the environment.
     """
@@ -260,7 +260,7 @@ details_options = functools.partial(pass_session, outputs=Outputs([*OUTPUTS.choi
 
 
 def _read_context(name: str) -> dict[str, str]:
-    """Raises click.UsageError."""
+    """Return the server and token of a saved context. Raises click.UsageError."""
     saved = find(load(), name)
     if saved.token is None:
         raise click.UsageError(f"log in first: hivemind login --context {name} --server {saved.server}")

@@ -19,7 +19,8 @@ _OVERRIDES = (
 
 
 def find_default_files(environment: Mapping[str, str]) -> list[Path]:
-    """As docker compose: COMPOSE_FILE, also in .env, or else compose.yaml with its override, here or further up."""
+    """Find the files as docker compose does: COMPOSE_FILE, also in .env, or else compose.yaml with its override,
+    here or further up."""
     from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
 
     variables = {**read_project_variables(Path.cwd(), environment=environment), **environment}

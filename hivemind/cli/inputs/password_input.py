@@ -12,7 +12,10 @@ password_stdin_option = click.option("--password-stdin", is_flag=True, help="Rea
 
 
 def ask_password(text: str, *, twice: bool = False) -> str:
-    """Without a terminal, it is a line of standard input, which `twice` may repeat. Raises click.UsageError."""
+    """Ask for a password.
+
+    Without a terminal, it is a line of standard input, which `twice` may repeat. Raises click.UsageError.
+    """
     with warnings.catch_warnings():
         warnings.simplefilter("error", getpass.GetPassWarning)
         try:
@@ -27,7 +30,7 @@ def ask_password(text: str, *, twice: bool = False) -> str:
 
 
 def read_password() -> str:
-    """Without the newline at its end. Raises click.UsageError if there is none."""
+    """Read a password from standard input, without the newline at its end. Raises click.UsageError if there is none."""
     password = sys.stdin.read().rstrip("\r\n")
     if not password:
         raise click.UsageError("--password-stdin: standard input has no password")

@@ -77,7 +77,7 @@ def render_template(template: str, data: Any) -> str:
 
 @functools.cache
 def parse_template(template: str) -> Template:
-    """Raises ValueError for malformed templates."""
+    """Parse a template. Raises ValueError for malformed templates."""
     policy = SandboxPolicy(allow_functions=_FUNCTIONS, allow_custom_lookup=True, default_budget=ExecutionBudget())
     try:
         return Template(template, name="output", functions=_FUNCTIONS, sandbox=policy)
@@ -87,7 +87,7 @@ def parse_template(template: str) -> Template:
 
 
 def _make_view(own: Any, other: Any) -> Any:
-    """`own` for a template. `other` is the same with the names that Kubernetes has, or None."""
+    """Return `own` for a template. `other` is the same with the names that Kubernetes has, or None."""
     if isinstance(own, dict):
         others = other if isinstance(other, dict) else {}
         rest = {name: _make_view(value, None) for name, value in others.items() if name not in own}
@@ -112,7 +112,7 @@ def _describe_kind(value: Any) -> str:
 
 
 def _is_equal(first: Any, second: Any, *others: Any) -> bool:
-    """Go's ``eq``. Nothing equals only nothing."""
+    """Compare as Go's ``eq`` does. Nothing equals only nothing."""
     return any(_is_same(first, each) for each in (second, *others))
 
 
@@ -125,7 +125,7 @@ def _is_same(left: Any, right: Any) -> bool:
 
 
 def _index(value: Any, *keys: Any) -> Any:
-    """Go's ``index``, such as ``index .labels "tier"``."""
+    """Look up a value as Go's ``index`` does, as in ``index .labels "tier"``."""
     for key in keys:
         if isinstance(value, _Object) and isinstance(key, str):
             value = value.__gotemplate_lookup__(key)

@@ -58,7 +58,7 @@ def make_cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
 
 
 def _parse(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[_Part | str]:
-    """`texts` are numbered: every second one is the content of a pair of braces."""
+    """Parse the parts of a template. `texts` are numbered: every second one is the content of a pair of braces."""
     parts: list[_Part | str] = []
     for number, text in texts:
         block = text.strip()
@@ -110,7 +110,7 @@ def _find(data: Any, path: str) -> list[Any]:
 
 
 def _collect_values(data: Any, path: str) -> list[Any]:
-    """As `_find`, but raises LookupError with the step of `path` that leads nowhere."""
+    """Find values as `_find` does, but raise LookupError with the step of `path` that leads nowhere."""
     values, end = [data], 0
     left = path.strip().removeprefix("$").removeprefix("@")
     while end < len(left) and left != ".":
@@ -123,7 +123,7 @@ def _collect_values(data: Any, path: str) -> list[Any]:
 
 
 def _descend(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
-    """The values one step below `values`."""
+    """Return the values one step below `values`."""
     if step["place"] == "*" or step["name"] == "*":
         return [item for value in values for item in (value.values() if isinstance(value, Mapping) else value or ())]
     if step["path"]:

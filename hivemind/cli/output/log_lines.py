@@ -47,5 +47,5 @@ class LinesByTime:
             self._lines.append((time, stream, line))
 
     def sorted(self) -> list[tuple[str, bytes]]:
-        """Stream and line. Lines of the same time keep their order."""
+        """Return pairs of stream and line, sorted by time. Lines of the same time keep their order."""
         return [(stream, line) for _, stream, line in sorted(self._lines, key=lambda each: each[0])]

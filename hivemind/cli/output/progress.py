@@ -41,7 +41,7 @@ class Bar:
 
 @contextmanager
 def show_bar(description: str) -> Iterator[Bar]:
-    """Shows a progress bar while the context is open."""
+    """Show a progress bar while the context is open."""
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
     console = Console(file=get_unfiltered(sys.stderr))
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as progress:

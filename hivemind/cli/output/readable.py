@@ -17,7 +17,7 @@ _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
 
 
 def format_size(size_bytes: float) -> str:
-    """``18.5MiB``"""
+    """Format a size, as in ``18.5MiB``."""
     for unit in ("B", "KiB", "MiB"):
         if size_bytes < 1024:
             return f"{size_bytes:.0f}{unit}" if unit == "B" else f"{size_bytes:.1f}{unit}"

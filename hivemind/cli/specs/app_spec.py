@@ -109,7 +109,7 @@ def _read_spec(file: Path) -> dict[str, Any]:
 
 
 def add_settings(body: dict[str, Any], options: Mapping[str, Any]) -> None:
-    """Overlays the spec `body` with the flags of CONTAINER_OPTIONS."""
+    """Overlay the spec `body` with the flags of CONTAINER_OPTIONS."""
     body |= make_plain_settings(options)
     for field, values in make_mapped_settings(options).items():
         merge(body, field, values)
@@ -202,13 +202,13 @@ def _parse_toleration(text: str) -> dict[str, str]:
 
 
 def merge(body: dict[str, Any], key: str, values: dict[str, Any]) -> None:
-    """Overlays the mapping `body[key]` with `values`. Raises click.UsageError if it is not a mapping."""
+    """Overlay the mapping `body[key]` with `values`. Raises click.UsageError if it is not a mapping."""
     if values:
         body[key] = {**get_mapping(body, key), **values}
 
 
 def get_mapping(body: Mapping[str, Any], key: str) -> dict[str, Any]:
-    """`body[key]`, by default an empty mapping. Raises click.UsageError if it is not a mapping."""
+    """Return `body[key]`, by default an empty mapping. Raises click.UsageError if it is not a mapping."""
     value = body.get(key) or {}
     if not isinstance(value, dict):
         raise click.UsageError(f"{key}: expected a mapping in the file, got {value!r:.60}")

@@ -103,7 +103,7 @@ def make_plain_settings(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _parse_networks(names: Sequence[str]) -> dict[str, Any]:
-    """Docker's network `bridge` is that of all containers without another one."""
+    """Parse the names of networks. Docker's network `bridge` is that of all containers without another one."""
     if not names:
         return {}
     if names[0] in ("host", "none") and len(names) == 1:
@@ -153,7 +153,10 @@ def _parse_assignment(where: str, text: str) -> tuple[str, str]:
 
 
 def _parse_host(where: str, text: str) -> tuple[str, str]:
-    """Compose files also allow ``NAME=ADDRESS``, and both allow brackets around an IPv6 address."""
+    """Parse an extra host.
+
+    Compose files also allow ``NAME=ADDRESS``, and both allow brackets around an IPv6 address.
+    """
     name, _, address = text.partition("=" if "=" in text else ":")
     if not name or not address:
         raise click.UsageError(f"{where}: expected NAME:ADDRESS, got {text!r}")

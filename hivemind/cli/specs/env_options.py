@@ -51,7 +51,7 @@ def apply_env_flags(
 
 
 def _read(file: Path) -> dict[str, str]:
-    """As with ``docker run``, quotes and dollar signs are part of a value."""
+    """Read a file of variables. As with ``docker run``, quotes and dollar signs are part of a value."""
     from api.formats.compose.loader.env_file import parse_env_variables
     from api.formats.compose.loader.errors import ComposeError
     from hivemind.cli.inputs.data_source import read_file

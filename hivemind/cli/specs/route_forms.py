@@ -53,7 +53,7 @@ def add_domains(body: dict[str, Any], domains: Iterable[str]) -> None:
 
 
 def _add_ports(body: dict[str, Any], routes: Iterable[Any]) -> None:
-    """The containers' ports that only routes name."""
+    """Add the containers' ports that only routes name."""
     ports = body.get("ports") or []
     if not isinstance(ports, list):
         return

@@ -43,7 +43,10 @@ def expand_short_forms(body: dict[str, Any]) -> dict[str, Any]:
 
 
 def _parse_assignments(field: str, items: Iterable[Any]) -> Iterable[tuple[str, str]]:
-    """As with ``docker run -e NAME``, a variable without a value is copied from this process if it is set here."""
+    """Parse assignments of variables.
+
+    As with ``docker run -e NAME``, a variable without a value is copied from this process if it is set here.
+    """
     for i, item in enumerate(items):
         if field == "env" and isinstance(item, str) and item and "=" not in item:
             if item in os.environ:
@@ -81,7 +84,7 @@ def parse_ports(where: str, text: str) -> list[dict[str, Any]]:
 
 
 def _parse_port(where: str, text: str) -> dict[str, Any]:
-    """``[[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]``, with brackets around an IPv6 address."""
+    """Parse ``[[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]``, with brackets around an IPv6 address."""
     numbers, _, protocol = text.partition("/")
     published, colon, container = numbers.rpartition(":")
     address, at_address, host = published.rpartition(":")
@@ -99,7 +102,7 @@ def _parse_port(where: str, text: str) -> dict[str, Any]:
 
 
 def _parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    """Raises ValueError."""
+    """Parse an IP address. Raises ValueError."""
     if text.startswith("[") and text.endswith("]"):
         return ipaddress.IPv6Address(text[1:-1])
     return ipaddress.IPv4Address(text)

@@ -31,7 +31,7 @@ class PlainNoun(NamedTuple):
 
 
 def make_group(noun: PlainNoun) -> click.Group:
-    """``hivemind NOUN``, with `ls`, `info`, `create`, `update` and `delete`."""
+    """Return ``hivemind NOUN``, with `ls`, `info`, `create`, `update` and `delete`."""
     # Imported here, because every command imports the list of plain nouns.
     from hivemind.cli.connection.session import Session, pass_session
     from hivemind.cli.inputs.spec_file import BODY_FILE, read_body

@@ -31,7 +31,7 @@ _TIME = "RFC 3339, Unix seconds, or a time ago such as 5m"
 
 
 def parse_moment(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    """Unix seconds for a time ago; every other text is for the API."""
+    """Return Unix seconds for a time ago; every other text is for the API."""
     if value is None or value[-1:] not in "smhd":
         return value
     try:
@@ -111,7 +111,7 @@ class LogSource(NamedTuple):
 
 
 def print_logs(session: Session, *owner: str, **options: Any) -> bool:
-    """As `print_all_logs`, for the resource with the path `owner`."""
+    """Print logs as `print_all_logs` does, for the resource with the path `owner`."""
     return print_all_logs(session, [LogSource(owner)], **options)
 
 

@@ -133,11 +133,11 @@ class View(Struct, frozen=True):
 
     @classmethod
     def from_template(cls, template: str) -> View:
-        """Only the fields that `template` names."""
+        """Make a view of only the fields that `template` names."""
         return cls({}, lambda row: row, quiet=False, no_headers=False, filters=(), template=template)
 
     def print(self, output: str, rows: Sequence[Row]) -> None:
-        """Raises click.UsageError for fields that the rows do not have."""
+        """Print the rows. Raises click.UsageError for fields that the rows do not have."""
         rows = self.filter_rows(rows)
         if output in ("json", "yaml") or output.startswith(TEMPLATES):
             show(output, rows, headers=not self.no_headers)
@@ -174,7 +174,7 @@ class View(Struct, frozen=True):
         return found if self.sort_by is None else self._sort(found, self.sort_by)
 
     def _sort(self, rows: list[Row], path: str) -> list[Row]:
-        """`path` is a field, also in kubectl's form such as ``{.metadata.name}``."""
+        """Sort the rows. `path` is a field, also in kubectl's form such as ``{.metadata.name}``."""
         name = path.strip("{}").removeprefix(".").removeprefix("metadata.")
 
         def key(row: Row) -> tuple[bool, Any]:
@@ -217,7 +217,7 @@ class View(Struct, frozen=True):
             raise click.UsageError(f"--selector: {error}") from None
 
     def _print_template(self, template: str, rows: Sequence[Row]) -> None:
-        """Docker's templates, as far as they only name fields."""
+        """Print the rows by a template of Docker, as far as it only names fields."""
         table = template.startswith("table ")
         template = _ADDRESSES.sub(r"\1", template.removeprefix("table "))
         template = template.replace("\\t", "\t").replace("\\n", "\n")
@@ -356,7 +356,7 @@ def list_options(
 
 
 def _translate_selector(fields: str | None) -> Iterator[str]:
-    """kubectl's ``status.phase=Running,spec.nodeName=node-1`` as filters."""
+    """Translate kubectl's ``status.phase=Running,spec.nodeName=node-1`` to filters."""
     for text in (fields or "").split(",") if fields else ():
         name, _, value = text.replace("==", "=").partition("=")
         if name not in _FIELDS:
@@ -367,7 +367,7 @@ def _translate_selector(fields: str | None) -> Iterator[str]:
 
 
 def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
-    """The labels come second, because narrow terminals get the first columns."""
+    """Add the column of labels. The labels come second, because narrow terminals get the first columns."""
     (first, *others) = columns.items()
     return dict([first, ("LABELS", "labels"), *others])
 

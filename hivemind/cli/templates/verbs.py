@@ -125,7 +125,7 @@ def run_for_each(
     *,
     before_output: Callable[[], None] = lambda: None,
 ) -> None:
-    """Call `work` for each of `names`, then `before_output`, and prints the answers; of several names, as a list.
+    """Call `work` for each of `names`, then `before_output`, and print the answers; of several names, as a list.
 
     If the API refuses one of several, the others are done, and the exit code is that of the first error.
     """

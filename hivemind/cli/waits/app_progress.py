@@ -90,7 +90,7 @@ async def _wait(client: Client, name: str, timeout_s: float, progress: Bar) -> _
 
 
 async def _look(client: Client, name: str, progress: Bar, proven: Running = frozenset()) -> _Result:
-    """`proven`: containers that have run long enough since the last look."""
+    """Check the app's replicas once. `proven`: containers that have run long enough since the last look."""
     app = await client.get(f"/apps/{path_part(name)}")
     containers, wanted = [c for c in app["containers"] if not c.get("standby")], app["replicas"]
     # Nodes of older versions do not report the health of containers, their restarts, and what is outdated.

@@ -15,7 +15,7 @@ _ENDED = ("completed", "failed", "rolled_back")
 
 
 def wait_for_deployment(session: Session, deployment_id: str, timeout_s: float) -> str:
-    """As `wait_for_rollout`. Then waits until the app's replicas have proven that they keep running."""
+    """Wait as `wait_for_rollout` does. Then waits until the app's replicas have proven that they keep running."""
     message = wait_for_rollout(session, deployment_id, timeout_s)
     done = session.ask(lambda client: client.get(f"/deployments/{deployment_id}"))
     name = done["app_name"] if done["namespace"] == DEFAULT else qualified(done["namespace"], done["app_name"])
@@ -24,7 +24,7 @@ def wait_for_deployment(session: Session, deployment_id: str, timeout_s: float) 
 
 
 def undo_deployment(session: Session, deployment_id: str) -> None:
-    """Rolls the deployment back unless it has ended, and waits until that is done: before, the app takes no change."""
+    """Roll the deployment back unless it has ended, and wait until that is done: before, the app takes no change."""
     path = f"/deployments/{deployment_id}"
 
     def has_ended() -> bool:

@@ -54,7 +54,7 @@ def is_failing(container: Mapping[str, Any]) -> bool:
 
 
 def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
-    """For a list of containers: a line for each app that has a problem."""
+    """Yield a line for each app among the containers that has a problem."""
     seen = set()
     for container in containers:
         app, reason = container.get("app"), container.get("message")

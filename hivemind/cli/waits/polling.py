@@ -25,7 +25,7 @@ async def look_until(look: Callable[[], Awaitable[bool]], timeout_s: float = mat
 
 
 async def look_on_events(client: Client, resource: str, look: Callable[[], Awaitable[bool]], timeout_s: float) -> None:
-    """Like `look_until`, but calls `look` only after events of `resource`, or after some seconds without any."""
+    """Poll as `look_until` does, but call `look` only after events of `resource`, or after some seconds without any."""
     event_seen = trio.Event()
 
     async def listen() -> None:

@@ -159,7 +159,7 @@ def _depends_on(value: Any, place: str, folder: Path) -> dict[str, Any]:
 
 
 def _convert_extra_hosts(value: Any, place: str, folder: Path) -> list[str]:
-    """As ``name=address``. IPv6 addresses have colons, so only the first one separates."""
+    """Convert extra hosts to ``name=address``. IPv6 addresses have colons, so only the first one separates."""
     if isinstance(value, list):
         hosts = [item if "=" in item else item.replace(":", "=", 1) for item in parse_texts(value, place)]
     else:

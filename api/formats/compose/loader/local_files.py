@@ -148,7 +148,8 @@ class _Embedding:
         }
 
     def _make_name(self, kind: str, path: Path) -> str:
-        """``./proxy/nginx.conf`` → ``proxy.nginx.conf``, or with a hash if the file declares something of that name"""
+        """Name a file ``./proxy/nginx.conf`` ``proxy.nginx.conf``, with a hash if the project declares something of
+        that name."""
         parts = Path(os.path.relpath(path, self._folder)).parts
         text = ".".join(part for part in parts if part != "..") or "folder"
         name = name_from(text)

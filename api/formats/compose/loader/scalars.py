@@ -82,7 +82,10 @@ def parse_one_or_more(value: Any, place: str) -> list[str]:
 
 
 def parse_pairs(value: Any, place: str) -> dict[str, Any]:
-    """Texts, from ``{A: 1}`` or ``["A=1", "B"]``. A name without a value has None; one with `!reset` keeps it."""
+    """Return texts, from ``{A: 1}`` or ``["A=1", "B"]``.
+
+    A name without a value has None; one with `!reset` keeps it.
+    """
     if isinstance(value, list):
         split = [item.partition("=") for item in parse_texts(value, place)]
         return {name: given if equals else None for name, equals, given in split}
@@ -93,12 +96,12 @@ def parse_pairs(value: Any, place: str) -> dict[str, Any]:
 
 
 def parse_labels(value: Any, place: str) -> dict[str, Any]:
-    """As `pairs`, with "" for a missing value."""
+    """Parse labels as `parse_pairs` does, with "" for a missing value."""
     return {name: "" if given is None else given for name, given in parse_pairs(value, place).items()}
 
 
 def parse_command(value: Any, place: str) -> list[str] | None:
-    """Return a text is split into words as a shell does, but nothing else of it is a shell's.
+    """Parse a command. A text is split into words as a shell does, but nothing else of it is a shell's.
 
     Unlike there, a backslash in double quotes escapes every character. ``\\n`` is a new line, and ``\\t`` a tab.
     """

@@ -78,7 +78,7 @@ def write(files: ComposeFiles, folder: Path) -> list[Path]:
 
 
 def _make_absolute(path: Path) -> Path:
-    """Also without ``..``."""
+    """Return the absolute path, without ``..``."""
     return Path(os.path.abspath(path))
 
 

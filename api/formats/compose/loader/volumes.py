@@ -59,7 +59,7 @@ def _clean(target: str) -> str:
 
 
 def _split_parts(short: str) -> list[str]:
-    """`short` split at its colons, but not after the letter of a Windows drive."""
+    """Split `short` at its colons, but not after the letter of a Windows drive."""
     if _DRIVE.match(short):
         first, *rest = short[2:].split(":")
         return [short[:2] + first, *rest]

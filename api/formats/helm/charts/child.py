@@ -33,7 +33,7 @@ class _Answer(Struct, frozen=True):
 
 
 async def render_apart(request: ChartRequest) -> RenderedChart:
-    """Raises ChartError."""
+    """Render a chart in a child process. Raises ChartError."""
     command = [sys.executable, "-I", "-c", _START, str(Path(__file__).parents[4])]
     with trio.move_on_after(_TIMEOUT_S):
         done = await trio.run_process(

@@ -24,7 +24,7 @@ MAX_FETCHED = 200
 
 
 async def complete(archive: bytes, repository_at: RepositoryAt, fetch: Fetch) -> bytes:
-    """See `Charts.complete`."""
+    """Add the missing subcharts, as `HelmCharts.complete` describes."""
     chart = await trio.to_thread.run_sync(read_archive, archive)
     fetched: dict[str, bytes] = {}
     wanted = await trio.to_thread.run_sync(lambda: list(islice(list_missing(chart), MAX_FETCHED + 1)))

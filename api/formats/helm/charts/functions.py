@@ -35,7 +35,7 @@ def is_unequal(left: Any, right: Any) -> bool:
 
 
 def index(value: Any, *keys: Any) -> Any:
-    """``index .Values "a" "b"``. A missing key is nothing, also below another missing one."""
+    """Look up a value, as in ``index .Values "a" "b"``. A missing key is nothing, also below another missing one."""
     for key in keys:
         if isinstance(value, Mapping):
             value = value.get(key)
@@ -47,12 +47,12 @@ def index(value: Any, *keys: Any) -> Any:
 
 
 def _unwrap_nil(value: Any) -> Any:
-    """`value`, or None for a literal ``nil``, which templates could not use again."""
+    """Return `value`, or None for a literal ``nil``, which templates could not use again."""
     return None if value is UNTYPED_NIL else value
 
 
 def make_dict(*pairs: Any) -> dict[str, Any]:
-    """``dict "a" 1 "b" nil``. A last key without a value gets an empty text."""
+    """Make a mapping, as in ``dict "a" 1 "b" nil``. A last key without a value gets an empty text."""
     padded = [*map(_unwrap_nil, pairs), ""]
     return {str(key): value for key, value in zip(padded[:-1:2], padded[1::2], strict=False)}
 
@@ -89,7 +89,10 @@ def format_yaml(value: Any) -> str:
 
 
 def printf(text: str, *values: Any) -> str:
-    """``printf "%.0f" 80``. In Go, numbers from YAML are floats, so that charts print whole ones with ``%f``, too."""
+    """Format values, as in ``printf "%.0f" 80``.
+
+    In Go, numbers from YAML are floats, so that charts print whole ones with ``%f``, too.
+    """
     verbs = [verb for verb in _VERB.findall(text) if verb != "%"]
     floats = [
         float(value) if verb in "eEfFgG" and type(value) is int else value

@@ -83,7 +83,7 @@ def find_entries(index: bytes, chart: str) -> dict[str, bytes | dict[str, Any]]:
 
 
 def parse_entry(found: bytes | dict[str, Any]) -> dict[str, Any]:
-    """Raises ChartError."""
+    """Parse an entry of an index. Raises ChartError."""
     if isinstance(found, dict):
         return found
     item = parse_yaml(found, "index.yaml")[0]

@@ -177,7 +177,7 @@ def _insert_spaces(text: str) -> str:
 
 
 def _convert_metadata(chart: Chart, *, is_root: bool) -> dict[str, Any]:
-    """Chart.yaml with the names that templates use: ``appVersion`` is `.Chart.AppVersion`."""
+    """Return Chart.yaml with the names that templates use: ``appVersion`` is `.Chart.AppVersion`."""
     special = {"apiVersion": "APIVersion"}
     fields = {special.get(key, key[:1].upper() + key[1:]): value for key, value in chart.metadata.items()}
     text = {key: str(fields.get(key, "")) for key in ("Name", "Version", "AppVersion", "Description", "Type", "Home")}
@@ -209,7 +209,7 @@ def _parse_objects(name: str, text: str) -> Iterator[dict[str, Any]]:
 
 
 def _matches(name: str, pattern: str) -> bool:
-    """As Go's glob with separators: ``*`` stays within a folder, ``**`` does not."""
+    """Match as Go's glob does with separators: ``*`` stays within a folder, ``**`` does not."""
     if "**" in pattern:
         return fnmatch.fnmatchcase(name, pattern.replace("**", "*"))
     return name.count("/") == pattern.count("/") and fnmatch.fnmatchcase(name, pattern)

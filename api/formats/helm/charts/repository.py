@@ -29,7 +29,7 @@ _TIMEOUT_S = 60.0
 async def fetch(
     urls: UserUrls, repository: ChartRepository, chart: str, version: str = "", *, devel: bool = False
 ) -> bytes:
-    """See `Charts.fetch`."""
+    """Fetch a chart, as `HelmCharts.fetch` describes."""
 
     async def work(source: Source) -> bytes:
         if not chart:
@@ -42,7 +42,7 @@ async def fetch(
 
 
 async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearch) -> list[ChartVersion]:
-    """See `HelmCharts.search`."""
+    """Search a repository, as `HelmCharts.search` describes."""
     if repository.is_oci:
         raise ChartError(
             "registries cannot be searched; name the chart, as in `hivemind helm show chart REPOSITORY/CHART`"
@@ -74,7 +74,7 @@ class Source:
         self._repository = repository
 
     async def _get(self, url: str, headers: Mapping[str, str]) -> httpx2.Response:
-        """Raises ChartError if the answer is too long."""
+        """Send a GET request. Raises ChartError if the answer is too long."""
         async with self._client.stream("GET", url, headers=dict(headers)) as response:
             pieces, size = [], 0
             async for piece in response.aiter_bytes():

@@ -21,7 +21,7 @@ _MOST = 10
 
 
 def check(chart: Chart, values: Mapping[str, Any]) -> None:
-    """Raises ChartError with all faults, up to 10."""
+    """Check values against the schemas of a chart and its subcharts. Raises ChartError with all faults, up to 10."""
     faults = list(_find_faults(chart, values, ""))
     if faults:
         more = [f"and {len(faults) - _MOST} more"] if len(faults) > _MOST else []

@@ -142,7 +142,7 @@ def _inherit_globals(above: Mapping[str, Any], own: Mapping[str, Any]) -> Values
 
 
 def _merge(above: Mapping[str, Any], below: Mapping[str, Any], *, keep_none: bool) -> Values:
-    """Both mappings, in which the values of `above` count first."""
+    """Return both mappings, in which the values of `above` count first."""
     result = dict(above)
     for key, value in below.items():
         if key not in above:

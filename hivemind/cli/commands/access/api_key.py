@@ -52,7 +52,10 @@ def delete(session: Session, key: Sequence[str]) -> None:
 
 
 def _resolve_ids(keys: Sequence[Mapping[str, Any]], given: Sequence[str]) -> list[str]:
-    """Raises click.UsageError for a name that several keys have. The API refuses what is neither."""
+    """Return the ids of the keys that are given by id or name.
+
+    Raises click.UsageError for a name that several keys have. The API refuses what is neither.
+    """
     ids = []
     for text in given:
         named = [str(key["id"]) for key in keys if key["name"] == text]

@@ -37,7 +37,7 @@ def deploy(session: Session, file: Path | None, detach: bool, timeout: float, **
 
 
 def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
-    """Deploys the app that `file` and the options of `add_spec_options` describe."""
+    """Deploy the app that `file` and the options of `add_spec_options` describe."""
     body = deploy_body(file, **options)
     session = session.narrow_to(body)
     if file is not None and _exists(session, body["name"]):

@@ -249,7 +249,7 @@ def get_newest_run(job: Mapping[str, Any]) -> str:
 
 
 def wait_for_newest(session: Session, name: str, timeout_s: float) -> None:
-    """Wait for the newest run of a job, and raises click.ClickException if it fails or takes longer."""
+    """Wait for the newest run of a job, and raise click.ClickException if it fails or takes longer."""
     _wait(session, name, get_newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))), timeout_s)
 
 

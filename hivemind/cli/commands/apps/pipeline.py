@@ -140,7 +140,10 @@ def update(session: Session, file: Path | None, **options: Any) -> None:
 
 
 def _take_name(options: dict[str, Any]) -> None:
-    """The name may stand alone, too: `hivemind pipeline update web`. Raises click.UsageError."""
+    """Take the pipeline's name from the arguments.
+
+    The name may stand alone, too: `hivemind pipeline update web`. Raises click.UsageError.
+    """
     name = options.pop("pipeline_name")
     if name is not None and options["name"] not in (None, name):
         raise click.UsageError(f"expected one name, got {name!r} and {options['name']!r}")
@@ -188,13 +191,13 @@ def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str,
 
 
 def _set_strategy(deployment: dict[str, Any], kind: str) -> dict[str, Any]:
-    """Settings of the same strategy stay."""
+    """Set the strategy of a pipeline's deployments. Settings of the same strategy stay."""
     is_same = get_mapping(deployment, "strategy").get("type") == kind
     return deployment if is_same else {**deployment, "strategy": {"type": kind}}
 
 
 def _drop_empty(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Flags with an empty text remove a setting."""
+    """Drop the empty settings. Flags with an empty text remove a setting."""
     return {name: value for name, value in settings.items() if value not in ("", [""])}
 
 

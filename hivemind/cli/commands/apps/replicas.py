@@ -34,7 +34,7 @@ def scale(session: Session, name: Sequence[str], detach: bool, timeout: float) -
 
 
 def _parse_numbers(words: Sequence[str]) -> dict[str, int]:
-    """App → number of replicas. Raises click.UsageError."""
+    """Return the number of replicas by app. Raises click.UsageError."""
     pairs = [words] if len(words) == 2 and "=" not in words[0] else [word.partition("=")[::2] for word in words]
     for name, number in pairs:
         if not name or not (number.isascii() and number.isdecimal()):
@@ -45,7 +45,7 @@ def _parse_numbers(words: Sequence[str]) -> dict[str, int]:
 def _scale(
     session: Session, numbers: Mapping[str, int], detach: bool, timeout_s: float, message: str | None = None
 ) -> None:
-    """`message`: what people get as the API's message."""
+    """Scale apps. `message`: what people get as the API's message."""
 
     changed: list[str] = []
 
@@ -74,7 +74,10 @@ def _add_name_arguments(command: Any) -> Any:
 
 
 def _choose_apps(session: Session, names: Sequence[str], every: bool) -> Sequence[str]:
-    """Raises click.UsageError unless there are either names or ``--all``."""
+    """Return the names of the apps that the command means.
+
+    Raises click.UsageError unless there are either names or ``--all``.
+    """
     if every == bool(names):
         raise click.UsageError("expected the names of apps, or --all" if names else "Missing argument 'NAME...'.")
     if names:

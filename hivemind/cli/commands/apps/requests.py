@@ -70,7 +70,7 @@ def requests(
 
 
 def _print(session: Session, requests: list[dict[str, Any]], shown: set[str]) -> set[str]:
-    """Print those that are not in `shown`, and returns all of them."""
+    """Print those that are not in `shown`, and return all of them."""
     lines = [json.dumps(request) for request in requests]
     for line, request in zip(lines, requests, strict=True):
         if line not in shown:

@@ -103,6 +103,6 @@ run.params += [each for each in deploy.params if each.name not in _own]
 
 
 def _derive_name(image: str) -> str:
-    """ghcr.io/team/My_app:1.2 → my-app"""
+    """Derive an app's name from its image: ``my-app`` from ``ghcr.io/team/My_app:1.2``."""
     last = image.partition("@")[0].rpartition("/")[2].partition(":")[0]
     return re.sub(r"[^a-z0-9-]+", "-", last.lower()).strip("-")

@@ -31,7 +31,7 @@ def make_name(name: str) -> str:
 
 
 def run_once(session: Session, body: dict[str, Any], *, interactive: bool, terminal: bool) -> int:
-    """Run the app that `body` describes until its command ends, deletes it, and returns the command's exit code.
+    """Run the app that `body` describes until its command ends, delete it, and return the command's exit code.
 
     With `interactive`, the command has this program's standard input, and with `terminal` its terminal. It then runs
     beside the container's own command, which only waits. Raises ClientError.
@@ -104,7 +104,7 @@ async def _wait_for_start(client: Client, name: str) -> str:
 
 
 def _follow(session: Session, container: str) -> int:
-    """Print the output until the container ends, and returns its exit code."""
+    """Print the output until the container ends, and return its exit code."""
     from hivemind.cli.templates.logs import print_logs
 
     if not print_logs(session, "containers", container, follow=True):

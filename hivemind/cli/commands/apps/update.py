@@ -112,7 +112,7 @@ def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str
 
 
 def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: float) -> None:
-    """Updates the app to the spec `body`. Prints "unchanged" if the app already had this spec."""
+    """Update the app to the spec `body`. Prints "unchanged" if the app already had this spec."""
     path = f"/apps/{path_part(body['name'])}"
     before = _fetch_present(session, body["name"])
     answer = print_warnings(session.output, session.ask(lambda client: client.put(path, body)))

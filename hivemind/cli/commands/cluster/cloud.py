@@ -38,7 +38,7 @@ _TYPES = {
 
 
 def _format_sizes(row: Row) -> Row:
-    """With sizes in the units of providers. Some types have no disk of their own."""
+    """Return the row with sizes in the units of providers. Some types have no disk of their own."""
     memory, disk = row["memory_bytes"] / 2**30, row["disk_bytes"] / 10**9
     sizes = {"memory_bytes": f"{memory:g}GiB", "disk_bytes": f"{disk:g}GB" if disk else None}
     return {**row, **sizes, "cpu_cores": f"{row['cpu_cores']:g}"}
@@ -75,7 +75,7 @@ def list_instances(session: Session) -> Sequence[Row]:
 
 
 def _fetch_rows(session: Session, path: str, key: str, lack: str) -> Sequence[Row]:
-    """`lack`: what the providers do that the answer names as problems."""
+    """Fetch a list from the providers. `lack`: what the providers do that the answer names as problems."""
     troubles: dict[str, str] = {}
 
     def look(page: Any) -> None:

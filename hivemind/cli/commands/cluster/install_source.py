@@ -26,7 +26,10 @@ class InstallSource(Struct, frozen=True):
 
 
 async def find_source(client: AsyncRequests) -> InstallSource:
-    """Uses the node's own address, because the client's server may be on loopback or a proxy. Raises ClientError."""
+    """Find where a new machine gets the program.
+
+    Uses the node's own address, because the client's server may be on loopback or a proxy. Raises ClientError.
+    """
     cluster = await client.get("/cluster")
     node, pin = await client.get(f"/nodes/{cluster['node_id']}"), cluster.get("public_key_pin")
     host = f"[{node['address']}]" if ":" in node["address"] else node["address"]

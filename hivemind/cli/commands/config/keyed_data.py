@@ -62,7 +62,7 @@ def read_keyed_values(
     *,
     read: Callable[[Path], bytes] = read_file,
 ) -> dict[str, bytes]:
-    """Key → value. Raises click.UsageError."""
+    """Return the values by key. Raises click.UsageError."""
     values: dict[str, bytes] = {}
     given = [
         *((key, value.encode()) for key, value in (parse_pair("--from-literal", text) for text in literals)),
@@ -103,7 +103,7 @@ def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, s
 
 
 def create_all(session: Session, path: str, name: str, bodies: Mapping[str, Mapping[str, Any]]) -> None:
-    """Create a secret or config file for each key of `bodies`, or none, by POST to `path`, and prints their names.
+    """Create a secret or config file for each key of `bodies`, or none, by POST to `path`, and print their names.
 
     Raises click.UsageError if a key cannot be part of a name.
     """

@@ -151,7 +151,8 @@ def import_env(session: Session, file: Path, prefix: str, expand: bool | None) -
 
 
 def _names(variables: dict[str, str], prefix: str) -> dict[str, str]:
-    """Secret → variable. Raises click.UsageError where names are unusable, before anything is stored."""
+    """Map the names of secrets to their variables. Raises click.UsageError where names are unusable, before
+    anything is stored."""
     import re
 
     names: dict[str, str] = {}

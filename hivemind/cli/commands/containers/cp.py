@@ -105,7 +105,10 @@ def _describe_error(error: Exception) -> str:
 async def _open_archive(
     client: Client, place: _Remote, options: _Options
 ) -> AsyncIterator[tuple[Any, tarfile.TarInfo]]:
-    """The archive of a container's file or directory, and its first member. Its other members are read in a thread."""
+    """Open the archive of a container's file or directory, and read its first member.
+
+    Its other members are read in a thread.
+    """
     import trio
 
     from runtime.volumes.thread_streams import ThreadReader
@@ -180,7 +183,7 @@ def _resolve_local_target(source: str, target: str, is_directory: bool) -> tuple
 
 
 def _check_new(target: str, exists: bool, is_directory: bool) -> None:
-    """Raises click.ClickException if a file or directory cannot be put at `target`, which is no directory."""
+    """Raise click.ClickException if a file or directory cannot be put at `target`, which is no directory."""
     if exists and is_directory:
         raise click.ClickException(f"{target}: a directory cannot replace a file")
     if not is_directory and target.endswith("/"):

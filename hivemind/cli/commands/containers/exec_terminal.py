@@ -38,7 +38,7 @@ def run(
 
 @contextmanager
 def _open_raw_terminal(wanted: bool) -> Iterator[None]:
-    """Passes every key to the command at once, including Ctrl-C."""
+    """Pass every key to the command at once, including Ctrl-C."""
     if not wanted:
         yield
         return
@@ -92,7 +92,7 @@ def _get_size() -> TerminalSize:
 
 
 async def _watch_signals(running: ExecSession, terminal: bool) -> int:
-    """Forwards new sizes of the terminal. Returns an exit code when a signal ends this program."""
+    """Forward new sizes of the terminal. Returns an exit code when a signal ends this program."""
     ending = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
     with trio.open_signal_receiver(*ending, *((signal.SIGWINCH,) if terminal else ())) as signals:
         async for number in signals:

@@ -61,7 +61,7 @@ def port_forward(session: Session, name: str, ports: Sequence[str], addresses: S
 
 
 def _parse_port(text: str) -> _Port:
-    """Raises click.UsageError."""
+    """Parse a port to forward. Raises click.UsageError."""
     local, colon, remote = text.rpartition(":")
     try:
         port = _Port(int((local or "0") if colon else remote), int(remote))
@@ -73,7 +73,7 @@ def _parse_port(text: str) -> _Port:
 
 
 async def _check(client: Client, name: str) -> None:
-    """Raises ApiError if there is no such container."""
+    """Check that the container exists. Raises ApiError if there is no such container."""
     await client.get(f"/containers/{path_part(name)}")
 
 
@@ -126,7 +126,7 @@ async def _forward_connection(session: Session, name: str, port: int, local: tri
 
 
 async def _run_until_broken(work: Callable[[], Awaitable[None]]) -> None:
-    """The program on this machine may reset its connection at any time."""
+    """Run `work` until its connection breaks. The program on this machine may reset its connection at any time."""
     import trio
 
     try:

@@ -52,7 +52,7 @@ def _pack(maker: tarfile.TarFile, path: Path, name: str, owners: bool) -> Iterat
 
 
 def _set_owner(member: tarfile.TarInfo, owners: bool) -> tarfile.TarInfo:
-    """Names of users may mean others in the container, so they are left out."""
+    """Set the owner of a member. Names of users may mean others in the container, so they are left out."""
     member.uname = member.gname = ""
     if not owners:
         member.uid = member.gid = 0
@@ -142,7 +142,7 @@ def _replace(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str) -> Non
 
 
 def _replace_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
-    """As `TarInfo.replace`, which Debian 12's Python does not have."""
+    """Copy a member with other fields, as `TarInfo.replace` does, which Debian 12's Python lacks."""
     changed = copy.copy(member)
     for name, value in fields.items():
         setattr(changed, name, value)
@@ -150,7 +150,10 @@ def _replace_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
 
 
 def _check(member: tarfile.TarInfo, top: str) -> None:
-    """Raises Unsafe. A container may send any archive, also one that writes through a link that it sent before."""
+    """Check a member of an archive.
+
+    Raises Unsafe. A container may send any archive, also one that writes through a link that it sent before.
+    """
     for path in (member.name, *([member.linkname] if member.islnk() else [])):
         parent = os.path.realpath(os.path.join(top, posixpath.dirname(path)))
         if os.path.isabs(path) or ".." in path.split("/") or os.path.commonpath([parent, top]) != top:

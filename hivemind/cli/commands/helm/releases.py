@@ -246,7 +246,7 @@ def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **
 
 
 def _note_failures(session: Session, jobs: Sequence[str]) -> None:
-    """Exits 1 if a hook failed after the release was deleted. Only the jobs of such hooks remain."""
+    """Exit 1 if a hook failed after the release was deleted. Only the jobs of such hooks remain."""
     for row in fetch_all_rows(session, "/jobs", "jobs") if jobs else ():
         if row["name"] in jobs and row["namespace"] == (session.namespace or "default"):
             option = f" -n {session.namespace}" if session.namespace else ""
@@ -464,14 +464,14 @@ def _hide_values(document: dict[str, Any]) -> dict[str, Any]:
 
 
 def _compute_checksum(value: str) -> str:
-    """Return the API has already replaced the values of an installed release by their checksums."""
+    """Return the checksum of a value. The API has already replaced the values of an installed release by theirs."""
     if value.startswith("<hidden> "):
         return value.removeprefix("<hidden> ")
     return f"sha256 {hashlib.sha256(value.encode()).hexdigest()[:12]}"
 
 
 def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -> None:
-    """Print the warnings, waits for hooks and apps, and prints the changes and the notes.
+    """Print the warnings, wait for hooks and apps, and print the changes and the notes.
 
     If a hook fails or an app does not become ready, `atomic` undoes everything.
     """

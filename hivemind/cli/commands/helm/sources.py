@@ -86,7 +86,7 @@ def pack_chart(path: Path) -> bytes:
 
 
 def collect_values(options: dict[str, Any]) -> dict[str, Any]:
-    """Raises click.UsageError."""
+    """Collect the values of the files and flags. Raises click.UsageError."""
     values: dict[str, Any] = {}
     for file in _split_files(options["files"]):
         values = overlay_values(values, _load_values(file))
@@ -100,7 +100,7 @@ def collect_values(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _split_files(files: Sequence[str]) -> list[str]:
-    """As in Helm, also ``a.yaml,b.yaml``."""
+    """Split names of files as Helm does, which also takes ``a.yaml,b.yaml``."""
     return [part for file in files for part in ([file] if Path(file).exists() else file.split(","))]
 
 

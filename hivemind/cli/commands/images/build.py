@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def _parse_pair(_context: click.Context, _parameter: click.Parameter, values: Sequence[str]) -> dict[str, str | None]:
-    """``NAME=VALUE``; a NAME alone has its value in the environment."""
+    """Parse ``NAME=VALUE``; a NAME alone has its value in the environment."""
     import os
 
     pairs = (value.partition("=") for value in values)
@@ -29,7 +29,8 @@ def _parse_pair(_context: click.Context, _parameter: click.Parameter, values: Se
 
 
 def _add_docker_flags(command: Callable[..., None]) -> Callable[..., None]:
-    """Flags of `docker build` for what is always so here: all steps are printed, and the cluster holds the image."""
+    """Add the flags of `docker build` for what is always so here: all steps are printed, and the cluster holds the
+    image."""
     for flag in ("--rm", "--force-rm", "--load", "--push"):
         command = click.option(flag, is_flag=True, hidden=True, expose_value=False)(command)
     return click.option("--progress", hidden=True, expose_value=False)(command)

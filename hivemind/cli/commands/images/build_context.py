@@ -52,7 +52,8 @@ class Context(Struct, frozen=True, kw_only=True):
                     yield prefix + name, Path(place, name)
 
     def fingerprint(self) -> str:
-        """Change with the contents, names and permissions of the files, but not with their times. Raises OSError."""
+        """Return a digest that changes with the contents, names and permissions of the files, but not with their
+        times. Raises OSError."""
         total = hashlib.sha256(self.dockerfile.encode() + b"\0" + (self.added or b""))
         for name, path in self.list_files():
             status = path.lstat()
@@ -92,7 +93,7 @@ class Context(Struct, frozen=True, kw_only=True):
 
     @asynccontextmanager
     async def open_archive(self) -> AsyncIterator[AsyncIterator[bytes]]:
-        """The archive, packed in a thread while it is read."""
+        """Open the archive, which is packed in a thread while it is read."""
         # Imported here, so that other commands do not wait for it.
         import trio
 

@@ -168,7 +168,10 @@ def sum_pulls(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], i
 
 
 async def _follow_if_possible(follow: Any, client: Client, shown: Any) -> None:
-    """The progress is for people only: where it cannot be read, the pull goes on without it."""
+    """Follow the progress of pulls.
+
+    The progress is for people only: where it cannot be read, the pull goes on without it.
+    """
     from hivemind.client import ClientError
 
     try:

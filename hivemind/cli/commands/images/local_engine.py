@@ -44,7 +44,7 @@ class LocalEngine:
         self._tls = authorities() if scheme == "https" else None
 
     def fetch_image_id(self, name: str) -> str:
-        """Raises ImageNotFound."""
+        """Return the id of an image. Raises ImageNotFound."""
         return str(self._inspect_image(name)["Id"])
 
     @contextmanager

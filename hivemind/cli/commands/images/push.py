@@ -87,7 +87,7 @@ def _push(session: Session, credentials: Credentials, image: str, name: str) -> 
 
 @contextmanager
 def _open_registry(session: Session, credentials: Credentials) -> Iterator[RegistryLogin]:
-    """The login for a registry on loopback that stores images in the cluster."""
+    """Open a registry on loopback that stores images in the cluster, and yield its login."""
     from runtime.engine.registry_login import RegistryLogin
 
     link = session.link

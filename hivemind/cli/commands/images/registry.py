@@ -73,7 +73,10 @@ def _get_password(*, from_stdin: bool) -> str:
 
 
 async def _check(client: AsyncRequests, place: str, username: str, password: str) -> None:
-    """Raises ApiError if the registry refuses the login. If it cannot be checked, a warning says so."""
+    """Check a login at its registry.
+
+    Raises ApiError if the registry refuses the login. If it cannot be checked, a warning says so.
+    """
     from hivemind.client import ApiError
 
     try:

@@ -27,7 +27,7 @@ _RETURNED = frozenset({"content-type", "location", "range", "docker-content-dige
 
 @contextmanager
 def open_bridge(server: str, credentials: Credentials, ca: str | None) -> Iterator[str]:
-    """The address of the registry, which runs in a thread until the end of the block. `ca` is as for `Client`."""
+    """Run the registry in a thread until the end of the block, and yield its address. `ca` is as for `Client`."""
     with start_blocking_portal("trio") as portal:
         running, address = portal.start_task(_serve, server, credentials, ca)
         try:
@@ -52,7 +52,8 @@ async def _serve(server: str, credentials: Credentials, ca: str | None, *, task_
 
 
 async def _coalesce(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
-    """Yield the engine sends 32 KiB at a time, and each piece costs both sides the same CPU whatever its size."""
+    """Join small pieces: the engine sends 32 KiB at a time, and each piece costs both sides the same CPU whatever
+    its size."""
     buffer = bytearray()
     async for piece in body:
         buffer += piece

@@ -22,7 +22,7 @@ _EVENT_ID = re.compile(r"\w+\.\d+\.\d+")
 
 
 def _check_sort_order(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
-    """kubectl's users ask for the order that events have here."""
+    """Accept kubectl's flag for the order that events have here anyway."""
     if value is not None and not value.lower().rstrip("}").endswith(("timestamp", "time")):
         raise click.BadParameter(f"expected .metadata.creationTimestamp, as events are sorted by time; got {value!r}")
 

@@ -48,7 +48,7 @@ def status(session: Session) -> None:
 
 
 def _parse_condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
-    """kubectl's condition."""
+    """Parse a condition of kubectl."""
     condition = (value or "ready").lower().removeprefix("condition=").removesuffix("=true")
     if condition not in ("ready", "available", "complete"):
         raise click.BadParameter(f"expected condition=Ready or Complete, got {value!r}: only these are waited for")

@@ -62,7 +62,7 @@ def _decrypt(block: str, file: Path) -> str:
 
 
 def _convert_der(data: bytes) -> str:
-    """ "" if it is neither a certificate nor a key."""
+    """Convert DER to PEM; "" if it is neither a certificate nor a key."""
     try:
         return x509.load_der_x509_certificate(data).public_bytes(_PEM).decode()
     except ValueError:

@@ -111,7 +111,7 @@ def _read_documents(given: str) -> Iterator[Any]:
 
 
 def _check_kind(document: dict[str, Any], file: str) -> None:
-    """Raises click.UsageError for files of other commands."""
+    """Check that the file is a compose file. Raises click.UsageError for files of other commands."""
     for key, kind, command in (
         ("services", "a compose file", "stack deploy"),
         ("image", "the file of an app", "deploy"),

@@ -57,7 +57,7 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
     always: bool
 
     def fingerprint(self) -> str:
-        """Change with the files and the options. Raises OSError."""
+        """Return a digest that changes with the files and the options. Raises OSError."""
         text = json.dumps(self.options, sort_keys=True)
         return hashlib.sha256(f"{self.context.fingerprint()} {text}".encode()).hexdigest()
 
@@ -135,7 +135,7 @@ def find_outdated(session: Session, builds: Collection[ServiceBuild], *, again: 
 
 
 def build_all(session: Session, builds: Collection[ServiceBuild]) -> None:
-    """Raises click.ClickException if a build fails."""
+    """Build the images. Raises click.ClickException if a build fails."""
     for build in builds:
         click.echo(f"building {build.image} for {build.service}", err=True)
         session.run(partial(run_build, build.context, [build.image, *build.tags], build.options))

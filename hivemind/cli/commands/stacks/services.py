@@ -37,7 +37,7 @@ def scale_services(project: Project, numbers: Sequence[str]) -> Project:
 
 
 def _list_needed(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[str]:
-    """`names`, and all that these services depend on."""
+    """Yield `names`, and all that these services depend on."""
     left, seen = list(names), set[str]()
     while left:
         if (name := left.pop()) in seen or name not in services:

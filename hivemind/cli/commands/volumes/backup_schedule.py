@@ -67,7 +67,7 @@ def _add_options(command: Any) -> Any:
 
 
 def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
-    """Apply the flags to `body`, and returns it. Raises click.UsageError for flags that exclude each other."""
+    """Apply the flags to `body`, and return it. Raises click.UsageError for flags that exclude each other."""
     body |= pick_given(options, _PLAIN)
     merge(body, "keep", pick_given(options, ("count", "age"), prefix="keep_"))
     s3 = pick_given(options, _S3, prefix="s3_")

@@ -51,7 +51,10 @@ async def write_backup(
 
 
 async def restore_from(client: Client, name: str, file: Path, node: str | None, passphrase_file: Path | None) -> Any:
-    """Raises ClientError, OSError, and click.ClickException for a damaged file or a wrong passphrase."""
+    """Restore a volume from a file.
+
+    Raises ClientError, OSError, and click.ClickException for a damaged file or a wrong passphrase.
+    """
     with file.open("rb") as source:
         if source.read(len(MAGIC)) != MAGIC:
             source.seek(0)
