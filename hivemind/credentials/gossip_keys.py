@@ -51,14 +51,14 @@ class GossipKeys:
         return fingerprint(new)
 
     async def _make_room(self) -> None:
-        """Check that all members answer, and remove an unused key from a full keyring. Raises KeyRoundRefused.
+        """Check that all members answer, and remove an unused key from a full keyring. Raises KeyRoundIncomplete.
 
         A rotation that fails halfway leaves its key installed, so repeated failures would block all rotations.
         """
         found = await self.list()
         if found.failed:
             reasons = "; ".join(f"{name}: {reason}" for name, reason in found.failed.items())
-            raise deps.KeyRoundRefused(f"the gossip key was not replaced, because nodes did not answer: {reasons}")
+            raise deps.KeyRoundIncomplete(f"the gossip key was not replaced, because nodes did not answer: {reasons}")
         keys, used = self._membership.keyring.keys, {ring[0] for ring in found.rings.values()}
         unused = [key for key in keys if fingerprint(key) not in used]
         if len(keys) >= MAX_KEYS and unused:

@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from api.deps import KeyRoundRefused
+from api.deps import KeyRoundIncomplete
 from hivemind.credentials.gossip_keys import GossipKeys
 from membership import MAX_KEYS, KeyOperation, Peer, UserEventHeard, fingerprint
 from membership.keyring import KEY_BYTES
@@ -158,7 +158,7 @@ async def test_failed_rotations_do_not_block_the_next_one(kit: Any, autojump_clo
         members = await town.start_joined(3)
         await trio.sleep(1)
         town.kill("n2", "10.0.0.3")
-        with pytest.raises(KeyRoundRefused, match="n2"):
+        with pytest.raises(KeyRoundIncomplete, match="n2"):
             await GossipKeys(members[0]).rotate()
         assert members[0].keyring.keys == members[1].keyring.keys == (OLD,)
         keys = GossipKeys(members[0], removed=lambda: ["n2"])
