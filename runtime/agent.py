@@ -61,7 +61,7 @@ class Agent:
     """Runs the tasks that are assigned to this node.
 
     Args:
-        machine: this node's replica of the cluster's state.
+        fsm: this node's replica of the cluster's state.
         proposer: commits status reports to the cluster's log.
         caught_up: returns once the replica has caught up with a leader since the daemon's start.
         now_s: the wall clock, for times that users see.
@@ -352,7 +352,7 @@ class Agent:
         unread = self._followed.failed
         # First the containers of unknown tasks: others may have to wait until those have ended.
         for task_id, container in containers.items():
-            # A machine that has not been told of its task would remove the container.
+            # A lifecycle that has not been told of its task would remove the container.
             if task_id not in tasks and task_id not in before and labels.replica_of(task_id) not in unread:
                 tasks.feed(task_id, Seen(container))
         for number, lifecycle in enumerate(tasks, 1):

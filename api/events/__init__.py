@@ -4,5 +4,4 @@ feed.py       the events for one client: filtered, from a position in the histor
 frames.py     encodes each event once for all clients
 sse.py        Server-Sent Events
 websocket.py  WebSockets
-closing.py    ends long responses with a reason when the server shuts down
 """

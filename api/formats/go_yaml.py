@@ -65,8 +65,8 @@ class _Dumper(_BaseDumper):  # type: ignore[misc]
 
 
 for _name, _pattern, _starts in _RESOLVERS:
-    _Dumper.add_implicit_resolver(f"{_TAG}{_name}", re.compile(f"^(?:{_pattern})$"), list(_starts))
-    Loader.add_implicit_resolver(f"{_TAG}{_name}", re.compile(f"^(?:{_pattern})$"), list(_starts))
+    _Dumper.add_implicit_resolver(f"{_TAG}{_name}", re.compile(rf"^(?:{_pattern})\Z"), list(_starts))
+    Loader.add_implicit_resolver(f"{_TAG}{_name}", re.compile(rf"^(?:{_pattern})\Z"), list(_starts))
 Loader.add_constructor(f"{_TAG}bool", Loader.construct_bool)
 Loader.add_constructor(f"{_TAG}float", Loader.construct_number)
 _Dumper.add_representer(str, _Dumper.represent_text)

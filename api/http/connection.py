@@ -22,7 +22,7 @@ Send = Callable[[Any], Awaitable[None]]
 class App(Protocol):
     async def handle_request(self, request: Request) -> Reply: ...
 
-    def error_reply(self, error: Exception, request: Request) -> Reply: ...
+    def reply_with_error(self, error: Exception, request: Request) -> Reply: ...
 
 
 class HttpConnection:
@@ -45,7 +45,7 @@ class HttpConnection:
             try:
                 pieces = await stack.enter_async_context(reply.body)
             except Exception as error:
-                await self._send(self._app.error_reply(error, request), request, send)
+                await self._send(self._app.reply_with_error(error, request), request, send)
                 return
             await _send_head(reply, send)
             async for piece in pieces:

@@ -5,6 +5,5 @@ tls.py             its certificates, which change while the daemon runs; certifi
 upkeep.py          handing over the leadership, and backups of the state
 planning.py        where a deploy would place its replicas
 installer.py       the install script and the program for new machines
-compose_files.py   compose files that clients send as text
 image_resolver.py  which image a name means in its registry now
 """

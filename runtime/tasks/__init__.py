@@ -1,6 +1,6 @@
 """Runs the tasks of this node. A task is one container of an app or a job, and everything that replaces it in place.
 
-machine            pure: decides the next operation of one task; takes `inputs`, returns `effects`
+lifecycle          pure: decides the next operation of one task; takes `inputs`, returns `effects`
 status             pure: how the reported status follows the container
 restarts           pure: whether, and after what pause, an exited container is restarted; `pauses`: all other pauses
 probing            pure: which health probes a task needs
@@ -11,7 +11,7 @@ container_spec     pure: the container that an app's spec describes
 replica            pure: when each container of a replica with sidecars may start and stop
 side_specs         pure: the specs of the containers beside the main one
 
-driver             feeds the machines and performs their effects
+driver             feeds the lifecycles and performs their effects
 replicas           gives the containers of each replica their turns
 operations         carries out the operations on the engine; `image_pulls` shares pulls between tasks
 lent_names         keeps containers from getting the base image of a build that has borrowed their image's name

@@ -61,11 +61,11 @@ log = structlog.get_logger()
 LEAST_GRACE_S = 2.0
 """The time between the stop signal and the kill if `pre_stop` has used up the grace period, as in Kubernetes."""
 RETRY_AFTER_ERROR_S = 5.0
-"""The pause before a machine that has raised an error gets another try."""
+"""The pause before a lifecycle that has raised an error gets another try."""
 
 
 class TaskDriver:
-    """Holds one machine for each task that is assigned to this node or has a container here.
+    """Holds one lifecycle for each task that is assigned to this node or has a container here.
 
     Operations, probes and timers run in `nursery`. The lifecycles' clock is trio's.
     """
@@ -104,7 +104,7 @@ class TaskDriver:
         return self._lifecycles.get(task_id)
 
     def feed(self, task_id: str, item: Input) -> None:
-        """Feed an input to the task's machine, which is created if there is none, and perform its effects."""
+        """Feed an input to the task's lifecycle, which is created if there is none, and perform its effects."""
         lifecycle = self._lifecycles.get(task_id)
         if lifecycle is None:
             lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)
@@ -122,10 +122,10 @@ class TaskDriver:
                 self._replicas.follow(task_id, item)
 
     def run_again(self, task_id: str, desired: Desired) -> None:
-        """Replace the machine of a container that has ended by one that starts the container again."""
+        """Replace the lifecycle of a container that has ended by one that starts the container again."""
         before = self._lifecycles[task_id]
         lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)
-        # Nothing is permitted before the machine knows all.
+        # Nothing is permitted before the lifecycle knows all.
         self._feed(lifecycle, Seen(before.container))
         self._feed(lifecycle, desired)
         if self._engine_problem is not None:
@@ -133,7 +133,7 @@ class TaskDriver:
         self._feed(lifecycle, self._permitted)
 
     def feed_known(self, lifecycle: TaskLifecycle, item: Input) -> None:
-        """Feed an input to `machine`, unless it was forgotten in the meantime."""
+        """Feed an input to `lifecycle`, unless it was forgotten in the meantime."""
         if self._lifecycles.get(lifecycle.task_id) is lifecycle:
             self._feed(lifecycle, item)
 
@@ -208,7 +208,7 @@ class TaskDriver:
             case ReportRemoved():
                 self._replicas.report_removed(task_id)
             case Forget():
-                # A late timer can make a forgotten machine return Forget again, when its task has a new machine.
+                # A late timer can make a forgotten lifecycle return Forget again, when its task has a new lifecycle.
                 if self._lifecycles.get(task_id) is lifecycle:
                     del self._lifecycles[task_id]
                     self._operations.ended(labels.replica_of(task_id))

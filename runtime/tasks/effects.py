@@ -1,4 +1,4 @@
-"""The effects that a task machine returns. Operations are numbered; a task has at most one outstanding."""
+"""The effects that a lifecycle returns. Operations are numbered; a task has at most one outstanding."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class Cancel(Struct, frozen=True):
 
 
 class RetryAt(Struct, frozen=True):
-    """Feed Due at `at_s` of the machine's clock. Timers are never cancelled; a stale one changes nothing."""
+    """Feed Due at `at_s` of the lifecycle's clock. Timers are never cancelled; a stale one changes nothing."""
 
     at_s: float
 
@@ -128,7 +128,7 @@ class ReportRemoved(Struct, frozen=True):
 
 
 class Forget(Struct, frozen=True):
-    """Discard the machine: the task is neither in the cluster's state for this node nor on the engine."""
+    """Discard the lifecycle: the task is neither in the cluster's state for this node nor on the engine."""
 
 
 Operation = EnsureImage | Create | Start | Inspect | Stop | Remove

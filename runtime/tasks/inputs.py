@@ -1,4 +1,4 @@
-"""The inputs of a task machine."""
+"""The inputs of a task's lifecycle."""
 
 from __future__ import annotations
 

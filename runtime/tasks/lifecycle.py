@@ -1,6 +1,6 @@
 """Decides the next step for one task on this node, from the cluster's desired state and the engine's container. Pure.
 
-The machine is level-triggered: each input updates its knowledge, and the next step follows from that knowledge alone.
+The lifecycle is level-triggered: each input updates its knowledge, and the next step follows from that knowledge alone.
 A lost or repeated event does no harm. At most one operation is outstanding. Within a run, the task's state never goes
 back; an earlier state begins a new run with a higher `restart_count`. So `TaskStatus.follows` holds for each report.
 """
@@ -147,7 +147,7 @@ class TaskLifecycle:
     def salvage(self, message: str) -> list[Effect]:
         """Return the effects of a `handle` that raised, and a report with `message`.
 
-        The effects must be performed: the machine waits for the answer to an operation that it has begun.
+        The effects must be performed: the lifecycle waits for the answer to an operation that it has begun.
         """
         effects, self._effects = self._effects, []
         self._update(message=message)
@@ -247,7 +247,7 @@ class TaskLifecycle:
         if event.action == "destroy" and self._operation is None:
             self.container = None
         elif event.action == "start":
-            # The start is news only if the container is not known to run and the machine did not start it.
+            # The start is news only if the container is not known to run and the lifecycle did not start it.
             self._stale = self._stale or (self._operation is None and known.status not in _ALIVE)
         elif event.action in ("die", "destroy", "pause", "unpause"):
             self._stale = True

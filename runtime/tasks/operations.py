@@ -1,4 +1,4 @@
-"""Performs the operations of task machines on the engine, a bounded number in parallel."""
+"""Performs the operations of tasks' lifecycles on the engine, a bounded number in parallel."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _MEBIBYTE = 1024 * 1024
 
 
 class Operations:
-    """`perform` returns the machine's next input; an error of the engine becomes `Failed`.
+    """`perform` returns the lifecycle's next input; an error of the engine becomes `Failed`.
 
     Args:
         now_s: the wall clock.

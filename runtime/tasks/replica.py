@@ -33,7 +33,7 @@ _KINDS = ("network", "init container", "sidecar")
 
 
 class Member(Protocol):
-    """The machine of one container."""
+    """The lifecycle of one container."""
 
     @property
     def wanted(self) -> bool: ...
@@ -49,7 +49,7 @@ class Member(Protocol):
 
 
 Members = Mapping[str, Member]
-"""The machines of a replica by the names of their containers; MAIN for the main one."""
+"""The lifecycles of a replica by the names of their containers; MAIN for the main one."""
 
 
 class Network(Struct, frozen=True):
@@ -110,12 +110,12 @@ class Replica:
         self.desired = desired
 
     def id_of(self, name: str) -> str:
-        """The id of a container's machine."""
+        """The id of a container's lifecycle."""
         task_id = self.desired.task.id
         return labels.beside(task_id, name) if name else task_id
 
     def desired_of(self, name: str, *, main_ended: bool) -> Desired:
-        """The input for the machine of a further container.
+        """The input for the lifecycle of a further container.
 
         When the main container has ended for good, the others end too, but their logs stay.
         """
@@ -133,7 +133,7 @@ class Replica:
         return Desired(task, self.specs[name])
 
     def look(self, members: Members) -> list[RunAgain | Halt]:
-        """Note what has changed, and return what must happen outside of the machines' own decisions."""
+        """Note what has changed, and return what must happen outside of the lifecycles' own decisions."""
         present = _present_network(members)
         if present is None:
             return []
@@ -216,7 +216,7 @@ class Replica:
         status = members[name].status if name in members else TaskStatus()
         network, init, sidecar = _KINDS
         kind = network if name == HOLDER else f"{init if name in self._inits else sidecar} {name}"
-        # Its machine may already know of a restart that `look` has not seen.
+        # Its lifecycle may already know of a restart that `look` has not seen.
         failed = status.final and status.state is TaskState.FAILED
         # It may itself wait for another, which has just passed.
         message = "" if status.message.startswith(_KINDS) else status.message

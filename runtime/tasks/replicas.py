@@ -24,13 +24,13 @@ from runtime.tasks.status_reporter import StatusReporter
 log = structlog.get_logger()
 
 
-class Machines(Protocol):
+class Lifecycles(Protocol):
     """The lifecycles of all containers of this node, by their task ids; see `TaskDriver`."""
 
     def get(self, task_id: str) -> TaskLifecycle | None: ...
     def feed(self, task_id: str, item: Input) -> None: ...
     def run_again(self, task_id: str, desired: Desired) -> None:
-        """Replace the machine of a container that has ended by one that starts the container again."""
+        """Replace the lifecycle of a container that has ended by one that starts the container again."""
 
 
 class _Kept:
@@ -49,7 +49,7 @@ class Replicas:
     """Replicas with one container, which need no holder, are not known here, and cost nothing."""
 
     def __init__(
-        self, nursery: trio.Nursery, lifecycles: Machines, operations: Operations, reporter: StatusReporter
+        self, nursery: trio.Nursery, lifecycles: Lifecycles, operations: Operations, reporter: StatusReporter
     ) -> None:
         self._nursery = nursery
         self._lifecycles = lifecycles
@@ -62,7 +62,7 @@ class Replicas:
         self._halting: set[str] = set()
 
     def follow(self, task_id: str, item: Desired | Unassigned) -> None:
-        """Feed the lifecycles of the further containers after the main one's machine got `item`."""
+        """Feed the lifecycles of the further containers after the main one's lifecycle got `item`."""
         kept = self._kept.get(task_id)
         if isinstance(item, Desired):
             if kept is None:
@@ -88,7 +88,7 @@ class Replicas:
             self._lifecycles.feed(desired.task.id, desired)
 
     def note_change(self, task_id: str) -> None:
-        """Note that the machine of one of the node's containers got an input."""
+        """Note that the lifecycle of one of the node's containers got an input."""
         if self._kept and (task_id := labels.replica_of(task_id)) in self._kept:
             self._changed[task_id] = None
             self._news.set()
@@ -134,7 +134,7 @@ class Replicas:
         return {name: lifecycle for name, lifecycle in lifecycles.items() if lifecycle is not None}
 
     async def _halt(self, task_id: str, engine_id: str) -> None:
-        """Stop a container whose network is gone. Its machine then restarts it."""
+        """Stop a container whose network is gone. Its lifecycle then restarts it."""
         log.info("network_gone", container=task_id)
         answer = None
         with contained(f"container {task_id}"):

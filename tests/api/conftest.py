@@ -292,8 +292,8 @@ class FakeNodes:
         self.handlers: dict[Service[Any, Any], Callable[[str, Any], Awaitable[Any]]] = {
             NODE_HISTORY: self._read_history,
             FORMER: lambda node, request: world.containers.former(node, **asdict(request)),
-            READ_USAGE: world.usage.read,
-            READ_REQUESTS: world.requests.read,
+            READ_USAGE: lambda node, query: world.usage.read(node, query),
+            READ_REQUESTS: lambda node, query: world.requests.read(node, query),
             READ_LOG: self._fail,
             images.LIST: lambda node, _: world.images.all(node),
             images.PROGRESS: lambda node, _: world.images.under_way(node),

@@ -71,6 +71,6 @@ def test_method_path_headers_and_query_come_from_the_scope() -> None:
     parsed = request(receive, path="http://elsewhere:80/api/apps", query=b"a=%C3%BC+1&b=", Accept="x")
     assert (parsed.method, parsed.path) == ("GET", "/api/apps")
     assert parsed.headers == {"accept": "x"}
-    assert parsed.query().values == {"a": "ü 1", "b": ""}
+    assert parsed.parse_query().values == {"a": "ü 1", "b": ""}
     with pytest.raises(InvalidRequest, match="'a' is given twice"):
-        request(receive, query=b"a=1&a=2").query()
+        request(receive, query=b"a=1&a=2").parse_query()

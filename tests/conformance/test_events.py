@@ -27,6 +27,8 @@ TYPES = (
     "alert_resolved",
 )
 SEEN_HERE = {
+    "app_created",
+    "app_deleted",
     "container_created",
     "container_started",
     "container_stopped",

@@ -119,7 +119,7 @@ def test_containers_whose_networks_cannot_be_read_are_closed():
         bad.__dict__.clear()
     members = Members()
     with record_failures():
-        members.update(state, state.apps)
+        members.update(state, state.apps, {})
     rules = repr(members.rules(Network(IPV4, "10.244.0.0/24", frozenset(["10.244.0.1"]), ("10.244.0.0/16",))))
     assert "10.244.0.2" in rules
     assert "10.244.0.3" not in rules

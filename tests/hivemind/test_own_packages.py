@@ -12,7 +12,7 @@ from hivemind.own_packages import NAMES
 from tests.support.cluster import clean_environment
 
 ROOT = Path(__file__).parents[2]
-DAEMON = "import hivemind.node.daemon, consensus.state; print(consensus.state.__file__)"
+DAEMON = "import hivemind.node.daemon, consensus.store.state; print(consensus.store.state.__file__)"
 
 
 @pytest.fixture

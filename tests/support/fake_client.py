@@ -17,4 +17,4 @@ def connect_cli(monkeypatch: pytest.MonkeyPatch, client: Callable[..., Client]) 
     monkeypatch.setattr("hivemind.client.plain.is_plain", lambda servers, ca: False)
     # No server is asked for its CA.
     monkeypatch.setattr("hivemind.cli.connection.session.find_link", lambda servers, token: Link(servers))
-    monkeypatch.setattr("hivemind.cli.commands.access.login.link_for_login", lambda servers, expected: Link(servers))
+    monkeypatch.setattr("hivemind.cli.commands.access.login.make_login_link", lambda servers, expected: Link(servers))

@@ -13,5 +13,5 @@ network/       commands for services, domains, certificates and the overlay
 stacks/        commands for compose projects and Kubernetes manifests
 volumes/       commands for volumes and their backups
 api_call.py    ``hivemind api``: requests to any path of the API
-completion.py  ``hivemind completion bash|zsh|fish``; completed_names.py completes the names of resources
+completion.py  ``hivemind completion bash|zsh|fish``
 """

@@ -36,8 +36,8 @@ SLOW |= {
 }
 SLOW |= {"importlib.metadata"}
 PRINTS_YAML = ("inspect web", "app info web")
-MOST = 50
-"""Modules of our own."""
+MOST = 45
+"""Modules of our own, not counting packages, which hold only their docstrings."""
 RUN = """
 import sys
 from hivemind.__main__ import main
@@ -86,7 +86,7 @@ def test_frequent_commands_import_little(command: str, server: str, tmp_path: Pa
     modules = set(ended.stderr.split())
     own = {name for name in modules if name.partition(".")[0] in ("hivemind", "consensus", "api", "runtime")}
     assert not modules & (SLOW - {"yaml"} if command in PRINTS_YAML else SLOW)
-    assert len(own) <= MOST, sorted(own)
+    assert len(own - {name.rpartition(".")[0] for name in own}) <= MOST, sorted(own)
 
 
 def test_a_full_disk_is_an_error_of_one_line(server: str, tmp_path: Path) -> None:

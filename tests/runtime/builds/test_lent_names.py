@@ -131,7 +131,7 @@ async def test_a_name_is_lent_only_after_the_calls_that_use_it():
 async def assert_usual_images(engine, names):
     """Containers neither get the lent image nor wait for it."""
     with names.use("web:latest") as image:
-        assert await engine.fetch_image_id(image) == USUAL["web:latest"], "for a container that exists already"
+        assert await engine.image_id(image) == USUAL["web:latest"], "for a container that exists already"
     pulls = ImagePulls(engine, parallel_pulls=1, lent_names=names)
     assert (await pulls.ensure(ImageRequest("web:latest", "blog", "always"), print)).image_id == USUAL["web:latest"]
     with pytest.raises(ImageNotFound):

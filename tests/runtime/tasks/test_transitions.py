@@ -95,14 +95,14 @@ class Bench:
     """A machine, its clock, and the effects so far."""
 
     def __init__(self, spec: AppSpec = SPEC, status: TaskStatus | None = None) -> None:
-        self.fsm = TaskLifecycle(TASK.id)
+        self.lifecycle = TaskLifecycle(TASK.id)
         self.task = TASK if status is None else replace(TASK, status=status)
         self.spec = spec
         self.now_s = 1000.0
         self.effects: list[Effect] = []
 
     def give(self, *items: Input) -> list[Effect]:
-        self.effects = [effect for item in items for effect in self.fsm.handle(item, self.now_s)]
+        self.effects = [effect for item in items for effect in self.lifecycle.handle(item, self.now_s)]
         return self.effects
 
     def desire(self) -> list[Effect]:
@@ -129,7 +129,7 @@ class Bench:
 
     @property
     def status(self) -> TaskStatus:
-        return self.fsm.status
+        return self.lifecycle.status
 
 
 def test_a_new_task_is_pulled_created_started_and_reported() -> None:
@@ -260,7 +260,7 @@ def test_a_failed_pull_is_reported_once_with_the_engines_message_and_retried() -
     bench.give(Progressed(bench.only(EnsureImage).number, "pulling 10 of 20 MiB"))
     assert bench.status.message == "pulling 10 of 20 MiB"
     for attempt in range(3):
-        number = bench.fsm.operations
+        number = bench.lifecycle.operations
         bench.give(Failed(number, "cannot pull busybox:local: no such host"))
         assert bench.status.state is TaskState.FAILED
         assert bench.status.message == "cannot pull busybox:local: no such host"
@@ -268,7 +268,7 @@ def test_a_failed_pull_is_reported_once_with_the_engines_message_and_retried() -
         bench.later()
         bench.only(EnsureImage)
     assert bench.status.restart_count == 0
-    bench.give(Succeeded(bench.fsm.operations, image_id="i"))
+    bench.give(Succeeded(bench.lifecycle.operations, image_id="i"))
     assert (bench.status.state, bench.status.restart_count) == (TaskState.STARTING, 1)
     bench.only(Create)
 
@@ -276,7 +276,7 @@ def test_a_failed_pull_is_reported_once_with_the_engines_message_and_retried() -
 def test_an_engine_that_does_not_answer_changes_the_message_not_the_state() -> None:
     bench = Bench()
     bench.give(Permitted(True, True), Desired(TASK, SPEC), Seen(None))
-    bench.give(Failed(bench.fsm.operations, "no answer", not_now=True))
+    bench.give(Failed(bench.lifecycle.operations, "no answer", not_now=True))
     assert (bench.status.state, bench.status.message) == (TaskState.PREPARING, "no answer")
     bench.later()
     bench.only(EnsureImage)
@@ -315,11 +315,11 @@ def test_a_retired_task_is_stopped_removed_and_reported() -> None:
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
     bench.desire()
-    assert bench.only(Stop) == Stop(bench.fsm.operations, "c1", 3.0)
+    assert bench.only(Stop) == Stop(bench.lifecycle.operations, "c1", 3.0)
     assert bench.status.state is TaskState.STOPPING
     bench.give(ContainerEvent("c1", "die"))
     assert bench.effects == []
-    bench.give(Succeeded(bench.fsm.operations))
+    bench.give(Succeeded(bench.lifecycle.operations))
     assert bench.status.state is TaskState.STOPPED
     bench.give(Succeeded(bench.only(Remove).number))
     assert bench.effects == [ReportRemoved()]
@@ -389,7 +389,7 @@ def test_a_failed_pull_is_repeated_at_once_when_a_login_has_changed() -> None:
     pull = bench.only(EnsureImage)
     assert (pull.pull_policy, pull.namespace) == ("always", "shop")
     for _ in range(3):
-        bench.give(Failed(bench.fsm.operations, "unauthorized"))
+        bench.give(Failed(bench.lifecycle.operations, "unauthorized"))
         bench.none(EnsureImage)
         bench.give(LoginsChanged())
         bench.only(EnsureImage)
@@ -483,7 +483,7 @@ _INPUTS = st.one_of(
 )
 def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None:
     """The state never goes back, at most one operation is outstanding, and a removed task causes no more effects."""
-    fsm = TaskLifecycle(TASK.id)
+    lifecycle = TaskLifecycle(TASK.id)
     now_s = 0.0
     outstanding: Operation | None = None
     last: TaskStatus | None = None
@@ -492,7 +492,7 @@ def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None
         nonlocal outstanding, last
         if isinstance(item, Succeeded | Failed | Cancelled):
             outstanding = None
-        for effect in fsm.handle(item, now_s):
+        for effect in lifecycle.handle(item, now_s):
             if isinstance(effect, Operation):
                 assert outstanding is None
                 outstanding = effect
@@ -526,7 +526,7 @@ def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None
     give(Permitted(True, True))
     give(Unassigned())
     if outstanding is None:
-        give(Seen(fsm.container))
+        give(Seen(lifecycle.container))
     for _ in range(10):
         now_s += 100.0
         if isinstance(outstanding, EnsureImage):
@@ -534,11 +534,11 @@ def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None
         elif outstanding is not None:
             answer(container())
         give(Due())
-    if outstanding is None and fsm.container is None:
+    if outstanding is None and lifecycle.container is None:
         give(Seen(None))
     assert outstanding is None
-    assert fsm.container is None
-    assert Forget() in fsm.handle(Due(), now_s)
+    assert lifecycle.container is None
+    assert Forget() in lifecycle.handle(Due(), now_s)
 
 
 class TestAttempts:
@@ -567,13 +567,13 @@ class TestAttempts:
             bench.task = replace(bench.task, status=TaskStatus(state=reported))
             bench.give(Permitted(True, True), Desired(bench.task, SPEC), Seen(died(0)))
             bench.none(Start, Create)
-            assert bench.fsm.status.state is TaskState.COMPLETED, reported
+            assert bench.lifecycle.status.state is TaskState.COMPLETED, reported
 
     def test_a_failed_pull_ends_the_attempt(self) -> None:
         bench = self.bench()
         bench.give(Permitted(True, True), Desired(bench.task, SPEC), Seen(None))
         bench.give(Failed(bench.only(EnsureImage).number, "no such image"))
-        assert bench.fsm.status.state is TaskState.FAILED
+        assert bench.lifecycle.status.state is TaskState.FAILED
         bench.now_s += 100
         bench.give(Due())
         bench.none(EnsureImage, Create)
@@ -591,7 +591,7 @@ class TestAttempts:
         bench.task = replace(bench.task, desired_state=DesiredState.STOPPED)
         bench.desire()
         bench.give(Succeeded(bench.only(Stop).number))
-        assert bench.fsm.status.state is TaskState.STOPPED
+        assert bench.lifecycle.status.state is TaskState.STOPPED
         bench.none(Remove, ReportRemoved)
         bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
         bench.desire()

@@ -168,7 +168,7 @@ def _convert_extra_hosts(value: Any, place: str, folder: Path) -> list[str]:
             for name, addresses in parse_mapping(value, place).items()
             for address in parse_one_or_more(addresses, f"{place}.{name}")
         ]
-    return [re.sub(r"=\[(.*)\]$", r"=\1", host) for host in hosts]
+    return [re.sub(r"=\[(.*)\]\Z", r"=\1", host) for host in hosts]
 
 
 def _check_test(value: Any, place: str, folder: Path) -> list[str]:

@@ -20,12 +20,12 @@ from api.formats.compose.loader.errors import ComposeError, MalformedVariable
 from api.formats.compose.loader.interpolation import interpolate
 from consensus.model.expansion import Allowance, TooLarge
 
-_NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[A-Za-z_][A-Za-z0-9_.-]*)[^\S\n]*(?P<sign>[=:]|(?=#|\n|$))")
+_NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[A-Za-z_][A-Za-z0-9_.-]*)[^\S\n]*(?P<sign>[=:]|(?=#|\n|\Z))")
 _QUOTED = {
     "'": re.compile(r"'(?P<text>(?:[^'\\]|\\.)*)'", re.DOTALL),
     '"': re.compile(r'"(?P<text>(?:[^"\\]|\\.)*)"', re.DOTALL),
 }
-_REST = re.compile(r"[^\S\n]*(?:#[^\n]*)?(?:\n|$)")
+_REST = re.compile(r"[^\S\n]*(?:#[^\n]*)?(?:\n|\Z)")
 _COMMENT = re.compile(r"(?:^|\s)#.*")
 _REFERENCE = r"\$(?:\{(?P<braced>[^}\n]*)\}|(?P<bare>[A-Za-z_][A-Za-z0-9_]*))"
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)

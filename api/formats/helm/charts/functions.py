@@ -12,7 +12,7 @@ from gotpl.runtime.values import INVALID, UNTYPED_NIL
 
 from api.formats import go_yaml
 
-_VERB = re.compile(r"%[-+# 0]*\d*(?:\.\d+)?([a-zA-Z%])")
+_VERB = re.compile(r"%[-+# 0]*\d*(?:\.\d+)?([a-zA-Z%])", re.ASCII)
 
 
 def _is_nothing(value: Any) -> bool:

@@ -40,7 +40,8 @@ def test_a_volume_of_any_depth_is_removed(tmp_path: Path) -> None:
     for name in ("deep", "other"):
         volumes.create(name, {}, "local", 1.0)
     nest(tmp_path / "volumes" / "deep" / "data")
-    volumes.remove("deep")
+    volumes.discard("deep")
+    volumes.purge()
     assert [path.name for path in (tmp_path / "volumes").iterdir()] == ["other"]
 
 

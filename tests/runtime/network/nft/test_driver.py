@@ -40,7 +40,7 @@ class _Kernel:
 def _rules(kernel: Any, caught_up: trio.Event, **fields: Any) -> PacketRules:
     feed = overlay_cluster()
     serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080, **fields)
-    watch = SimpleNamespace(index=1, changed=_never)
+    watch = SimpleNamespace(index=1, wait_past=_never)
     fsm: Any = SimpleNamespace(state=feed.state, watch=watch, on_touch=lambda touch: None, off_touch=lambda touch: None)
     mesh: Any = SimpleNamespace(
         proxied={}, taken=frozenset(), proxied_changed=trio.sleep_forever, taken_changed=trio.sleep_forever
