@@ -63,7 +63,7 @@ def test_a_snapshot_keeps_the_newest_events_and_the_end_of_the_gap() -> None:
     assert history.forgotten == EventPosition(5, 0)
     restored = EventLog(history, remembered=10)
     assert restored.read_after(EventPosition(3, 0)) == Gap(EventPosition(3, 0), EventPosition(5, 0))
-    assert restored.after(EventPosition(5, 0)) == list(history.events)
+    assert restored.read_after(EventPosition(5, 0)) == list(history.events)
     assert EventLog(History(), remembered=10).newest == EventPosition(0, 0)
 
 

@@ -8,7 +8,8 @@ from typing import Any
 from api.formats.compose.loader.errors import ComposeError
 
 _FORM = re.compile(
-    r"(?:(?:(?P<ip>\[[0-9a-fA-F:.]+\]|[^:\[\]]*):)?(?P<published>[0-9]{1,20}(?:-[0-9]{1,20})?|):)?(?P<target>[0-9]{1,20}(?:-[0-9]{1,20})?)"
+    r"(?:(?:(?P<ip>\[[0-9a-fA-F:.]+\]|[^:\[\]]*):)?(?P<published>[0-9]{1,20}(?:-[0-9]{1,20})?|):)?"
+    r"(?P<target>[0-9]{1,20}(?:-[0-9]{1,20})?)"
     r"(?:/(?P<protocol>\w+))?"
 )
 
