@@ -25,7 +25,7 @@ from api.dispatch.dispatcher import authorise, format_target, read_query, take_n
 from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, translate, translate_refusal
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
-from api.http.responses import JSON, Answer, encode
+from api.http.responses import JSON, Response, encode
 from api.resources.names import Names
 from api.resources.route import Route
 from consensus.apply import apply_command
@@ -271,6 +271,6 @@ def _prepare(
 
 async def _finish(route: Route[Call], call: Call) -> Result:
     answer = await route.handler(call)
-    if not isinstance(answer, Answer):
+    if not isinstance(answer, Response):
         raise InvalidRequest(f"{route.name} returns a stream, which cannot be part of a batch")
     return Result(success=True, status=answer.status, data=answer.data)

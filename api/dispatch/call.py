@@ -30,7 +30,7 @@ from api.http.closing import Closing
 from api.http.errors import InvalidRequest, NotFound, UnsupportedMediaType, translate_refusal
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
-from api.http.responses import Answer, Raw
+from api.http.responses import Raw, Response
 from api.resources import etags
 from api.resources import listing as lists
 from api.resources.memo import Memo
@@ -364,13 +364,13 @@ class Call:
             raise NotFound(f"there is no {noun} {self.path[variable]!r}")
         return row
 
-    async def list_rows(self, noun: Noun) -> Answer:
+    async def list_rows(self, noun: Noun) -> Response:
         """Return the page of the noun's list that the query selects."""
         context = self.read_context
         keys = [key for key in noun.keys(context.state) if noun.shows(context, key)]
         return await self.paginate(keys, partial(noun.item, context))
 
-    def show_details(self, noun: Noun) -> Answer:
+    def show_details(self, noun: Noun) -> Response:
         """Return the details of the row that the path names. Raises NotFound."""
         context, subject = self.read_context, self.route.subject
         if subject is None:
@@ -378,7 +378,7 @@ class Call:
         key = self.path[subject.variable]
         if not noun.exists(context.state, key):
             raise NotFound(f"there is no {noun.words} {key!r}")
-        return Answer(noun.details(context, key))
+        return Response(noun.details(context, key))
 
     @property
     def read_context(self) -> ReadContext:
@@ -404,7 +404,7 @@ class Call:
     def _is_within_reach(self, item: Any) -> bool:
         return self.reach.holds(item.namespace)
 
-    async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Answer:
+    async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Response:
         """Convert `sources` with `show`, and return the page that the query selects.
 
         The conversion runs in slices, so that other requests are not delayed. Without filters and sorting, only the
@@ -430,9 +430,9 @@ class Call:
                 deadline_s = time.perf_counter() + SLICE_S
         await trio.lowlevel.checkpoint()
         if request.as_they_come:
-            return Answer(lists.make_page(items, total, request, listing))
+            return Response(lists.make_page(items, total, request, listing))
         page = lists.sort_items(items, request)[request.offset : request.offset + request.limit]
-        return Answer(lists.make_page(page, len(items), request, listing))
+        return Response(lists.make_page(page, len(items), request, listing))
 
 
 def refuse_problems(problems: Iterable[tuple[str, str]]) -> None:

@@ -26,7 +26,7 @@ from api.http.longpoll import LongPoll
 from api.http.parameter import NAMESPACE
 from api.http.query import COMMON, Query
 from api.http.request import Request
-from api.http.responses import Answer, Raw, Reply, Stream, encode_response, make_reply
+from api.http.responses import Raw, Reply, Response, Stream, encode_response, make_reply
 from api.http.sliding_window import Budget
 from api.resources import etags
 from api.resources.names import Names
@@ -170,7 +170,7 @@ class Dispatcher(Struct, frozen=True):
                 reply.headers[INDEX] = str(poll.index)
                 return reply
 
-    async def _run_read(self, call: Call) -> Answer | Raw | Stream:
+    async def _run_read(self, call: Call) -> Response | Raw | Stream:
         """Return the result of a read.
 
         If it depends on the State alone (`Route.of_state`), it is cached for that State.
@@ -182,7 +182,7 @@ class Dispatcher(Struct, frozen=True):
         known = answers.find(key, state)
         if known is None:
             made = await call.route.handler(call)
-            if not isinstance(made, Answer):
+            if not isinstance(made, Response):
                 return made
             raw = encode_response(made)
             known = answers.keep(key, state, replace(raw, digest=etags.digest_body(raw.body)))
@@ -324,7 +324,7 @@ def read_query(route: Route[Call], query: Query) -> Query:
     return query
 
 
-async def render(answer: Answer | Raw | Stream, call: Call) -> Reply:
+async def render(answer: Response | Raw | Stream, call: Call) -> Reply:
     """Return the reply for `answer`, the result of the handler of `call`: with an ETag, and compressed if that pays."""
     if isinstance(answer, Stream):
         headers = {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
@@ -333,7 +333,7 @@ async def render(answer: Answer | Raw | Stream, call: Call) -> Reply:
         if isinstance(stream, ByteBody):
             stream = RevocableBody(stream, call.identity, call.deps.replica)
         return Reply(200, headers, b"" if call.is_head else stream)
-    raw = encode_response(answer) if isinstance(answer, Answer) else answer
+    raw = encode_response(answer) if isinstance(answer, Response) else answer
     body, status = raw.body, raw.status
     added: dict[str, str] = {}
     if call.route.reads and status == 200:

@@ -11,7 +11,7 @@ from msgspec import Struct
 from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import InvalidRequest
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
@@ -125,13 +125,13 @@ def make_plain_routes(
     """
     resource, variable, key = noun.permission.partition(":")[0], noun.variable, noun.key
 
-    async def list_rows(call: Call) -> Answer:
+    async def list_rows(call: Call) -> Response:
         return await call.list_rows(noun)
 
-    async def get_row(call: Call) -> Answer:
+    async def get_row(call: Call) -> Response:
         return call.show_details(noun)
 
-    async def create(call: Call) -> Answer:
+    async def create(call: Call) -> Response:
         row: Any = await call.decode_body(noun.row)
         _refuse_problems(row)
         if check is not None:
@@ -139,7 +139,7 @@ def make_plain_routes(
         await call.propose(creation(row))
         return done(getattr(row, key), "created", status=201)
 
-    async def update(call: Call) -> Answer:
+    async def update(call: Call) -> Response:
         name, body = call.path[variable], await call.decode_body(noun.replacement, answer=noun.detail_type)
         fields = msgspec.structs.asdict(body)
         if fields[key] not in ("", name):
@@ -151,16 +151,16 @@ def make_plain_routes(
         await call.propose(replacement(row))
         return done(name, "updated")
 
-    async def delete(call: Call) -> Answer:
+    async def delete(call: Call) -> Response:
         name = call.path[variable]
         await call.propose(deletion(name))
         return done(name, "deleted")
 
-    def done(name: str, change: str, *, status: int = 200) -> Answer:
-        return Answer(Message(name=name, message=f"{noun.words.capitalize()} {change} successfully"), status=status)
+    def done(name: str, change: str, *, status: int = 200) -> Response:
+        return Response(Message(name=name, message=f"{noun.words.capitalize()} {change} successfully"), status=status)
 
     def route(
-        method: str, verb: str, handler: Callable[[Call], Awaitable[Answer]], text: str, **more: Any
+        method: str, verb: str, handler: Callable[[Call], Awaitable[Response]], text: str, **more: Any
     ) -> Route[Call]:
         """Set the handler's module and docstring, which the OpenAPI document and the clients are generated from."""
         handler.__module__, handler.__doc__ = f"api.routes.{noun.plural}", text

@@ -15,7 +15,7 @@ JSON = "application/json"
 _encoder = msgspec.json.Encoder()
 
 
-class Answer(Struct, frozen=True):
+class Response(Struct, frozen=True):
     """A JSON result; `data` is sent inside the envelope."""
 
     data: Any
@@ -65,7 +65,7 @@ def encode_success(data: Any) -> bytes:
     return _encoder.encode(_Envelope(data=data))
 
 
-def encode_response(answer: Answer) -> Raw:
+def encode_response(answer: Response) -> Raw:
     return Raw(encode_success(answer.data), JSON, answer.status)
 
 

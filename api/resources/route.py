@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from api.auth.access import NAMESPACED, RESOURCES, VERBS, Access, Need
 from api.http.parameter import Parameter
-from api.http.responses import Answer, Raw, Stream
+from api.http.responses import Raw, Response, Stream
 from api.resources.listing import Listing
 from api.resources.subject import Subject
 from consensus.store.tables import NAMESPACED_TABLES
@@ -53,7 +53,7 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
     method: str
     path: str
     access: Access
-    handler: Callable[[C], Awaitable[Answer | Raw | Stream]]
+    handler: Callable[[C], Awaitable[Response | Raw | Stream]]
     permission: str = ""
     parameters: tuple[Parameter, ...] = ()
     body: Any = None

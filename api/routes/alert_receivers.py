@@ -5,7 +5,7 @@ from __future__ import annotations
 from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.observability import ExportTest
@@ -27,11 +27,11 @@ ALERT_RECEIVER = declare_plain_noun(
 )
 
 
-async def test_receiver(call: Call) -> Answer:
+async def test_receiver(call: Call) -> Response:
     """Send a test message to a receiver of alerts, and answer whether it has taken it."""
     receiver = call.require_row(call.state.alert_receivers, ALERT_RECEIVER.variable, ALERT_RECEIVER.words)
     problem = await call.deps.exports.test_receiver(receiver)
-    return Answer(ExportTest(not problem, problem or "The receiver has taken a test message"))
+    return Response(ExportTest(not problem, problem or "The receiver has taken a test message"))
 
 
 ROUTES = (

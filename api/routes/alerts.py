@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from api.auth.access import Access
 from api.dispatch.call import Call
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -69,21 +69,21 @@ ALERT = Noun(
 )
 
 
-async def list_alerts(call: Call) -> Answer:
+async def list_alerts(call: Call) -> Response:
     """List the alerts whose cause persists."""
     return await call.list_rows(ALERT)
 
 
-async def get_alert(call: Call) -> Answer:
+async def get_alert(call: Call) -> Response:
     """Get an alert."""
     return call.show_details(ALERT)
 
 
-async def acknowledge(call: Call) -> Answer:
+async def acknowledge(call: Call) -> Response:
     """Mark an alert as seen. The alert itself ends when its cause does."""
     alert_id = call.path["id"]
     await call.propose(AcknowledgeAlert(alert_id, call.identity.username))
-    return Answer(Message(id=alert_id, message="Alert acknowledged successfully"))
+    return Response(Message(id=alert_id, message="Alert acknowledged successfully"))
 
 
 _ALERT = Subject("alerts", "id")

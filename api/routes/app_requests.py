@@ -9,7 +9,7 @@ from api.containers.each_node import NodeProblem, call_nodes
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.encoding.timestamp import format_utc
@@ -56,7 +56,7 @@ class AppRequests(Struct, frozen=True, kw_only=True):
     problems: list[NodeProblem]
 
 
-async def get_app_requests(call: Call) -> Answer:
+async def get_app_requests(call: Call) -> Response:
     """Get the latest HTTP requests to the domains of an app."""
     name = call.path["app_name"]
     app = call.state.apps.get(name)
@@ -74,7 +74,7 @@ async def get_app_requests(call: Call) -> Answer:
         ((each, node_id) for node_id, rows in answers.items() for each in rows), key=lambda item: item[0].ended_at_s
     )
     rows = [_view(request, node_id) for request, node_id in found[-query.limit :]]
-    return Answer(AppRequests(requests=rows, problems=problems))
+    return Response(AppRequests(requests=rows, problems=problems))
 
 
 def _status(call: Call) -> str:

@@ -14,7 +14,7 @@ from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.http.errors import InternalError, translate_refusal
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -99,7 +99,7 @@ APP = Noun(
 )
 
 
-async def deploy(call: Call) -> Answer:
+async def deploy(call: Call) -> Response:
     """Deploy a new app, or with `update` also one that exists."""
     spec = await call.place_new_row(await call.decode_body(AppSpec))
     await call.refuse(spec.problems())
@@ -111,7 +111,7 @@ async def deploy(call: Call) -> Answer:
         call.identity.authorise_in(_TO_UPDATE, spec.namespace)
         done = await update(call, name, spec, before.spec)
         message, service = "Application update started", short(before.service_name)
-        return Answer(DeployAnswer(short(name), [], service, message, done.warnings, done.deployment_id), status=201)
+        return Response(DeployAnswer(short(name), [], service, message, done.warnings, done.deployment_id), status=201)
     authorise_data_access(call, spec)
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
     spec, warnings = pins.pin_spec(spec), [*pins.warnings, *list_engine_warnings(call, spec)]
@@ -123,10 +123,10 @@ async def deploy(call: Call) -> Answer:
         raise InternalError(f"unexpected outcome of a deploy: {type(outcome).__name__}")
     message, warnings = "Application deployed successfully", [*warnings, *call.image_warnings]
     answer = DeployAnswer(short(outcome.name), outcome.task_ids, short(outcome.service), message, warnings)
-    return Answer(answer, status=201)
+    return Response(answer, status=201)
 
 
-async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: bool) -> Answer:
+async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: bool) -> Response:
     call.require(spec.namespace)
     before = call.state.apps.get(call.resolve_key("apps", qualified(spec.namespace, spec.name))) if updates else None
     authorise_spec(call.state, call.author, spec, None if before is None else before.spec, spec.update_strategy)
@@ -143,20 +143,20 @@ async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: b
     if planned.preempted:
         message += " at once; containers of lower priority would be preempted for the others"
     digest = known_digest(spec.image, spec.image_digest)
-    return Answer(DryRunAnswer(spec.name, planned.placements, preempted, message, digest, warnings))
+    return Response(DryRunAnswer(spec.name, planned.placements, preempted, message, digest, warnings))
 
 
-async def list_apps(call: Call) -> Answer:
+async def list_apps(call: Call) -> Response:
     """List the apps."""
     return await call.list_rows(APP)
 
 
-async def get_app(call: Call) -> Answer:
+async def get_app(call: Call) -> Response:
     """Get an app with its settings and containers."""
     return call.show_details(APP)
 
 
-async def scale(call: Call) -> Answer:
+async def scale(call: Call) -> Response:
     """Change the number of replicas of an app."""
     body = await call.decode_body(ScaleBody)
     name = call.resolve_key("apps", body.name)
@@ -164,22 +164,22 @@ async def scale(call: Call) -> Answer:
     if not isinstance(outcome, Scaled):
         raise InternalError(f"unexpected outcome of a scale: {type(outcome).__name__}")
     message = "Application scaled successfully"
-    return Answer(ScaleAnswer(short(name), outcome.previous_replicas, outcome.new_replicas, message))
+    return Response(ScaleAnswer(short(name), outcome.previous_replicas, outcome.new_replicas, message))
 
 
-async def restart(call: Call) -> Answer:
+async def restart(call: Call) -> Response:
     """Replace the replicas of an app one after the other."""
     body = await call.decode_body(NameBody)
     name = call.resolve_key("apps", body.name)
     await call.propose(RestartApp(name=name), about=("apps", name))
-    return Answer(Message(name=short(name), message="Application restarted successfully"))
+    return Response(Message(name=short(name), message="Application restarted successfully"))
 
 
-async def delete_app(call: Call) -> Answer:
+async def delete_app(call: Call) -> Response:
     """Delete an app with its containers."""
     name = call.path["app_name"]
     await call.propose(DeleteApp(name=name))
-    return Answer(Message(name=short(name), message="Application deleted successfully"))
+    return Response(Message(name=short(name), message="Application deleted successfully"))
 
 
 _APP = Subject("apps", "app_name")

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from api.auth.access import Access
 from api.dispatch.call import Call
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -65,7 +65,7 @@ AUDIT_RECORD = Noun(
 )
 
 
-async def list_records(call: Call) -> Answer:
+async def list_records(call: Call) -> Response:
     """List the audit log."""
     return await call.list_rows(AUDIT_RECORD)
 

@@ -13,7 +13,7 @@ from api.auth import api_keys, grants, tokens
 from api.auth.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.http.times import parse_time
 from api.resources.listing import Listing
 from api.resources.noun import Noun, ReadContext
@@ -104,7 +104,7 @@ API_KEY = Noun(
 )
 
 
-async def login(call: Call) -> Answer:
+async def login(call: Call) -> Response:
     """Log in with a username and a password."""
     body = await call.decode_body(LoginBody)
     user = await call.services.authenticator.check_password(body.username, body.password, call.address)
@@ -118,7 +118,7 @@ async def login(call: Call) -> Answer:
         now_s=call.now_s,
         lifetime_s=call.deps.settings.token_lifetime_s,
     )
-    return Answer(
+    return Response(
         LoginAnswer(
             token=token,
             user_id=user.id,
@@ -129,13 +129,13 @@ async def login(call: Call) -> Answer:
     )
 
 
-async def logout(call: Call) -> Answer:
+async def logout(call: Call) -> Response:
     """Revoke the token of this request."""
     identity = call.identity
     if identity.token_id is None or identity.token_expires_at_s is None:
         raise InvalidRequest("there is no token to revoke: the request was authenticated by a password or an API key")
     await call.propose(RevokeToken(token_id=identity.token_id, expires_at_s=identity.token_expires_at_s))
-    return Answer(Message(message="Logged out successfully"))
+    return Response(Message(message="Logged out successfully"))
 
 
 def key_item(key: ApiKey) -> KeyItem:
@@ -168,12 +168,12 @@ def may_see_key(context: ReadContext, key: ApiKey) -> bool:
     return not outlasts and all(each.id != key.id for each in identity.keys) and identity.has_all_rights_of_user
 
 
-async def list_keys(call: Call) -> Answer:
+async def list_keys(call: Call) -> Response:
     """List your API keys, or all for an admin. A restricted key sees only itself and the keys that it created."""
     return await call.list_rows(API_KEY)
 
 
-async def create_key(call: Call) -> Answer:
+async def create_key(call: Call) -> Response:
     """Create an API key. Only this response contains the secret."""
     body, identity = await call.decode_body(KeyBody), call.identity
     if len(identity.keys) >= MAX_GENERATIONS:
@@ -202,7 +202,7 @@ async def create_key(call: Call) -> Answer:
     message = "API key created; it is shown only once"
     if created.parent_id:
         message += ", and ends with the key that created it at the latest"
-    return Answer(KeyAnswer(**same, key=shown, message=message), status=201)
+    return Response(KeyAnswer(**same, key=shown, message=message), status=201)
 
 
 def _find_tenant_roles(call: Call) -> dict[str, str]:
@@ -256,7 +256,7 @@ def _expiry_s(body: KeyBody, now_s: float) -> float | None:
     return expires_at_s
 
 
-async def delete_key(call: Call) -> Answer:
+async def delete_key(call: Call) -> Response:
     """Revoke an API key, and the keys and join tokens that were created with it."""
     key_id = call.path["key_id"]
     key = call.state.api_keys.get(key_id)
@@ -266,7 +266,7 @@ async def delete_key(call: Call) -> Answer:
     others = sorted(keys[each].name for each in find_with_descendants(call.state, {key_id}) - {key_id})
     await call.propose(DeleteApiKey(key_id=key_id))
     also = f", and so were the keys that it created: {', '.join(others)}" if others else ""
-    return Answer(Message(id=key_id, message=f"API key deleted successfully{also}"))
+    return Response(Message(id=key_id, message=f"API key deleted successfully{also}"))
 
 
 async def replace_token_key(call: Call, *, previous_until_s: float) -> None:
@@ -278,10 +278,12 @@ async def replace_token_key(call: Call, *, previous_until_s: float) -> None:
     await call.propose(RotateTokenKey(token_key_sealed=sealed, previous_until_s=previous_until_s))
 
 
-async def rotate_keys(call: Call) -> Answer:
+async def rotate_keys(call: Call) -> Response:
     """Sign tokens with a new key from now on."""
     await replace_token_key(call, previous_until_s=call.now_s + call.deps.settings.token_lifetime_s)
-    return Answer(Message(message="New tokens are signed with a new key; existing tokens stay valid until they expire"))
+    return Response(
+        Message(message="New tokens are signed with a new key; existing tokens stay valid until they expire")
+    )
 
 
 ROUTES = (

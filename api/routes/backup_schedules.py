@@ -11,7 +11,7 @@ from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import InternalError, InvalidRequest
 from api.http.parameter import Parameter
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -130,17 +130,17 @@ BACKUP_SCHEDULE = Noun(
 )
 
 
-async def list_schedules(call: Call) -> Answer:
+async def list_schedules(call: Call) -> Response:
     """List the backup schedules."""
     return await call.list_rows(BACKUP_SCHEDULE)
 
 
-async def get_schedule(call: Call) -> Answer:
+async def get_schedule(call: Call) -> Response:
     """Get a backup schedule with its spec and its last backup."""
     return call.show_details(BACKUP_SCHEDULE)
 
 
-async def create(call: Call) -> Answer:
+async def create(call: Call) -> Response:
     """Create a backup schedule of a volume."""
     body = await call.decode_body(ScheduleBody)
     namespace, volume = split(body.name)[0], body.volume
@@ -148,36 +148,36 @@ async def create(call: Call) -> Answer:
         volume = qualified(namespace, volume)
     spec = replace(_spec(call, body), volume=call.resolve_key("volumes", volume))
     await call.propose(CreateBackupSchedule(spec))
-    return Answer(Message(name=short(body.name), message="Backup schedule created successfully"), status=201)
+    return Response(Message(name=short(body.name), message="Backup schedule created successfully"), status=201)
 
 
-async def update(call: Call) -> Answer:
+async def update(call: Call) -> Response:
     """Replace the spec of a backup schedule. Secrets that are left out stay as they are."""
     known, body = _schedule(call), await call.decode_body(ScheduleBody)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
     spec = replace(_spec(call, body, known.spec), name=known.name)
     await call.propose(UpdateBackupSchedule(spec))
-    return Answer(Message(name=short(known.name), message="Backup schedule updated successfully"))
+    return Response(Message(name=short(known.name), message="Backup schedule updated successfully"))
 
 
-async def delete(call: Call) -> Answer:
+async def delete(call: Call) -> Response:
     """Delete a backup schedule. Its stored backups are kept."""
     name = call.path["name"]
     await call.propose(DeleteBackupSchedule(name))
-    return Answer(Message(name=short(name), message="Backup schedule deleted; the backups stay where they are"))
+    return Response(Message(name=short(name), message="Backup schedule deleted; the backups stay where they are"))
 
 
-async def run(call: Call) -> Answer:
+async def run(call: Call) -> Response:
     """Start a backup now."""
     name = call.path["name"]
     outcome = await call.propose(TriggerBackup(name))
     if not isinstance(outcome, BackupStarted):
         raise InternalError(f"unexpected outcome of a trigger: {type(outcome).__name__}")
-    return Answer(StartedAnswer(short(name), outcome.number, "Backup started successfully"), status=201)
+    return Response(StartedAnswer(short(name), outcome.number, "Backup started successfully"), status=201)
 
 
-async def list_backups(call: Call) -> Answer:
+async def list_backups(call: Call) -> Response:
     """List the stored backups of a schedule, newest first."""
     schedule = _schedule(call)
     node_id = reader_of(call, call.state.volumes[schedule.spec.volume], call.query.text("node"))

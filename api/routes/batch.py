@@ -10,7 +10,7 @@ from api.auth.access import Access
 from api.auth.rate_limits import enforce
 from api.dispatch.batch import Operation, Result, run, run_atomically
 from api.dispatch.call import Call
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.route import Route
 
 MAX_OPERATIONS = 100
@@ -29,13 +29,13 @@ class BatchAnswer(Struct, frozen=True):
     results: list[Result]
 
 
-async def batch(call: Call) -> Answer:
+async def batch(call: Call) -> Response:
     """Perform several operations. With `atomic`, which allows only changes, all of them succeed or none is done."""
     body = await call.decode_body(BatchBody)
     limits = call.services.limits
     enforce(limits.charge_identity(call.identity, call.now_s, cost=len(body.operations)))
     results = await (run_atomically if body.atomic else run)(call, body.operations)
-    return Answer(BatchAnswer(results))
+    return Response(BatchAnswer(results))
 
 
 ROUTES = (

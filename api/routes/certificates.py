@@ -10,7 +10,7 @@ from api.auth.access import Access, Need
 from api.deps import CertificateRefused
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, PermissionDenied
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -57,17 +57,17 @@ CERTIFICATE = Noun(
 )
 
 
-async def list_certificates(call: Call) -> Answer:
+async def list_certificates(call: Call) -> Response:
     """List the certificates of domains."""
     return await call.list_rows(CERTIFICATE)
 
 
-async def get_certificate(call: Call) -> Answer:
+async def get_certificate(call: Call) -> Response:
     """Get a certificate, without its private key."""
     return call.show_details(CERTIFICATE)
 
 
-async def create(call: Call) -> Answer:
+async def create(call: Call) -> Response:
     """Upload a certificate. Its private key is encrypted before it is stored."""
     body = await call.place_new_row(await call.decode_body(CertificateBody))
     _guard_api_domain(call, body.name)
@@ -76,7 +76,7 @@ async def create(call: Call) -> Answer:
         name=body.name, namespace=body.namespace, issued=issued, created_at_s=call.now_s, updated_at_s=call.now_s
     )
     await call.propose(CreateCertificate(row=row, data_key=data_key))
-    return Answer(Message(id=body.name, name=body.name, message="Certificate created successfully"), status=201)
+    return Response(Message(id=body.name, name=body.name, message="Certificate created successfully"), status=201)
 
 
 def _guard_api_domain(call: Call, key: str) -> None:
@@ -95,29 +95,29 @@ async def _read(call: Call, body: CertificateContents) -> tuple[IssuedCertificat
         raise InvalidRequest(str(error)) from None
 
 
-async def update(call: Call) -> Answer:
+async def update(call: Call) -> Response:
     """Replace an uploaded certificate, as before it expires. Its routes serve the new one at once."""
     row = call.require_row(call.state.certificates, "certificate_name", "certificate")
     _guard_api_domain(call, row.name)
     issued, data_key = await _read(call, await call.decode_body(CertificateContents, answer=CertificateDetail))
     await call.propose(ReplaceCertificate(name=row.name, issued=issued, data_key=data_key))
-    return Answer(Message(name=short(row.name), message="Certificate updated successfully"))
+    return Response(Message(name=short(row.name), message="Certificate updated successfully"))
 
 
-async def renew(call: Call) -> Answer:
+async def renew(call: Call) -> Response:
     """Let the cluster obtain a new certificate now, also after a failure."""
     key = call.path["certificate_name"]
     _guard_api_domain(call, key)
     await call.propose(RenewCertificate(key))
-    return Answer(Message(name=short(key), message="Certificate is being renewed"), status=202)
+    return Response(Message(name=short(key), message="Certificate is being renewed"), status=202)
 
 
-async def delete(call: Call) -> Answer:
+async def delete(call: Call) -> Response:
     """Delete a certificate that no route names."""
     key = call.path["certificate_name"]
     _guard_api_domain(call, key)
     await call.propose(DeleteCertificate(key))
-    return Answer(Message(name=short(key), message="Certificate deleted successfully"))
+    return Response(Message(name=short(key), message="Certificate deleted successfully"))
 
 
 _CERTIFICATE = Subject("certificates", "certificate_name")

@@ -13,7 +13,7 @@ from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.interfaces.cloud import PowerChange
 from api.resources.listing import Listing
 from api.resources.route import Route
@@ -61,7 +61,7 @@ class CloudInstanceBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields
     dry_run: bool = False
 
 
-async def list_cloud_instances(call: Call) -> Answer:
+async def list_cloud_instances(call: Call) -> Response:
     """List the machines at all cloud providers, or at one of them.
 
     If a provider does not answer, `problems` says why, and only the cluster's own machines there are listed.
@@ -76,7 +76,7 @@ async def list_cloud_instances(call: Call) -> Answer:
     return replace(answer, data={**answer.data, "problems": found.troubles}) if found.troubles else answer
 
 
-async def create_cloud_instance(call: Call) -> Answer:
+async def create_cloud_instance(call: Call) -> Response:
     """Create a machine at a cloud provider. It installs the cluster's version of Hivemind, and becomes a node."""
     body = await call.decode_body(CloudInstanceBody)
     provider = call.state.cloud_providers.get(body.provider)
@@ -118,9 +118,9 @@ async def create_cloud_instance(call: Call) -> Answer:
             await call.deps.cloud.rehearse(body.name, spec)
         except CloudRefusal as error:
             raise InvalidRequest(str(error)) from error
-        return Answer(replace(own_item(call.state, command.machine), message="Dry run: no machine was created"))
+        return Response(replace(own_item(call.state, command.machine), message="Dry run: no machine was created"))
     await call.propose(command)
-    return Answer(await _created(call, body.name), status=201)
+    return Response(await _created(call, body.name), status=201)
 
 
 async def _created(call: Call, name: str) -> CloudInstanceItem:
@@ -142,41 +142,41 @@ def _machine(call: Call) -> CloudMachine:
     return call.require_row(call.state.cloud_machines, _INSTANCE, "machine of this cluster")
 
 
-async def get_cloud_instance(call: Call) -> Answer:
+async def get_cloud_instance(call: Call) -> Response:
     """Get a machine that the cluster has created."""
     row = _machine(call)
     found = (await call.deps.cloud.instances(row.spec.provider)).instances.get(row.spec.provider, [])
     instance = next((each for each in found if each.operation == row.operation), None)
     if instance is None:
-        return Answer(own_item(call.state, row))
-    return Answer(instance_item(call.state, row.spec.provider, row, instance))
+        return Response(own_item(call.state, row))
+    return Response(instance_item(call.state, row.spec.provider, row, instance))
 
 
-async def delete_cloud_instance(call: Call) -> Answer:
+async def delete_cloud_instance(call: Call) -> Response:
     """Delete a machine that the cluster has created, after its containers have moved to other nodes."""
     row = _machine(call)
     await call.propose(DeleteCloudMachine(name=row.name, force=call.query.boolean(FORCE.name)))
     done = "forgotten" if row.phase is MachinePhase.FAILED else "being deleted"
-    return Answer(Message(name=row.name, message=f"Machine is {done}"))
+    return Response(Message(name=row.name, message=f"Machine is {done}"))
 
 
-async def start_cloud_instance(call: Call) -> Answer:
+async def start_cloud_instance(call: Call) -> Response:
     """Start a machine that the cluster has created."""
     return await _change_power(call, "start")
 
 
-async def stop_cloud_instance(call: Call) -> Answer:
+async def stop_cloud_instance(call: Call) -> Response:
     """Stop a machine that the cluster has created. Drain its node first."""
     return await _change_power(call, "stop")
 
 
-async def _change_power(call: Call, change: PowerChange) -> Answer:
+async def _change_power(call: Call, change: PowerChange) -> Response:
     row = _machine(call)
     if row.phase is not MachinePhase.CREATED:
         raise Conflict(f"machine {row.name!r} is {row.phase}")
     await call.deps.cloud.change_power(row.spec.provider, row.instance_id, change)
     call.note()
-    return Answer(Message(name=row.name, message=f"Machine is being {'started' if change == 'start' else 'stopped'}"))
+    return Response(Message(name=row.name, message=f"Machine is being {'started' if change == 'start' else 'stopped'}"))
 
 
 _ONE: dict[str, Any] = {

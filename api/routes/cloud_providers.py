@@ -8,7 +8,7 @@ from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
 from api.http.errors import InvalidRequest, NotFound
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.route import Route
 from consensus.commands import CreateCloudProvider, DeleteCloudProvider, UpdateCloudProvider
@@ -39,7 +39,7 @@ def _provider(call: Call) -> str:
     return name
 
 
-async def list_instance_types(call: Call) -> Answer:
+async def list_instance_types(call: Call) -> Response:
     """List the types of machines that a provider has in its region, the cheapest first.
 
     If the provider should have told its prices, and did not, `problems` says why.
@@ -58,12 +58,12 @@ def _cheapest_first(kind: InstanceType) -> tuple[float, float, int, str]:
     return price, kind.cpu_cores, kind.memory_bytes, kind.name
 
 
-async def list_ssh_keys(call: Call) -> Answer:
+async def list_ssh_keys(call: Call) -> Response:
     """List the SSH keys that a provider knows."""
     return await call.paginate(await call.deps.cloud.ssh_keys(_provider(call)), lambda item: item)
 
 
-async def list_cloud_networks(call: Call) -> Answer:
+async def list_cloud_networks(call: Call) -> Response:
     """List the networks and subnets of a provider's region."""
     return await call.paginate(await call.deps.cloud.networks(_provider(call)), lambda item: item)
 

@@ -8,7 +8,7 @@ from api.auth.access import Access
 from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import NotFound
-from api.http.responses import Answer, Raw
+from api.http.responses import Raw, Response
 from api.resources.route import Route
 from consensus.encoding.timestamp import format_utc
 from consensus.model.node import NodeStatus
@@ -60,9 +60,9 @@ def cluster_answer(state: State, deps: Deps) -> ClusterAnswer:
     )
 
 
-async def get_cluster(call: Call) -> Answer:
+async def get_cluster(call: Call) -> Response:
     """Get the cluster as the answering node sees it."""
-    return Answer(cluster_answer(call.state, call.deps))
+    return Response(cluster_answer(call.state, call.deps))
 
 
 async def get_metrics(call: Call) -> Raw:

@@ -15,7 +15,7 @@ from api.http.body import explain
 from api.http.byte_body import LongBody
 from api.http.errors import InvalidRequest
 from api.http.parameter import Parameter
-from api.http.responses import Answer, Message, Stream, encode
+from api.http.responses import Message, Response, Stream, encode
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -86,7 +86,7 @@ IMAGE = Noun(
 )
 
 
-async def list_images(call: Call) -> Answer:
+async def list_images(call: Call) -> Response:
     """List the images that the cluster holds."""
     return await call.list_rows(IMAGE)
 
@@ -98,11 +98,11 @@ class RemoveImageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     namespace: Name = DEFAULT
 
 
-async def remove(call: Call) -> Answer:
+async def remove(call: Call) -> Response:
     """Remove the name of an image. The image itself stays while revisions of apps use it."""
     body = await call.decode_body(RemoveImageBody)
     await call.propose(RemoveImageName(namespace=body.namespace, image=body.image))
-    return Answer(Message(name=tagged(body.image), message="Image removed successfully"))
+    return Response(Message(name=tagged(body.image), message="Image removed successfully"))
 
 
 async def build(call: Call) -> Stream:

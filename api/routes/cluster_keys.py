@@ -11,7 +11,7 @@ from api.auth.access import Access
 from api.deps import KeyRound
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.route import Route
 
@@ -79,47 +79,47 @@ def _key_of(body: InstallBody) -> bytes:
     return key
 
 
-def _done(call: Call, fingerprint: str, message: str, *, status: int = 200) -> Answer:
+def _done(call: Call, fingerprint: str, message: str, *, status: int = 200) -> Response:
     call.note(f"gossip key {fingerprint}")
-    return Answer(KeyAnswer(fingerprint=fingerprint, message=message), status=status)
+    return Response(KeyAnswer(fingerprint=fingerprint, message=message), status=status)
 
 
-async def list_keys(call: Call) -> Answer:
+async def list_keys(call: Call) -> Response:
     """List the gossip keys, those in use first."""
     return await call.paginate(items_of(await call.deps.gossip_keys.list()), lambda item: item)
 
 
-async def install_key(call: Call) -> Answer:
+async def install_key(call: Call) -> Response:
     """Install a gossip key (32 bytes in base64) on all members, by default a new one."""
     body = await call.decode_body(InstallBody) if await call.has_body() else InstallBody()
     fingerprint = await call.deps.gossip_keys.install(_key_of(body))
     return _done(call, fingerprint, "Key installed at every member", status=201)
 
 
-async def use_key(call: Call) -> Answer:
+async def use_key(call: Call) -> Response:
     """Encrypt gossip with an installed key."""
     fingerprint = call.path["fingerprint"]
     await call.deps.gossip_keys.use(fingerprint)
     return _done(call, fingerprint, "Key used by every member")
 
 
-async def remove_key(call: Call) -> Answer:
+async def remove_key(call: Call) -> Response:
     """Remove a gossip key from all members."""
     fingerprint = call.path["fingerprint"]
     await call.deps.gossip_keys.remove(fingerprint)
     return _done(call, fingerprint, "Key removed from every member")
 
 
-async def rotate_keys(call: Call) -> Answer:
+async def rotate_keys(call: Call) -> Response:
     """Replace all gossip keys by a new one."""
     return _done(call, await call.deps.gossip_keys.rotate(), "All members use only the new key")
 
 
-async def rotate_secrets_key(call: Call) -> Answer:
+async def rotate_secrets_key(call: Call) -> Response:
     """Replace the key that encrypts secrets in the cluster's state and in its backups."""
     fingerprint = await call.deps.rotate_member_key()
     call.note(f"key of secrets {fingerprint}")
-    return Answer(KeyAnswer(fingerprint=fingerprint, message="Secrets are encrypted with the new key"))
+    return Response(KeyAnswer(fingerprint=fingerprint, message="Secrets are encrypted with the new key"))
 
 
 ROUTES = (

@@ -7,7 +7,7 @@ from msgspec import Struct
 from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound, translate_refusal
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -62,17 +62,17 @@ SETTING = Noun(
 )
 
 
-async def list_settings(call: Call) -> Answer:
+async def list_settings(call: Call) -> Response:
     """List the settings of the cluster."""
     return await call.list_rows(SETTING)
 
 
-async def get_setting(call: Call) -> Answer:
+async def get_setting(call: Call) -> Response:
     """Get a setting of the cluster."""
-    return Answer(setting_item(call.state, _kind(call)))
+    return Response(setting_item(call.state, _kind(call)))
 
 
-async def set_setting(call: Call) -> Answer:
+async def set_setting(call: Call) -> Response:
     """Set a setting of the cluster."""
     kind = _kind(call)
     body = await call.decode_body(SettingBody)
@@ -83,15 +83,15 @@ async def set_setting(call: Call) -> Answer:
         raise InvalidRequest(str(error)) from None
     _require_level(call, kind.key)
     await call.propose(SetSetting(kind.key, body.value))
-    return Answer(Message(name=kind.key, message="Setting changed successfully"))
+    return Response(Message(name=kind.key, message="Setting changed successfully"))
 
 
-async def unset_setting(call: Call) -> Answer:
+async def unset_setting(call: Call) -> Response:
     """Restore the default of a setting."""
     key = call.path["key"]
     _require_level(call, key)
     await call.propose(UnsetSetting(key))
-    return Answer(Message(name=key, message="Setting restored to its default"))
+    return Response(Message(name=key, message="Setting restored to its default"))
 
 
 def _require_level(call: Call, key: str) -> None:

@@ -8,7 +8,7 @@ from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -100,22 +100,22 @@ def _file(call: Call) -> ConfigFile:
     return call.require_row(call.state.config_files, "config_file_name", "config file")
 
 
-async def list_config_files(call: Call) -> Answer:
+async def list_config_files(call: Call) -> Response:
     """List the config files."""
     return await call.list_rows(CONFIG_FILE)
 
 
-async def get_config_file(call: Call) -> Answer:
+async def get_config_file(call: Call) -> Response:
     """Get a config file and its users, without its contents."""
     return call.show_details(CONFIG_FILE)
 
 
-async def get_config_file_content(call: Call) -> Answer:
+async def get_config_file_content(call: Call) -> Response:
     """Get the contents of a config file."""
-    return Answer(content_of(call.state, _file(call), call.query.integer("version", least=1)))
+    return Response(content_of(call.state, _file(call), call.query.integer("version", least=1)))
 
 
-async def create(call: Call) -> Answer:
+async def create(call: Call) -> Response:
     """Create a config file."""
     body = await call.place_new_row(await call.decode_body(ConfigFileBody))
     content, by = await data_body.read("content", body.content, body.encoding), call.identity.username
@@ -130,10 +130,10 @@ async def create(call: Call) -> Answer:
         updated_by=by,
     )
     await call.propose(CreateConfigFile(row=row, content=content))
-    return Answer(Message(id=body.name, name=body.name, message="Config file created successfully"), status=201)
+    return Response(Message(id=body.name, name=body.name, message="Config file created successfully"), status=201)
 
 
-async def update(call: Call) -> Answer:
+async def update(call: Call) -> Response:
     """Give a config file new contents, which become its next version, or another description.
 
     Apps and jobs that did not choose a version get the new one. Contents that the file has already change nothing.
@@ -148,17 +148,17 @@ async def update(call: Call) -> Answer:
     )
     row = call.state.config_files.get(key)
     version = 1 if row is None else row.version
-    return Answer(NewestVersionAnswer(name=short(key), version=version, message="Config file updated successfully"))
+    return Response(NewestVersionAnswer(name=short(key), version=version, message="Config file updated successfully"))
 
 
-async def delete(call: Call) -> Answer:
+async def delete(call: Call) -> Response:
     """Delete a config file that no app or job uses."""
     key = call.path["config_file_name"]
     await call.propose(DeleteConfigFile(key))
-    return Answer(Message(name=short(key), message="Config file deleted successfully"))
+    return Response(Message(name=short(key), message="Config file deleted successfully"))
 
 
-async def list_config_versions(call: Call) -> Answer:
+async def list_config_versions(call: Call) -> Response:
     """List the versions of a config file, newest first."""
     return await call.paginate(version_items(call.state, "config_files", _file(call)), lambda item: item)
 

@@ -9,7 +9,7 @@ from api.dispatch.call import Call
 from api.http.byte_body import Archive
 from api.http.errors import InvalidRequest
 from api.http.parameter import Parameter
-from api.http.responses import Answer, Message, Stream
+from api.http.responses import Message, Response, Stream
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import find_placed
@@ -27,13 +27,13 @@ async def read(call: Call) -> Stream:
     return Stream(Archive(pieces, call.services.closing), _TAR)
 
 
-async def write(call: Call) -> Answer:
+async def write(call: Call) -> Response:
     """Unpack a tar archive into an existing directory of a container."""
     task, path = _find(call), _path(call)
     container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     await call.deps.containers.write_files(task, path, call.pieces, container=container)
     call.note(f"files copied to {path}")
-    return Answer(Message(name=task.id, message=f"Files copied to {path}"))
+    return Response(Message(name=task.id, message=f"Files copied to {path}"))
 
 
 def _find(call: Call) -> Task:

@@ -30,7 +30,7 @@ from api.containers.replica_containers import choose_container
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Raw, Stream
+from api.http.responses import Raw, Response, Stream
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -111,7 +111,7 @@ CONTAINER = Noun(
 )
 
 
-async def list_containers(call: Call) -> Answer:
+async def list_containers(call: Call) -> Response:
     """List the containers."""
     state, items = call.state, call.services.items
     tasks = call.services.order.get("tasks", state.tasks, lambda: in_order(state))
@@ -126,11 +126,11 @@ async def list_containers(call: Call) -> Answer:
     return await call.paginate(tasks, item)
 
 
-async def get_container(call: Call) -> Answer:
+async def get_container(call: Call) -> Response:
     """Get a container with its settings."""
     task, context = find(call), call.read_context
     detail = container_detail(context.state, task, last_check_s=await _last_check_s(call, task))
-    return Answer(CONTAINER.hide_values(context, task.id, detail))
+    return Response(CONTAINER.hide_values(context, task.id, detail))
 
 
 async def _last_check_s(call: Call, task: Task) -> float | None:
@@ -203,11 +203,11 @@ async def collected(
     return list(kept), left_out
 
 
-def _written(call: Call, lines: list[LogLine], left_out: int) -> Answer | Raw:
+def _written(call: Call, lines: list[LogLine], left_out: int) -> Response | Raw:
     if call.query.boolean("timestamps"):
         lines = prefix_times(lines)
     if _log_form(call) is not FRAMES:
-        return Answer(LogsAnswer(format_text(lines), left_out > 0))
+        return Response(LogsAnswer(format_text(lines), left_out > 0))
     if left_out:
         words = f"[hivemind: {left_out} older lines are left out: --tail or --since show fewer, and --follow all]"
         lines = [LogLine("stderr", lines[0].timestamp_s, words.encode()), *lines]
@@ -235,7 +235,7 @@ async def _find_written(call: Call) -> Task:
     return find_placed(call)
 
 
-async def get_logs(call: Call) -> Answer | Raw | Stream:
+async def get_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of a container."""
     query = log_query(call)
     task = await _find_written(call)
@@ -254,7 +254,7 @@ async def get_logs(call: Call) -> Answer | Raw | Stream:
     return _written(call, *await collected(lines))
 
 
-async def get_app_logs(call: Call) -> Answer | Raw | Stream:
+async def get_app_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of all replicas of an app."""
     name = call.path["app_name"]
     app = call.state.apps.get(name)
@@ -274,7 +274,7 @@ async def get_app_logs(call: Call) -> Answer | Raw | Stream:
 
 async def answer_logs(
     call: Call, source: LogSource, spec: WorkloadSpec | None = None, *, apps: Iterable[tuple[str, str]] = ()
-) -> Answer | Raw | Stream:
+) -> Response | Raw | Stream:
     """The logs of all containers of `source` that the query selects. Raises InvalidRequest.
 
     `spec` has the names of the containers that the query may choose; without it, the main ones are read. `apps`: the
@@ -289,7 +289,7 @@ async def answer_logs(
 
 async def _answer_merged(
     call: Call, source: LogSource, query: LogQuery, former: Sequence[Task], notices: Sequence[LogLine]
-) -> Answer | Raw | Stream:
+) -> Response | Raw | Stream:
     lines = merge_logs(
         call.deps.replica, call.deps.containers, source, query, now_s=call.now_s, former=former, notices=notices
     )
@@ -301,12 +301,12 @@ async def _answer_merged(
     return _written(call, kept, left_out)
 
 
-async def get_stats(call: Call) -> Answer:
+async def get_stats(call: Call) -> Response:
     """Get the resource usage of a container."""
     task = find_placed(call)
     container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     stats = await call.deps.containers.stats(task, container=container)
-    return Answer(
+    return Response(
         StatsAnswer(
             cpu_usage=stats.cpu_percent,
             memory_usage=stats.memory_bytes,

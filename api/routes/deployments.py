@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.auth.access import SEE_ENV, Access
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import InvalidRequest, NotFound
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -140,12 +140,12 @@ DEPLOYMENT = Noun(
 )
 
 
-async def list_deployments(call: Call) -> Answer:
+async def list_deployments(call: Call) -> Response:
     """List the deployments, newest first."""
     return await call.list_rows(DEPLOYMENT)
 
 
-async def create(call: Call) -> Answer:
+async def create(call: Call) -> Response:
     """Create a deployment of an app without starting it. Fields that are left out stay as the app has them."""
     body = await call.decode_body(DeploymentBody)
     refuse_problems(body.problems())
@@ -169,41 +169,41 @@ async def create(call: Call) -> Answer:
     recorded = await record(call, CreateDeployment(app=name, change=change, strategy=strategy))
     warnings = list_update_warnings(call, recorded, pins)
     answer = DeploymentAnswer(recorded.deployment_id, short(recorded.app), "Deployment created successfully", warnings)
-    return Answer(answer, status=201)
+    return Response(answer, status=201)
 
 
-async def get_deployment(call: Call) -> Answer:
+async def get_deployment(call: Call) -> Response:
     """Get a deployment with its strategy, hooks and failed replicas."""
     return call.show_details(DEPLOYMENT)
 
 
-async def get_status(call: Call) -> Answer:
+async def get_status(call: Call) -> Response:
     """Get the progress of a deployment."""
-    return Answer(deployment_progress(call.state, _deployment(call), call.now_s))
+    return Response(deployment_progress(call.state, _deployment(call), call.now_s))
 
 
-async def _act(call: Call, command: AnyCommand, message: str) -> Answer:
+async def _act(call: Call, command: AnyCommand, message: str) -> Response:
     await call.propose(command)
-    return Answer(Message(id=call.path["id"], message=message))
+    return Response(Message(id=call.path["id"], message=message))
 
 
-async def execute(call: Call) -> Answer:
+async def execute(call: Call) -> Response:
     """Start a deployment."""
     return await _act(call, ExecuteDeployment(call.path["id"]), "Deployment execution started")
 
 
-async def rollback(call: Call) -> Answer:
+async def rollback(call: Call) -> Response:
     """Roll a deployment back."""
     return await _act(call, RollbackDeployment(_deployment(call).id), "Deployment rollback started")
 
 
-async def promote(call: Call) -> Answer:
+async def promote(call: Call) -> Response:
     """Continue a deployment that waits for promotion. An A/B test needs the name of the winning `variant`."""
     body = await call.decode_body(PromoteBody) if await call.has_body() else PromoteBody()
     return await _act(call, PromoteDeployment(call.path["id"], body.variant), "Deployment promoted")
 
 
-async def update_app(call: Call) -> Answer:
+async def update_app(call: Call) -> Response:
     """Replace the spec of an app. Its `update_strategy` rolls the change out.
 
     Without `image_digest`, the tag is resolved to its current digest in the registry.
@@ -215,10 +215,10 @@ async def update_app(call: Call) -> Answer:
     await call.refuse(body.problems())
     spec = await call.place_replacement(body, "app_name", before)
     done = await update(call, name, spec, before)
-    return Answer(UpdateAnswer(short(name), done.deployment_id, "Application update started", done.warnings))
+    return Response(UpdateAnswer(short(name), done.deployment_id, "Application update started", done.warnings))
 
 
-async def history(call: Call) -> Answer:
+async def history(call: Call) -> Response:
     """List the revisions of an app, newest first."""
     context, app = call.read_context, _app(call)
     return await call.paginate(
@@ -226,7 +226,7 @@ async def history(call: Call) -> Answer:
     )
 
 
-async def revert(call: Call) -> Answer:
+async def revert(call: Call) -> Response:
     """Roll an app back to a revision of its history, by default to the previous one."""
     app = _app(call)
     body = await call.decode_body(RevertBody) if await call.has_body() else RevertBody()
@@ -256,7 +256,7 @@ async def revert(call: Call) -> Answer:
     )
     recorded = await record(call, command)
     message, warnings = f"Rollback to revision {number} started", list_update_warnings(call, recorded, pins, strategy)
-    return Answer(UpdateAnswer(short(app.name), recorded.deployment_id, message, warnings))
+    return Response(UpdateAnswer(short(app.name), recorded.deployment_id, message, warnings))
 
 
 def _way_back(app: App, entry: Revision) -> Strategy:

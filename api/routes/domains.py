@@ -6,7 +6,7 @@ from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import NotFound
 from api.http.parameter import NAMESPACE
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
@@ -39,7 +39,7 @@ DOMAIN = Noun(
 )
 
 
-async def list_domains(call: Call) -> Answer:
+async def list_domains(call: Call) -> Response:
     """List the domains of the apps that you may see. With `namespace`, other apps of these domains are left out."""
     context, namespace = call.read_context, call.query.text(NAMESPACE.name)
     domains = {
@@ -55,12 +55,12 @@ async def list_domains(call: Call) -> Answer:
     return await call.paginate(list(domains), item)
 
 
-async def get_domain(call: Call) -> Answer:
+async def get_domain(call: Call) -> Response:
     """Get a domain with its routes, its certificate, and the nodes that answer it."""
     context, domain = call.read_context, ascii_domain(call.path["domain"])
     if domain not in context.domains:
         raise NotFound(f"there is no domain {domain!r}: no app that you may see has a route for it")
-    return Answer(_detail(context, domain))
+    return Response(_detail(context, domain))
 
 
 ROUTES = (

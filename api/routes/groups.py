@@ -10,7 +10,7 @@ from api.auth import grants
 from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -67,12 +67,12 @@ GROUP = Noun(
 )
 
 
-async def list_groups(call: Call) -> Answer:
+async def list_groups(call: Call) -> Response:
     """List the groups."""
     return await call.list_rows(GROUP)
 
 
-async def get_group(call: Call) -> Answer:
+async def get_group(call: Call) -> Response:
     """Get a group."""
     return call.show_details(GROUP)
 
@@ -99,29 +99,29 @@ def _require_rights_of(call: Call, name: str) -> None:
         delegation.require_rights(call, grants.of_roles(call.state, group.roles), what=f"group {name}")
 
 
-async def create_group(call: Call) -> Answer:
+async def create_group(call: Call) -> Response:
     """Create a group."""
     body = await call.decode_body(GroupBody)
     group = Group(name=body.name, roles=body.roles, members=body.members, created_at_s=call.now_s)
     await _propose(call, CreateGroup(group=group))
-    return Answer(Message(name=body.name, message="Group created successfully"), status=201)
+    return Response(Message(name=body.name, message="Group created successfully"), status=201)
 
 
-async def update_group(call: Call) -> Answer:
+async def update_group(call: Call) -> Response:
     """Replace the roles and members of a group."""
     name, body = call.path["group_name"], await call.decode_body(GroupUpdate, answer=GroupItem)
     group = Group(name=name, roles=body.roles, members=body.members, created_at_s=call.now_s)
     _require_rights_of(call, name)
     await _propose(call, UpdateGroup(group=group))
-    return Answer(Message(name=name, message="Group updated successfully"))
+    return Response(Message(name=name, message="Group updated successfully"))
 
 
-async def delete_group(call: Call) -> Answer:
+async def delete_group(call: Call) -> Response:
     """Delete a group."""
     name = call.path["group_name"]
     _require_rights_of(call, name)
     await call.propose(DeleteGroup(name=name))
-    return Answer(Message(name=name, message="Group deleted successfully"))
+    return Response(Message(name=name, message="Group deleted successfully"))
 
 
 _GROUP = Subject("groups", "group_name")

@@ -17,7 +17,7 @@ from api.containers.replica_containers import CONTAINER, choose_container
 from api.deps import ClusterView
 from api.dispatch.call import Call
 from api.http.errors import ApiError
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import find as find_container
@@ -222,12 +222,12 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach) -> HealthAns
     )
 
 
-async def get_health(call: Call) -> Answer:
+async def get_health(call: Call) -> Response:
     """Get the health of the cluster.
 
     If there are tenants, only containers and services count that the client may see: without credentials, none.
     """
-    return Answer(health_answer(call.state, call.deps.cluster, await _counted(call)))
+    return Response(health_answer(call.state, call.deps.cluster, await _counted(call)))
 
 
 async def _counted(call: Call) -> Reach:
@@ -240,7 +240,7 @@ async def _counted(call: Call) -> Reach:
     return identity.reach(COUNTED)
 
 
-async def get_container_health(call: Call) -> Answer:
+async def get_container_health(call: Call) -> Response:
     """Get the health of a container with its history."""
     task = find_container(call)
     container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
@@ -250,7 +250,7 @@ async def get_container_health(call: Call) -> Answer:
     if task.node_id is not None and task.status.state >= TaskState.STARTING:
         with suppress(ContainerGone):
             report = await call.deps.containers.health(task, container=container)
-    return Answer(
+    return Response(
         ContainerHealthAnswer(
             id=task.id,
             status=health.value,
@@ -265,7 +265,7 @@ async def get_container_health(call: Call) -> Answer:
     )
 
 
-async def get_node_health(call: Call) -> Answer:
+async def get_node_health(call: Call) -> Response:
     """Get the health of a node with its history."""
     node = find_node(call)
     member = call.deps.cluster.members().get(node.id)
@@ -274,7 +274,7 @@ async def get_node_health(call: Call) -> Answer:
     # Only the node itself has its history, so do not ask a node that is unreachable.
     samples = (await call.deps.nodes.call(node.id, NODE_HISTORY, None))[::-1] if alive else []
     last_seen_s = member.last_seen_s if member is not None else None
-    return Answer(
+    return Response(
         NodeHealthAnswer(
             id=node.id,
             status=health_word(node),

@@ -34,7 +34,7 @@ from api.formats.helm.releases import (
 from api.formats.helm.sources import ChartSource, render_chart
 from api.http.errors import Conflict, InvalidRequest, NotFound, Timeout
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.noun import Noun, ReadContext
@@ -233,7 +233,7 @@ HELM_RELEASE = Noun(
 )
 
 
-async def list_releases(call: Call) -> Answer:
+async def list_releases(call: Call) -> Response:
     """List the Helm releases that you may see."""
     return await call.list_rows(HELM_RELEASE)
 
@@ -248,7 +248,7 @@ def _require_release(call: Call) -> Secret:
     return secret
 
 
-async def get_release(call: Call) -> Answer:
+async def get_release(call: Call) -> Response:
     """Get a release with its values, notes and objects, by default those of the newest revision."""
     secret = _require_release(call)
     number = call.query.integer("revision", least=1) or secret.version
@@ -275,7 +275,7 @@ async def get_release(call: Call) -> Answer:
         hooks=[_describe_hook(state, namespace, each) for each in list_hooks(revision.objects)],
         apps=list(_list_apps(state, secret)),
     )
-    return Answer(answer)
+    return Response(answer)
 
 
 def _describe_hook(state: State, namespace: str, hook: Hook) -> HelmHook:
@@ -316,7 +316,7 @@ def _list_apps(state: State, secret: Secret) -> Iterator[DeployedObject]:
 # -- changing
 
 
-async def install(call: Call) -> Answer:
+async def install(call: Call) -> Response:
     """Install a Helm chart as a release."""
     body = await call.decode_body(HelmReleaseBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
@@ -332,7 +332,7 @@ async def install(call: Call) -> Answer:
     return await _change_release(call, change, body, "Chart installed successfully", status=201)
 
 
-async def upgrade(call: Call) -> Answer:
+async def upgrade(call: Call) -> Response:
     """Upgrade a release to another version or other values of its chart."""
     body = await call.decode_body(HelmUpgradeBody)
     secret = _require_release(call)
@@ -349,7 +349,7 @@ async def upgrade(call: Call) -> Answer:
     return await _change_release(call, change, body, "Release upgraded successfully")
 
 
-async def rollback(call: Call) -> Answer:
+async def rollback(call: Call) -> Response:
     """Install the objects of an earlier revision again, as a new revision."""
     body = await call.decode_body(HelmRollbackBody) if await call.has_body() else HelmRollbackBody()
     secret = _require_release(call)
@@ -366,7 +366,7 @@ async def rollback(call: Call) -> Answer:
     return await _change_release(call, change, body, f"Release rolled back to revision {number}")
 
 
-async def uninstall(call: Call) -> Answer:
+async def uninstall(call: Call) -> Response:
     """Delete the apps, jobs, secrets and config files of a release. Its volumes stay."""
     secret = _require_release(call)
     # Secrets and config files that left the chart stay until now, so that a rollback finds them.
@@ -379,10 +379,10 @@ async def uninstall(call: Call) -> Answer:
     change = Change(call, secret, secret.namespace, name, present, "delete", options, unwanted=list(revisions.values()))
     over = await _carry_out(call, change, detach=call.query.boolean("detach"))
     message = "Release uninstalled successfully" if over else "Release is being uninstalled: its hooks run"
-    return Answer(Message(name=name, message=message))
+    return Response(Message(name=name, message=message))
 
 
-async def test(call: Call) -> Answer:
+async def test(call: Call) -> Response:
     """Run the tests of a release: the hooks of its chart for the event `test`."""
     body = await call.decode_body(HelmTestBody) if await call.has_body() else HelmTestBody()
     secret = _require_release(call)
@@ -435,7 +435,7 @@ async def _change_release(
     message: str,
     *,
     status: int = 200,
-) -> Answer:
+) -> Response:
     if body.dry_run:
         await trio.to_thread.run_sync(change.check)
         await change.plan()
@@ -461,7 +461,7 @@ async def _carry_out(call: Call, change: Change, *, detach: bool) -> bool:
     return change.done.is_set()
 
 
-def _make_response(call: Call, change: Change, message: str, *, status: int = 200) -> Answer:
+def _make_response(call: Call, change: Change, message: str, *, status: int = 200) -> Response:
     secret, revision = find_release_secret(call.state, change.namespace, change.name), change.revision
     answer = HelmReleaseAnswer(
         name=change.name,
@@ -475,7 +475,7 @@ def _make_response(call: Call, change: Change, message: str, *, status: int = 20
         objects=change.objects,
         warnings=change.warnings,
     )
-    return Answer(answer, status=status)
+    return Response(answer, status=status)
 
 
 def _make_route(

@@ -18,7 +18,7 @@ from api.formats.helm.repositories import load_repositories, load_repository
 from api.formats.helm.sources import ChartSource, attempt, fetch_archive, render_chart
 from api.http.errors import ApiError
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.route import Route
 from consensus.model.namespace import DEFAULT, Name
 
@@ -89,7 +89,7 @@ def _items(repository: ChartRepository, versions: Sequence[ChartVersion]) -> lis
     ]
 
 
-async def search_charts(call: Call) -> Answer:
+async def search_charts(call: Call) -> Response:
     """Find charts in the repositories that were added."""
     search = ChartSearch(
         keyword=call.query.text("keyword") or "",
@@ -115,18 +115,18 @@ async def search_charts(call: Call) -> Answer:
         for repository in load_repositories(call) if chosen is None else [load_repository(call, chosen)]:
             nursery.start_soon(look, repository)
     answer = HelmChartsAnswer(charts=[each for name in sorted(found) for each in found[name]], warnings=warnings)
-    return Answer(answer)
+    return Response(answer)
 
 
-async def fetch_chart(call: Call) -> Answer:
+async def fetch_chart(call: Call) -> Response:
     """Get a Helm chart itself."""
     body = await call.decode_body(HelmChartBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
     call.identity.authorise_in(SEE_ENV, namespace)
-    return Answer(HelmChartAnswer(archive=await fetch_archive(call, body, namespace)))
+    return Response(HelmChartAnswer(archive=await fetch_archive(call, body, namespace)))
 
 
-async def template(call: Call) -> Answer:
+async def template(call: Call) -> Response:
     """Render a Helm chart without installing it."""
     body = await call.decode_body(HelmTemplateBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
@@ -150,7 +150,7 @@ async def template(call: Call) -> Answer:
         sources=made.sources,
         notes=hiding.hide_in_text(made.notes, secrets),
     )
-    return Answer(answer)
+    return Response(answer)
 
 
 _DEPLOYERS: Mapping[str, Any] = {"access": SEE_ENV.access, "permission": SEE_ENV.permission, "sifted": True}

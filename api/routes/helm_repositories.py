@@ -12,7 +12,7 @@ from api.formats.helm.repositories import find_repository_secret, list_repositor
 from api.formats.helm.secrets import plan_deletion
 from api.formats.helm.sources import check_url
 from api.http.errors import NotFound
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.noun import Noun
@@ -63,12 +63,12 @@ HELM_REPOSITORY = Noun(
 )
 
 
-async def list_repositories(call: Call) -> Answer:
+async def list_repositories(call: Call) -> Response:
     """List the Helm repositories."""
     return await call.list_rows(HELM_REPOSITORY)
 
 
-async def add_repository(call: Call) -> Answer:
+async def add_repository(call: Call) -> Response:
     """Add a Helm repository, or change its login. The login is stored as a secret in namespace `default`."""
     body = await call.decode_body(HelmRepositoryBody)
     url = check_url(f"oci://{body.url}" if body.is_oci and "://" not in body.url else body.url, "url")
@@ -78,17 +78,17 @@ async def add_repository(call: Call) -> Answer:
     answer = HelmRepositoryAnswer(
         name=body.name, url=repository.url, is_oci=repository.is_oci, message="Repository added successfully"
     )
-    return Answer(answer, status=200 if is_known else 201)
+    return Response(answer, status=200 if is_known else 201)
 
 
-async def remove_repository(call: Call) -> Answer:
+async def remove_repository(call: Call) -> Response:
     """Remove a Helm repository. Its releases stay."""
     name = call.path["repository_name"]
     secret = find_repository_secret(call.state, name)
     if secret is None:
         raise NotFound(f"there is no repository {name!r}")
     await run_atomically(call, [plan_deletion(secret)], titles=[f"repository {name}"])
-    return Answer(Message(name=name, message="Repository removed successfully"))
+    return Response(Message(name=name, message="Repository removed successfully"))
 
 
 ROUTES = (

@@ -12,7 +12,7 @@ from api.containers.usage_sums import UsageSum, sum_usage
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.route import Route
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
@@ -46,7 +46,7 @@ class History(Struct, frozen=True, kw_only=True):
     problems: list[NodeProblem]
 
 
-async def get_history(call: Call) -> Answer:
+async def get_history(call: Call) -> Response:
     """Get the usage of CPU, memory and network in the last hours."""
     query, node_id = _query(call), call.query.text("node")
     if query.by == "node":
@@ -59,7 +59,9 @@ async def get_history(call: Call) -> Answer:
     if query.app and not any(answers.values()) and not problems and _owner(call, query.app) is None:
         raise NotFound(f"there is no app or job {query.app!r}, and there was none in the last hours")
     start_s = int(query.since_s // query.step_s) * query.step_s
-    return Answer(History(start=format_utc(start_s), step_s=query.step_s, series=sum_usage(answers), problems=problems))
+    return Response(
+        History(start=format_utc(start_s), step_s=query.step_s, series=sum_usage(answers), problems=problems)
+    )
 
 
 def _query(call: Call) -> UsageQuery:

@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 from api.auth.access import Access
 from api.deps import ImageUnresolved
 from api.dispatch.call import Call, refuse_problems
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.route import Route
 from api.views.image_scan import SeveritiesView, VulnerabilityItem, objections, severities, vulnerability_item
 from consensus.encoding.timestamp import format_utc
@@ -53,7 +53,7 @@ class ScanAnswer(Struct, frozen=True, kw_only=True):
     warnings: list[str]
 
 
-async def scan_image(call: Call) -> Answer:
+async def scan_image(call: Call) -> Response:
     """Scan an image for vulnerabilities. The first scan of an image takes some seconds, or minutes if it is large."""
     body = await call.decode_body(ScanBody)
     refuse_problems(image_problems("image", body.image))
@@ -63,7 +63,7 @@ async def scan_image(call: Call) -> Answer:
     report = await call.deps.scans.scan(image, namespace, confirmed=bool(digest_in(image)) and not problem)
     result, against = report.scan, objections(call.state, image, report.scan, namespace, call.now_s)
     call.note(f"vulnerabilities found: {len(report.vulnerabilities)}")
-    return Answer(
+    return Response(
         ScanAnswer(
             image=body.image,
             scan_time=format_utc(result.scanned_at_s),

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 from api.auth.access import Access, Need
 from api.containers.each_node import NodeProblem, call_nodes
 from api.dispatch.call import Call
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.route import Route
 from consensus.encoding.timestamp import format_utc
@@ -175,12 +175,12 @@ def _chosen(call: Call) -> str | None:
     return call.query.text("node") or call.query.text("node_id")
 
 
-async def list_images(call: Call) -> Answer:
+async def list_images(call: Call) -> Response:
     """List the images on the nodes."""
     return await call.paginate(await images_on(call.state, call.deps.nodes, _chosen(call)), lambda item: item)
 
 
-async def list_pulls(call: Call) -> Answer:
+async def list_pulls(call: Call) -> Response:
     """List the pulls of images that have begun, with their progress."""
     found, unanswered = await _everywhere(call.state, call.deps.nodes, _chosen(call), PROGRESS)
 
@@ -198,7 +198,7 @@ async def list_pulls(call: Call) -> Answer:
     return await call.paginate(found, item)
 
 
-async def pull(call: Call) -> Answer:
+async def pull(call: Call) -> Response:
     """Pull an image on one node or on all. The answer comes when they have ended."""
     body = await call.decode_body(ImagePullBody)
     # Whoever may run containers in the namespace may use its logins.
@@ -212,17 +212,17 @@ async def pull(call: Call) -> Answer:
     ]
     message = _message(f"Image {body.image} pulled on", found, problems)
     call.note(message)
-    return Answer(ImagePulledAnswer(pulled, problems, message))
+    return Response(ImagePulledAnswer(pulled, problems, message))
 
 
-async def check_login(call: Call) -> Answer:
+async def check_login(call: Call) -> Response:
     """Check a login to an image registry, without storing it."""
     body = await call.decode_body(RegistryLoginBody)
     await call.deps.check_login(body.host, body.username, body.password)
-    return Answer(Message(name=body.host, message="Login succeeded"))
+    return Response(Message(name=body.host, message="Login succeeded"))
 
 
-async def prune_images(call: Call) -> Answer:
+async def prune_images(call: Call) -> Response:
     """Remove the images that nothing needs from one node or from all."""
     body = await call.decode_body(ImagePruneBody)
     found, problems = await call_nodes(
@@ -238,7 +238,7 @@ async def prune_images(call: Call) -> Answer:
     message = _message(f"{len(removed)} {noun} {done}", found, problems)
     if not body.dry_run:
         call.note(message)
-    return Answer(ImagesPrunedAnswer(removed, sum(item.freed for item in removed), problems, message))
+    return Response(ImagesPrunedAnswer(removed, sum(item.freed for item in removed), problems, message))
 
 
 def _message(done: str, nodes: Iterable[str], problems: list[NodeProblem]) -> str:

@@ -10,7 +10,7 @@ from api.auth.access import Access, Need
 from api.containers.app_logs import make_run_source
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import Conflict, InternalError, NotFound
-from api.http.responses import Answer, Message, Raw, Stream
+from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -88,12 +88,12 @@ RUN = Noun(
 )
 
 
-async def list_jobs(call: Call) -> Answer:
+async def list_jobs(call: Call) -> Response:
     """List the jobs."""
     return await call.list_rows(JOB)
 
 
-async def create(call: Call) -> Answer:
+async def create(call: Call) -> Response:
     """Create a job. Without a schedule it runs once, now."""
     spec = await call.place_new_row(await call.decode_body(JobSpec))
     refuse_problems(spec.problems())
@@ -101,15 +101,15 @@ async def create(call: Call) -> Answer:
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
     outcome = await call.propose(CreateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
-    return Answer(_answer(spec.name, outcome, "Job created successfully", warnings), status=201)
+    return Response(_answer(spec.name, outcome, "Job created successfully", warnings), status=201)
 
 
-async def get_job(call: Call) -> Answer:
+async def get_job(call: Call) -> Response:
     """Get a job with its spec."""
     return call.show_details(JOB)
 
 
-async def update(call: Call) -> Answer:
+async def update(call: Call) -> Response:
     """Replace the spec of a job for the runs that start from now on.
 
     Without `image_digest`, the tag is resolved to its current digest in the registry.
@@ -125,67 +125,67 @@ async def update(call: Call) -> Answer:
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace, before)
     outcome = await call.propose(UpdateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
-    return Answer(_answer(name, outcome, "Job updated successfully", warnings))
+    return Response(_answer(name, outcome, "Job updated successfully", warnings))
 
 
-async def delete(call: Call) -> Answer:
+async def delete(call: Call) -> Response:
     """Delete a job with its runs and their logs."""
     name = call.path["name"]
     await call.propose(DeleteJob(name))
-    return Answer(Message(name=short(name), message="Job deleted successfully"))
+    return Response(Message(name=short(name), message="Job deleted successfully"))
 
 
-async def suspend(call: Call) -> Answer:
+async def suspend(call: Call) -> Response:
     """Suspend the schedule of a job."""
     name = call.path["name"]
     outcome = await call.propose(SuspendJob(name, suspended=True))
-    return Answer(_answer(name, outcome, "Job suspended successfully"))
+    return Response(_answer(name, outcome, "Job suspended successfully"))
 
 
-async def resume(call: Call) -> Answer:
+async def resume(call: Call) -> Response:
     """Resume the schedule of a job."""
     name = call.path["name"]
     outcome = await call.propose(SuspendJob(name, suspended=False))
-    return Answer(_answer(name, outcome, "Job resumed successfully"))
+    return Response(_answer(name, outcome, "Job resumed successfully"))
 
 
-async def trigger(call: Call) -> Answer:
+async def trigger(call: Call) -> Response:
     """Start a run of a job now."""
     name = call.path["name"]
     outcome = await call.propose(TriggerJob(name))
     if not isinstance(outcome, RunStarted):
         raise InternalError(f"unexpected outcome of a trigger: {type(outcome).__name__}")
-    return Answer(_answer(name, outcome, "Run started successfully"), status=201)
+    return Response(_answer(name, outcome, "Run started successfully"), status=201)
 
 
-async def list_runs(call: Call) -> Answer:
+async def list_runs(call: Call) -> Response:
     """List the runs of a job, newest first."""
     state, job = call.state, _job(call)
     return await call.paginate(state.list_runs(job.name)[::-1], lambda run: run_item(state, run))
 
 
-async def get_run(call: Call) -> Answer:
+async def get_run(call: Call) -> Response:
     """Get a run with its containers."""
-    return Answer(run_detail(call.state, _run(call)))
+    return Response(run_detail(call.state, _run(call)))
 
 
-async def stop_run(call: Call) -> Answer:
+async def stop_run(call: Call) -> Response:
     """Stop a run. Its logs are kept."""
     run = _run(call)
     await call.propose(EndRun(run.id, RunStatus.STOPPED, f"stopped by {call.identity.username}"))
-    return Answer(Message(id=run.id, message="Run stopped successfully"))
+    return Response(Message(id=run.id, message="Run stopped successfully"))
 
 
-async def forget_run(call: Call) -> Answer:
+async def forget_run(call: Call) -> Response:
     """Delete a finished run with its logs."""
     run = _run(call)
     if not run.status.finished:
         raise Conflict(f"run {run.id!r} has not finished; stop it first")
     await call.propose(ForgetRuns([run.id]))
-    return Answer(Message(id=run.id, message="Run deleted successfully"))
+    return Response(Message(id=run.id, message="Run deleted successfully"))
 
 
-async def get_run_logs(call: Call) -> Answer | Raw | Stream:
+async def get_run_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of all containers of a run."""
     run = _run(call)
     return await answer_logs(call, make_run_source(run), call.state.specs[run.owner, run.revision])

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -105,19 +105,19 @@ JOIN_TOKEN = Noun(
 )
 
 
-async def get_token(call: Call) -> Answer:
+async def get_token(call: Call) -> Response:
     """Get the token with which a new node joins."""
     delegation.require_lasting(call, "the cluster's join token")
     token = await call.deps.join_token()
     call.note()
-    return Answer(TokenAnswer(token))
+    return Response(TokenAnswer(token))
 
 
-async def rotate_join_token(call: Call) -> Answer:
+async def rotate_join_token(call: Call) -> Response:
     """Replace the cluster's join token. From now on, nothing joins with the old one or with `cluster_secret`."""
     delegation.require_lasting(call, "the cluster's join token")
     await call.propose(plan_rotation(call))
-    return Answer(RotatedJoinToken(await call.deps.join_token(), "Join token replaced"))
+    return Response(RotatedJoinToken(await call.deps.join_token(), "Join token replaced"))
 
 
 def plan_rotation(call: Call) -> RotateJoinSecret:
@@ -126,12 +126,12 @@ def plan_rotation(call: Call) -> RotateJoinSecret:
     return RotateJoinSecret(_hash(secret), call.deps.seal(secret.encode()))
 
 
-async def list_join_tokens(call: Call) -> Answer:
+async def list_join_tokens(call: Call) -> Response:
     """List the join tokens that expire or are for a few nodes."""
     return await call.list_rows(JOIN_TOKEN)
 
 
-async def create_join_token(call: Call) -> Answer:
+async def create_join_token(call: Call) -> Response:
     """Create a join token that expires, or is for a few nodes. Only this response contains it."""
     body = await call.decode_body(JoinTokenBody)
     try:
@@ -157,14 +157,14 @@ async def create_join_token(call: Call) -> Answer:
     # The token also has the fingerprint of the cluster's CA, by which new nodes know the cluster.
     known = (await call.deps.join_token()).rpartition(".")[0]
     same = same_fields(JoinTokenItem, token_item(created))
-    return Answer(CreatedJoinToken(**same, token=f"{known}.{secret}"), status=201)
+    return Response(CreatedJoinToken(**same, token=f"{known}.{secret}"), status=201)
 
 
-async def delete_join_token(call: Call) -> Answer:
+async def delete_join_token(call: Call) -> Response:
     """Revoke a join token. Nodes that have joined with it stay."""
     token_id = call.path["token_id"]
     await call.propose(DeleteJoinToken(token_id))
-    return Answer(Message(id=token_id, message="Join token revoked"))
+    return Response(Message(id=token_id, message="Join token revoked"))
 
 
 def _hash(secret: str) -> str:

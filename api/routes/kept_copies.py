@@ -8,7 +8,7 @@ from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.byte_body import Archive
 from api.http.errors import Conflict
-from api.http.responses import Answer, Message, Stream
+from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -48,12 +48,12 @@ def _find(call: Call) -> KeptCopy:
     return call.require_row(call.state.kept_copies, "copy_id", "kept copy")
 
 
-async def list_kept_copies(call: Call) -> Answer:
+async def list_kept_copies(call: Call) -> Response:
     """List the kept copies of volumes, oldest first."""
     return await call.list_rows(KEPT_COPY)
 
 
-async def get_kept_copy(call: Call) -> Answer:
+async def get_kept_copy(call: Call) -> Response:
     """Get a kept copy."""
     return call.show_details(KEPT_COPY)
 
@@ -68,7 +68,7 @@ async def backup(call: Call) -> Stream:
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
 
 
-async def restore(call: Call) -> Answer:
+async def restore(call: Call) -> Response:
     """Make a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept copy."""
     copy = _find(call)
     body = await call.decode_body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
@@ -78,14 +78,14 @@ async def restore(call: Call) -> Answer:
     for key, other in sorted(call.state.kept_copies.items()):
         if key not in before and (other.namespace, short(other.volume)) == (copy.namespace, name):
             message += f". Its previous data is kept as copy {key} on node {other.node_id}"
-    return Answer(Message(name=name, message=message))
+    return Response(Message(name=name, message=message))
 
 
-async def delete(call: Call) -> Answer:
+async def delete(call: Call) -> Response:
     """Delete a kept copy. If its node is away, the data is removed when the node returns."""
     copy = _find(call)
     await call.propose(DeleteKeptCopy(copy.id))
-    return Answer(Message(name=copy.id, message="Kept copy deleted successfully"))
+    return Response(Message(name=copy.id, message="Kept copy deleted successfully"))
 
 
 _COPY = Subject("kept_copies", "copy_id")

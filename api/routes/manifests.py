@@ -16,7 +16,7 @@ from api.formats.kubernetes.contents import list_existing_contents
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
 from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
 from api.http.errors import InvalidRequest
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.route import Route
 from consensus.model.namespace import DEFAULT, Name
 
@@ -44,7 +44,7 @@ class ManifestsAnswer(Struct, frozen=True, kw_only=True):
     warnings: list[str]
 
 
-async def apply_manifests(call: Call) -> Answer:
+async def apply_manifests(call: Call) -> Response:
     """Create or update the apps, jobs, volumes, secrets and config files that Kubernetes manifests describe.
 
     All objects change together, or none does. Updates of apps then proceed by their strategies.
@@ -59,7 +59,7 @@ async def apply_manifests(call: Call) -> Answer:
         raise InvalidRequest("; ".join([expected, *map(str, wanted.notes)]))
     done = await deploy(call, namespace, wanted, dry_run=body.dry_run)
     message = "Nothing was changed" if body.dry_run else "Manifests applied successfully"
-    return Answer(ManifestsAnswer(namespace=namespace, message=message, objects=done.objects, warnings=done.warnings))
+    return Response(ManifestsAnswer(namespace=namespace, message=message, objects=done.objects, warnings=done.warnings))
 
 
 class UnwantedManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -84,7 +84,7 @@ class UnwantedManifestsAnswer(Struct, frozen=True, kw_only=True):
     objects: list[DeployedObject]
 
 
-async def delete_manifests(call: Call) -> Answer:
+async def delete_manifests(call: Call) -> Response:
     """Delete the apps, jobs, secrets and config files that Kubernetes manifests describe."""
     body = await call.decode_body(UnwantedManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
@@ -109,7 +109,7 @@ async def delete_manifests(call: Call) -> Answer:
     done = await delete(call, namespace, [unwanted], volumes=body.volumes, more=more)
     done += [DeployedObject(kind="app", name=name, change="update") for name in changed]
     message = "Objects deleted successfully" if done else "There was nothing to delete"
-    return Answer(UnwantedManifestsAnswer(namespace=namespace, message=message, objects=done))
+    return Response(UnwantedManifestsAnswer(namespace=namespace, message=message, objects=done))
 
 
 def _namespace(objects: list[dict[str, Any]]) -> str:

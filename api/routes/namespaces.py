@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from api.auth.access import Access
 from api.dispatch.call import Call
-from api.http.responses import Answer
+from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -23,7 +23,7 @@ NAMESPACE = Noun(
 )
 
 
-async def list_namespaces(call: Call) -> Answer:
+async def list_namespaces(call: Call) -> Response:
     """List the namespaces that you may see, with the numbers of their objects."""
     return await call.list_rows(NAMESPACE)
 

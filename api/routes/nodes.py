@@ -10,7 +10,7 @@ from api.auth.access import Access, Need
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -83,33 +83,33 @@ NODE = Noun(
 )
 
 
-async def list_nodes(call: Call) -> Answer:
+async def list_nodes(call: Call) -> Response:
     """List the nodes."""
     return await call.list_rows(NODE)
 
 
-async def get_node(call: Call) -> Answer:
+async def get_node(call: Call) -> Response:
     """Get a node with its containers, taints and network."""
     return call.show_details(NODE)
 
 
-async def set_maintenance(call: Call) -> Answer:
+async def set_maintenance(call: Call) -> Response:
     """Change the maintenance mode of a node. `drain` moves its containers to other nodes."""
     node_id = call.path["node_id"]
     body = await call.decode_body(MaintenanceBody)
     await call.propose(SetMaintenance(node_id=node_id, enable=body.enable, drain=body.drain))
     done = "Node put into maintenance mode" if body.enable else "Node taken out of maintenance mode"
-    return Answer(Message(id=node_id, message=done))
+    return Response(Message(id=node_id, message=done))
 
 
-async def set_labels(call: Call) -> Answer:
+async def set_labels(call: Call) -> Response:
     """Replace the labels of a node and, if given, its taints."""
     node = find(call)
     body = await call.decode_body(LabelsBody)
     taints = node.taints if body.taints is None else body.taints
     refuse_problems(_taint_problems("taints", taints))
     await call.propose(LabelNode(node_id=node.id, labels=body.labels, taints=taints))
-    return Answer(Message(id=node.id, message="Node labelled successfully"))
+    return Response(Message(id=node.id, message="Node labelled successfully"))
 
 
 def _taint_problems(path: str, taints: Iterable[Taint | TaintName], *, any_effect: bool = False) -> Problems:
@@ -120,7 +120,7 @@ def _taint_problems(path: str, taints: Iterable[Taint | TaintName], *, any_effec
             yield f"{path}[{i}].key", "expected a key"
 
 
-async def change_labels(call: Call) -> Answer:
+async def change_labels(call: Call) -> Response:
     """Change single labels and taints of a node."""
     node = find(call)
     body = await call.decode_body(LabelChangesBody)
@@ -133,10 +133,10 @@ async def change_labels(call: Call) -> Answer:
         ChangeNodeLabels(node_id=node.id, labels=body.labels, add_taints=body.add_taints, remove_taints=removed)
     )
     changed = "labelled" if body.labels or not (body.add_taints or body.remove_taints) else "tainted"
-    return Answer(Message(id=node.id, message=f"Node {changed} successfully"))
+    return Response(Message(id=node.id, message=f"Node {changed} successfully"))
 
 
-async def remove_node(call: Call) -> Answer:
+async def remove_node(call: Call) -> Response:
     """Remove a node from the cluster. With `force`, it may still have containers."""
     node_id = call.path["node_id"]
     await call.propose(RemoveNode(node_id=node_id, force=call.query.boolean("force")))
@@ -144,10 +144,10 @@ async def remove_node(call: Call) -> Answer:
         "Node removed successfully. Its machine still knows the join token, the cluster's keys and all secrets:"
         f" unless you trust it, run `hivemind node rm {node_id} --rotate-keys`"
     )
-    return Answer(Message(id=node_id, message=message))
+    return Response(Message(id=node_id, message=message))
 
 
-async def lock_out_node(call: Call) -> Answer:
+async def lock_out_node(call: Call) -> Response:
     """Remove a node if it is still a member, and replace the join token and the keys that it knows. All logins end."""
     node_id = call.path["node_id"]
     body = await call.decode_body(LockOutBody) if await call.has_body() else LockOutBody()
@@ -161,15 +161,15 @@ async def lock_out_node(call: Call) -> Answer:
         "Node removed successfully. The join token and the keys of gossip, secrets and logins were replaced: log in"
         f" again{', and give the secrets new values' if call.state.secrets else ''}"
     )
-    return Answer(Message(id=node_id, message=message))
+    return Response(Message(id=node_id, message=message))
 
 
-async def leave(call: Call) -> Answer:
+async def leave(call: Call) -> Response:
     """Make a node leave the cluster. Its containers move to other nodes, and its daemon stops."""
     node = find(call)
     await call.deps.upkeep.request_leave(node.id)
     call.note()
-    return Answer(Message(id=node.id, message="Node is draining and will leave the cluster"))
+    return Response(Message(id=node.id, message="Node is draining and will leave the cluster"))
 
 
 _NODE = Subject("nodes", "node_id")

@@ -11,7 +11,7 @@ from api.auth.access import Access
 from api.containers.each_node import NodeProblem, ask_nodes
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.route import Route
 from consensus.commands import ChangeSettings
 from consensus.model.export import ExportName, ExportState
@@ -146,14 +146,14 @@ class ObservabilityAnswer(Struct, frozen=True, kw_only=True):
     problems: list[NodeProblem]
 
 
-async def exports(call: Call) -> Answer:
+async def exports(call: Call) -> Response:
     """Show the exports of metrics, traces and logs, and how they do on each node."""
     answers, problems = await ask_nodes(call.state, None, call.deps.exports.status)
     nodes = [
         NodeExport(node_id=node_id, **structs.asdict(status)) for node_id, found in answers.items() for status in found
     ]
     state = call.state
-    return Answer(
+    return Response(
         ObservabilityAnswer(
             metrics=_metrics(state),
             tracing=_tracing(state),
@@ -164,7 +164,7 @@ async def exports(call: Call) -> Answer:
     )
 
 
-async def configure_metrics(call: Call) -> Answer:
+async def configure_metrics(call: Call) -> Response:
     """Serve the metrics of every node at a port of their own, without a login."""
     body = await call.decode_body(MetricsBody, answer=MetricsAnswer)
     changes = _given(body)
@@ -174,15 +174,15 @@ async def configure_metrics(call: Call) -> Answer:
         changes["port"] = 9090 if body.port is UNSET else 0
     await call.propose(ChangeSettings(_keys("metrics", changes)))
     now = _metrics(call.state)
-    return Answer(MetricsAnswer(**structs.asdict(now), message="Metrics configured successfully"))
+    return Response(MetricsAnswer(**structs.asdict(now), message="Metrics configured successfully"))
 
 
-async def end_metrics(call: Call) -> Answer:
+async def end_metrics(call: Call) -> Response:
     """Close the port of the metrics, and forget its settings. `GET /metrics` stays."""
     return await _end(call, "metrics")
 
 
-async def configure_tracing(call: Call) -> Answer:
+async def configure_tracing(call: Call) -> Response:
     """Send traces of requests to another system, with the containers that they start."""
     body = await call.decode_body(TracingBody, answer=TracingAnswer)
     if not (body.endpoint or _tracing(call.state).endpoint):
@@ -190,22 +190,22 @@ async def configure_tracing(call: Call) -> Answer:
     _check_secret(call, body.secret)
     await call.propose(ChangeSettings(_keys("tracing", _given(body))))
     now = _tracing(call.state)
-    return Answer(TracingAnswer(**structs.asdict(now), message="Tracing configured successfully"))
+    return Response(TracingAnswer(**structs.asdict(now), message="Tracing configured successfully"))
 
 
-async def test_tracing(call: Call) -> Answer:
+async def test_tracing(call: Call) -> Response:
     """Send a span to the system that gets the traces."""
     if not _tracing(call.state).endpoint:
         raise Conflict("traces are sent nowhere: POST /observability/tracing/configure")
     return await _test(call, "tracing")
 
 
-async def end_tracing(call: Call) -> Answer:
+async def end_tracing(call: Call) -> Response:
     """Send no more traces, and forget the settings of their export."""
     return await _end(call, "tracing")
 
 
-async def configure_logging(call: Call) -> Answer:
+async def configure_logging(call: Call) -> Response:
     """Send the logs of all containers and nodes to another system."""
     body = await call.decode_body(LoggingBody, answer=LoggingAnswer)
     if not (body.endpoint or _logging(call.state).endpoint):
@@ -213,24 +213,24 @@ async def configure_logging(call: Call) -> Answer:
     _check_secret(call, body.secret)
     await call.propose(ChangeSettings(_keys("logging", _given(body))))
     now = _logging(call.state)
-    return Answer(LoggingAnswer(**structs.asdict(now), message="Logging configured successfully"))
+    return Response(LoggingAnswer(**structs.asdict(now), message="Logging configured successfully"))
 
 
-async def test_logging(call: Call) -> Answer:
+async def test_logging(call: Call) -> Response:
     """Send a line to the system that gets the logs."""
     if not _logging(call.state).endpoint:
         raise Conflict("logs are sent nowhere: POST /observability/logging/configure")
     return await _test(call, "logging")
 
 
-async def end_logging(call: Call) -> Answer:
+async def end_logging(call: Call) -> Response:
     """Send no more logs, and forget the settings of their export."""
     return await _end(call, "logging")
 
 
-async def _test(call: Call, name: ExportName) -> Answer:
+async def _test(call: Call, name: ExportName) -> Response:
     problem = await call.deps.exports.test(name)
-    return Answer(ExportTest(not problem, problem or "The target has taken a test item"))
+    return Response(ExportTest(not problem, problem or "The target has taken a test item"))
 
 
 def _check_secret(call: Call, reference: str | UnsetType) -> None:
@@ -273,9 +273,9 @@ def _keys(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]
     return settings
 
 
-async def _end(call: Call, section: str) -> Answer:
+async def _end(call: Call, section: str) -> Response:
     await call.propose(ChangeSettings({key: None for key in kinds() if key.startswith(f"{section}.")}))
-    return Answer(Message(name=section, message=f"Export of {section} ended"))
+    return Response(Message(name=section, message=f"Export of {section} ended"))
 
 
 ROUTES = (

@@ -7,7 +7,7 @@ from msgspec import Struct
 from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.views.overlay import OverlayView, overlay_view
 from consensus.commands import EncryptOverlay, ExtendOverlay
@@ -23,17 +23,17 @@ class OverlayBody(Struct, frozen=True, forbid_unknown_fields=True):
     encryption: Encryption
 
 
-async def get_overlay(call: Call) -> Answer:
+async def get_overlay(call: Call) -> Response:
     """Get the network between the containers of all nodes."""
-    return Answer(overlay_view(call.state, call.deps.cluster.members()))
+    return Response(overlay_view(call.state, call.deps.cluster.members()))
 
 
-async def add_range(call: Call) -> Answer:
+async def add_range(call: Call) -> Response:
     """Add a range of addresses for the containers of more nodes."""
     body = await call.decode_body(RangeBody)
     _refuse_node_addresses(call.state, body.range)
     await call.propose(ExtendOverlay(range=body.range, ipv6=":" in body.range))
-    return Answer(Message(name=body.range, message="Range added successfully"), status=201)
+    return Response(Message(name=body.range, message="Range added successfully"), status=201)
 
 
 def _refuse_node_addresses(state: State, text: str) -> None:
@@ -51,11 +51,11 @@ def _refuse_node_addresses(state: State, text: str) -> None:
             raise InvalidRequest(f"range: {text} has the address of node {node.id}, {node.facts.address}")
 
 
-async def encrypt(call: Call) -> Answer:
+async def encrypt(call: Call) -> Response:
     """Turn the encryption of packets between nodes on (`wireguard`) or `off`."""
     body = await call.decode_body(OverlayBody)
     await call.propose(EncryptOverlay(encryption=body.encryption))
-    return Answer(Message(name=body.encryption.value, message="Overlay updated successfully"))
+    return Response(Message(name=body.encryption.value, message="Overlay updated successfully"))
 
 
 ROUTES = (

@@ -15,7 +15,7 @@ from api.dispatch.call import Call, refuse_problems
 from api.formats import push_hooks
 from api.http.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, translate_refusal
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.noun import Noun
@@ -168,7 +168,7 @@ def _run(call: Call) -> PipelineRun:
     return run
 
 
-async def list_pipelines(call: Call) -> Answer:
+async def list_pipelines(call: Call) -> Response:
     """List the pipelines."""
     return await call.list_rows(PIPELINE)
 
@@ -188,7 +188,7 @@ def _rights(call: Call) -> AuthorRights:
     return "cluster" if call.reach.everywhere else "namespaces"
 
 
-async def create(call: Call) -> Answer:
+async def create(call: Call) -> Response:
     """Create a pipeline, which builds, tests and deploys an app from a git repository."""
     body = await call.place_new_row(await call.decode_body(PipelineBody))
     spec = _spec(call, body, body.namespace)
@@ -196,15 +196,15 @@ async def create(call: Call) -> Answer:
         CreatePipeline(Pipeline(name=body.name, namespace=body.namespace, spec=spec, author_rights=_rights(call)))
     )
     warnings = [reason] if (reason := obstacle(call.state, body.namespace)) else []
-    return Answer(PipelineAnswer(body.name, body.name, "Pipeline created successfully", warnings), status=201)
+    return Response(PipelineAnswer(body.name, body.name, "Pipeline created successfully", warnings), status=201)
 
 
-async def get_pipeline(call: Call) -> Answer:
+async def get_pipeline(call: Call) -> Response:
     """Get a pipeline with its settings."""
     return call.show_details(PIPELINE)
 
 
-async def update(call: Call) -> Answer:
+async def update(call: Call) -> Response:
     """Replace the settings of a pipeline. Its webhook stays."""
     known = call.require_row(call.state.pipelines, "id", "pipeline")
     body = await call.decode_body(PipelineBody, answer=PipelineDetail)
@@ -213,17 +213,17 @@ async def update(call: Call) -> Answer:
     await call.propose(
         UpdatePipeline(name=known.name, spec=_spec(call, body, known.namespace), author_rights=_rights(call))
     )
-    return Answer(Message(id=short(known.name), message="Pipeline updated successfully"))
+    return Response(Message(id=short(known.name), message="Pipeline updated successfully"))
 
 
-async def delete(call: Call) -> Answer:
+async def delete(call: Call) -> Response:
     """Delete a pipeline with its runs. The app that it deployed stays."""
     name = call.path["id"]
     await call.propose(DeletePipeline(name))
-    return Answer(Message(id=short(name), message="Pipeline deleted successfully"))
+    return Response(Message(id=short(name), message="Pipeline deleted successfully"))
 
 
-async def trigger(call: Call) -> Answer:
+async def trigger(call: Call) -> Response:
     """Start a run with the newest commit of the branch, or the highest tag if the pipeline builds tags."""
     name, tag = call.path["id"], (await call.decode_body(TriggerBody)).tag if await call.has_body() else ""
     if tag and not is_ref(tag):
@@ -231,52 +231,52 @@ async def trigger(call: Call) -> Answer:
     return _started(name, await call.propose(TriggerPipeline(name, tag)))
 
 
-async def rerun(call: Call) -> Answer:
+async def rerun(call: Call) -> Response:
     """Start a run with the commit of an earlier one, and the present settings of the pipeline."""
     run = _run(call)
     return _started(run.pipeline, await call.propose(RerunPipeline(run.id)))
 
 
-def _started(pipeline: str, outcome: AnyOutcome) -> Answer:
+def _started(pipeline: str, outcome: AnyOutcome) -> Response:
     if not isinstance(outcome, RunStarted):
         raise InternalError(f"unexpected outcome of a trigger: {type(outcome).__name__}")
-    return Answer(TriggerAnswer(short(pipeline), outcome.run_id, "Pipeline triggered successfully"))
+    return Response(TriggerAnswer(short(pipeline), outcome.run_id, "Pipeline triggered successfully"))
 
 
-async def list_pipeline_runs(call: Call) -> Answer:
+async def list_pipeline_runs(call: Call) -> Response:
     """List the runs of a pipeline, newest first."""
     pipeline = call.require_row(call.state.pipelines, "id", "pipeline")
     state = call.state
     return await call.paginate(runs_of(state, pipeline.name)[::-1], lambda run: pipeline_run_item(state, run))
 
 
-async def get_pipeline_run(call: Call) -> Answer:
+async def get_pipeline_run(call: Call) -> Response:
     """Get a run of a pipeline."""
-    return Answer(pipeline_run_item(call.state, _run(call)))
+    return Response(pipeline_run_item(call.state, _run(call)))
 
 
-async def cancel_pipeline_run(call: Call) -> Answer:
+async def cancel_pipeline_run(call: Call) -> Response:
     """Cancel a run. A deployment that has begun goes on."""
     run = _run(call)
     await call.propose(CancelPipelineRun(run.id))
-    return Answer(Message(id=run.id, message="Run canceled successfully"))
+    return Response(Message(id=run.id, message="Run canceled successfully"))
 
 
-async def get_pipeline_run_log(call: Call) -> Answer:
+async def get_pipeline_run_log(call: Call) -> Response:
     """Get a part of the log of a run. Its node keeps the first 16 MiB."""
     run = _run(call)
     offset = call.query.integer("offset", least=0) or 0
     ended, message = run.status.ended, message_of(call.state, run)
     if not run.node_id:
-        return Answer(PipelineLogAnswer([], 0, ended, message, run.attempt))
+        return Response(PipelineLogAnswer([], 0, ended, message, run.attempt))
     try:
         part = await call.deps.nodes.call(run.node_id, READ_LOG, LogRequest(run.id, offset))
     except NodeUnreachable as error:
         if ended:
             raise
         # The run goes on there, or another node will begin it again.
-        return Answer(PipelineLogAnswer([], offset, ended, message or str(error), run.attempt))
-    return Answer(PipelineLogAnswer(part.lines, part.next_offset, ended, message, run.attempt))
+        return Response(PipelineLogAnswer([], offset, ended, message or str(error), run.attempt))
+    return Response(PipelineLogAnswer(part.lines, part.next_offset, ended, message, run.attempt))
 
 
 def _secret(call: Call, hook: str) -> str:
@@ -284,7 +284,7 @@ def _secret(call: Call, hook: str) -> str:
     return hmac.new(call.deps.fingerprint_key(), f"pipeline webhook {hook}".encode(), hashlib.sha256).hexdigest()
 
 
-async def renew_webhook(call: Call) -> Answer:
+async def renew_webhook(call: Call) -> Response:
     """Give a pipeline a webhook with a new URL and secret, for pushes to its repository. An earlier one ends."""
     delegation.require_lasting(call, "a webhook")
     hook = secrets.token_hex(16)
@@ -292,10 +292,10 @@ async def renew_webhook(call: Call) -> Answer:
     message = "Webhook created successfully"
     secret = _secret(call, hook)
     answer = WebhookAnswer(f"/api/cicd/webhooks/{hook}", secret, push_hooks.make_signing_token(secret), message)
-    return Answer(answer, status=201)
+    return Response(answer, status=201)
 
 
-async def receive_push(call: Call) -> Answer:
+async def receive_push(call: Call) -> Response:
     """Take the webhook of a git server, which starts a run if the pipeline's branch got a new commit."""
     pipeline = hooked(call.state, call.path["hook_id"])
     # An unknown webhook is refused like a wrong signature, so that nobody learns which ones exist. Its body, which may
@@ -311,16 +311,16 @@ async def receive_push(call: Call) -> Answer:
     except ValueError as error:
         raise InvalidRequest(f"expected the event of a push: {error}") from None
     if push is None:
-        return Answer(PushAnswer(None, "Ignored: no push of a commit or a tag"), status=202)
+        return Response(PushAnswer(None, "Ignored: no push of a commit or a tag"), status=202)
     if reason := await trio.to_thread.run_sync(push.find_obstacle, pipeline.spec):
-        return Answer(PushAnswer(None, f"Ignored: {reason}"), status=202)
+        return Response(PushAnswer(None, f"Ignored: {reason}"), status=202)
     command = PushToPipeline(name=pipeline.name, delivery=push_hooks.get_delivery_id(call.headers), commit=push.commit)
     outcome = (await call.deps.proposer.propose(command)).outcome
     if isinstance(outcome, Refusal):
         raise translate_refusal(outcome)
     if not isinstance(outcome, RunStarted):
-        return Answer(PushAnswer(None, "Ignored: this delivery was received before"), status=202)
-    return Answer(PushAnswer(outcome.run_id, "Pipeline triggered successfully"), status=202)
+        return Response(PushAnswer(None, "Ignored: this delivery was received before"), status=202)
+    return Response(PushAnswer(outcome.run_id, "Pipeline triggered successfully"), status=202)
 
 
 _PIPELINE = Subject("pipelines", "id")

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from api.auth.access import Access
 from api.dispatch.call import Call
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -49,23 +49,23 @@ PRIORITY_CLASS = Noun(
 )
 
 
-async def list_classes(call: Call) -> Answer:
+async def list_classes(call: Call) -> Response:
     """List the priority classes, highest value first."""
     return await call.list_rows(PRIORITY_CLASS)
 
 
-async def create(call: Call) -> Answer:
+async def create(call: Call) -> Response:
     """Create a priority class."""
     body = await call.decode_body(PriorityClass)
     await call.propose(CreatePriorityClass(body))
-    return Answer(Message(name=body.name, message="Priority class created successfully"), status=201)
+    return Response(Message(name=body.name, message="Priority class created successfully"), status=201)
 
 
-async def delete(call: Call) -> Answer:
+async def delete(call: Call) -> Response:
     """Delete a priority class that is not built in."""
     name = call.path["name"]
     await call.propose(DeletePriorityClass(name))
-    return Answer(Message(name=name, message="Priority class deleted successfully"))
+    return Response(Message(name=name, message="Priority class deleted successfully"))
 
 
 ROUTES = (

@@ -10,7 +10,7 @@ from api.admission.host_access.programs import explain_engines
 from api.auth import grants
 from api.auth.access import RESOURCES, VERBS, Access
 from api.dispatch.call import Call, refuse_problems
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -96,12 +96,12 @@ ROLE = Noun(
 )
 
 
-async def list_roles(call: Call) -> Answer:
+async def list_roles(call: Call) -> Response:
     """List the roles, built-in ones included."""
     return await call.list_rows(ROLE)
 
 
-async def get_role(call: Call) -> Answer:
+async def get_role(call: Call) -> Response:
     """Get a role."""
     return call.show_details(ROLE)
 
@@ -113,17 +113,17 @@ def _note(call: Call, role: OwnRole) -> str:
     return f". {note}" if note else ""
 
 
-async def create_role(call: Call) -> Answer:
+async def create_role(call: Call) -> Response:
     """Create a role."""
     body = await call.decode_body(RoleBody)
     refuse_problems(_problems(body.permissions))
     role = OwnRole(name=body.name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
     delegation.require_rights(call, grants.of_permissions(call.state, body.permissions), what=f"role {body.name}")
     await call.propose(CreateRole(role=role))
-    return Answer(Message(name=body.name, message=f"Role created successfully{_note(call, role)}"), status=201)
+    return Response(Message(name=body.name, message=f"Role created successfully{_note(call, role)}"), status=201)
 
 
-async def update_role(call: Call) -> Answer:
+async def update_role(call: Call) -> Response:
     """Replace the permissions and the description of a role."""
     name, body = call.path["role_name"], await call.decode_body(RoleUpdate, answer=RoleItem)
     refuse_problems(_problems(body.permissions))
@@ -132,14 +132,14 @@ async def update_role(call: Call) -> Answer:
         delegation.require_rights(call, grants.of_roles(call.state, [name]), what=f"role {name}")
     delegation.authorise_grant(call, grants.of_permissions(call.state, body.permissions), what=f"role {name}")
     await call.propose(UpdateRole(role=role))
-    return Answer(Message(name=name, message=f"Role updated successfully{_note(call, role)}"))
+    return Response(Message(name=name, message=f"Role updated successfully{_note(call, role)}"))
 
 
-async def delete_role(call: Call) -> Answer:
+async def delete_role(call: Call) -> Response:
     """Delete a role that is not built in."""
     name = call.path["role_name"]
     await call.propose(DeleteRole(name=name))
-    return Answer(Message(name=name, message="Role deleted successfully"))
+    return Response(Message(name=name, message="Role deleted successfully"))
 
 
 _ROLE = Subject("roles", "role_name")

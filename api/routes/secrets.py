@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, translate_refusal
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -94,17 +94,17 @@ SECRET = Noun(
 )
 
 
-async def list_secrets(call: Call) -> Answer:
+async def list_secrets(call: Call) -> Response:
     """List the secrets, without their values."""
     return await call.list_rows(SECRET)
 
 
-async def get_secret(call: Call) -> Answer:
+async def get_secret(call: Call) -> Response:
     """Get a secret and its users, without its value."""
     return call.show_details(SECRET)
 
 
-async def create(call: Call) -> Answer:
+async def create(call: Call) -> Response:
     """Create a secret. Its value is encrypted before it is stored."""
     body = await call.place_new_row(await call.decode_body(SecretBody))
     value = await data_body.read("value", body.value, body.encoding)
@@ -129,7 +129,7 @@ async def create(call: Call) -> Answer:
     )
     sealed = await _sealed(call, value, body.namespace, body.name, 1)
     await call.propose(CreateSecret(row=row, value=sealed))
-    return Answer(Message(id=body.name, name=body.name, message="Secret created successfully"), status=201)
+    return Response(Message(id=body.name, name=body.name, message="Secret created successfully"), status=201)
 
 
 async def _sealed(call: Call, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
@@ -138,7 +138,7 @@ async def _sealed(call: Call, value: bytes, namespace: str, name: str, version: 
     return sealed
 
 
-async def update(call: Call) -> Answer:
+async def update(call: Call) -> Response:
     """Give a secret a new value, which becomes its next version, or another description.
 
     Apps and jobs that did not choose a version get the new one. A value that the secret has already changes nothing.
@@ -161,7 +161,7 @@ async def update(call: Call) -> Answer:
         await call.propose(command)
     else:
         version = await _add_version(call, command, value)
-    return Answer(NewestVersionAnswer(name=short(row.name), version=version, message=message))
+    return Response(NewestVersionAnswer(name=short(row.name), version=version, message=message))
 
 
 async def _add_version(call: Call, command: UpdateSecret, value: bytes) -> int:
@@ -181,14 +181,14 @@ async def _add_version(call: Call, command: UpdateSecret, value: bytes) -> int:
             raise translate_refusal(outcome)
 
 
-async def delete(call: Call) -> Answer:
+async def delete(call: Call) -> Response:
     """Delete a secret that no app or job uses."""
     key = call.path["secret_name"]
     await call.propose(DeleteSecret(key))
-    return Answer(Message(name=short(key), message="Secret deleted successfully"))
+    return Response(Message(name=short(key), message="Secret deleted successfully"))
 
 
-async def list_secret_versions(call: Call) -> Answer:
+async def list_secret_versions(call: Call) -> Response:
     """List the versions of a secret, newest first, without their values."""
     row = call.require_row(call.state.secrets, "secret_name", "secret")
     return await call.paginate(version_items(call.state, "secrets", row), lambda item: item)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import InvalidRequest
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -45,25 +45,25 @@ SERVICE = Noun(
 )
 
 
-async def list_services(call: Call) -> Answer:
+async def list_services(call: Call) -> Response:
     """List the services."""
     return await call.list_rows(SERVICE)
 
 
-async def get_service(call: Call) -> Answer:
+async def get_service(call: Call) -> Response:
     """Get a service with its endpoints and settings."""
     return call.show_details(SERVICE)
 
 
-async def create_service(call: Call) -> Answer:
+async def create_service(call: Call) -> Response:
     """Create a service that belongs to no app."""
     body = await call.place_new_row(await call.decode_body(CreateBody))
     refuse_problems(_problems(body, Strategy.ROUND_ROBIN, _service_range(call)))
     await call.propose(CreateService(name=body.name, namespace=body.namespace, **body.given()))
-    return Answer(Message(name=body.name, message="Service created successfully"), status=201)
+    return Response(Message(name=body.name, message="Service created successfully"), status=201)
 
 
-async def update_service(call: Call) -> Answer:
+async def update_service(call: Call) -> Response:
     """Change a service. Fields that are left out stay as they are."""
     name = call.path["service_name"]
     body = await call.decode_body(ServiceChange)
@@ -73,14 +73,14 @@ async def update_service(call: Call) -> Answer:
     strategy = Strategy.ROUND_ROBIN if service is None else service.load_balancing_strategy
     refuse_problems(_problems(body, strategy, _service_range(call)))
     await call.propose(UpdateService(name=name, **body.given()))
-    return Answer(Message(name=short(name), message="Service updated successfully"))
+    return Response(Message(name=short(name), message="Service updated successfully"))
 
 
-async def delete_service(call: Call) -> Answer:
+async def delete_service(call: Call) -> Response:
     """Delete a service that no app uses."""
     name = call.path["service_name"]
     await call.propose(DeleteService(name))
-    return Answer(Message(name=short(name), message="Service deleted successfully"))
+    return Response(Message(name=short(name), message="Service deleted successfully"))
 
 
 def _service_range(call: Call) -> str:

@@ -25,7 +25,7 @@ from api.formats.compose.reading import read_project
 from api.formats.compose.stored_files import list_own_volumes, load_files, plan_storage
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Message, Raw, Stream
+from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.noun import Noun, ReadContext
@@ -87,14 +87,14 @@ STACK = Noun(
 )
 
 
-async def list_stacks(call: Call) -> Answer:
+async def list_stacks(call: Call) -> Response:
     """List the stacks that you may see."""
     return await call.list_rows(STACK)
 
 
-async def get_stack(call: Call) -> Answer:
+async def get_stack(call: Call) -> Response:
     """Get a stack with its apps."""
-    return Answer(stack_detail(call.state, call.path["stack_name"], _apps(call)))
+    return Response(stack_detail(call.state, call.path["stack_name"], _apps(call)))
 
 
 def _apps(call: Call) -> Sequence[App]:
@@ -106,7 +106,7 @@ def _apps(call: Call) -> Sequence[App]:
     return apps
 
 
-async def deploy_stack(call: Call) -> Answer:
+async def deploy_stack(call: Call) -> Response:
     """Deploy a compose project: create what is missing, update what differs, delete what is gone.
 
     All objects change together, or none does. Updates of apps then proceed by their strategies.
@@ -126,7 +126,7 @@ async def deploy_stack(call: Call) -> Answer:
         call, name, objects, owner=Owner(LABEL, name), prune=body.prune, dry_run=body.dry_run, more=more
     )
     message = "Nothing was changed" if body.dry_run else "Stack deployed successfully"
-    return Answer(StackAnswer(name=name, message=message, objects=done.objects, warnings=[*done.warnings, *warnings]))
+    return Response(StackAnswer(name=name, message=message, objects=done.objects, warnings=[*done.warnings, *warnings]))
 
 
 def _traefik(state: State, stack: str) -> str:
@@ -156,7 +156,7 @@ def _name(text: str) -> str:
         ) from None
 
 
-async def read_compose_file(call: Call) -> Answer:
+async def read_compose_file(call: Call) -> Response:
     """Read a compose file, without deploying it."""
     body = await call.decode_body(ComposeFiles)
     name = _name(call.path["stack_name"])
@@ -168,20 +168,20 @@ async def read_compose_file(call: Call) -> Answer:
             "volumes": {short(row.name) for row in state.volumes.values() if row.namespace == name},
             "images": {row.name for row in state.cluster_images.values() if row.namespace == name and row.digest},
         }
-    return Answer(await trio.to_thread.run_sync(read_project, name, body, present))
+    return Response(await trio.to_thread.run_sync(read_project, name, body, present))
 
 
-async def get_stack_file(call: Call) -> Answer:
+async def get_stack_file(call: Call) -> Response:
     """Get the compose file of a stack's last deploy, with the files and variables that came with it."""
     name, _ = call.path["stack_name"], _apps(call)
     call.identity.authorise_in(SEE_ENV, name)
     files = await load_files(call, name)
     if files is None:
         raise NotFound(f"the last deploy of stack {name!r} came without its compose file")
-    return Answer(files)
+    return Response(files)
 
 
-async def delete_stack(call: Call) -> Answer:
+async def delete_stack(call: Call) -> Response:
     """Delete the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay."""
     name, apps = call.path["stack_name"], _apps(call)
     names = [f"apps/{short(app.name)}" for app in apps]
@@ -196,10 +196,10 @@ async def delete_stack(call: Call) -> Answer:
         for each in names
     ]
     await run_atomically(call, [*operations, *more.values()], titles=[*names, *more])
-    return Answer(Message(name=name, message="Stack deleted successfully"))
+    return Response(Message(name=name, message="Stack deleted successfully"))
 
 
-async def get_stack_logs(call: Call) -> Answer | Raw | Stream:
+async def get_stack_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of all apps of a stack."""
     name, _ = call.path["stack_name"], _apps(call)
     call.identity.authorise_in(Need(Access.VIEW, "logs:read"), name)

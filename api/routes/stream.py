@@ -11,7 +11,7 @@ from api.events import websocket as event_socket
 from api.events.feed import EventItem, Feed, Filter, all_remembered
 from api.events.sse import EventBody
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Stream
+from api.http.responses import Response, Stream
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Pagination
 from api.resources.route import Route
 
@@ -35,7 +35,7 @@ class EventsAnswer(Struct, frozen=True):
     pagination: Pagination
 
 
-async def list_events(call: Call) -> Answer:
+async def list_events(call: Call) -> Response:
     """List past events."""
     query = call.query
     wanted = Filter.of(call.state, call.reach, query.words("types"), query.words("resources"))
@@ -53,7 +53,7 @@ async def list_events(call: Call) -> Answer:
         next_offset=offset + limit if offset + limit < total else None,
         prev_offset=max(0, offset - limit) if offset > 0 else None,
     )
-    return Answer(EventsAnswer(events[offset : offset + limit], total, pagination))
+    return Response(EventsAnswer(events[offset : offset + limit], total, pagination))
 
 
 async def stream_events(call: Call) -> Stream:

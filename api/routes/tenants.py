@@ -14,7 +14,7 @@ from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import Conflict, NotFound, PermissionDenied
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
@@ -142,17 +142,17 @@ def _authorise_taking(call: Call, namespaces: Iterable[str]) -> None:
     delegation.require_rights(call, grants.of_namespaces(Role.ADMIN, used), what="the tenant's owner")
 
 
-async def list_tenants(call: Call) -> Answer:
+async def list_tenants(call: Call) -> Response:
     """List the tenants that you may see."""
     return await call.list_rows(TENANT)
 
 
-async def get_tenant(call: Call) -> Answer:
+async def get_tenant(call: Call) -> Response:
     """Get a tenant with its quotas and members."""
-    return Answer(tenant_detail(call.state, _seen(call), call.now_s))
+    return Response(tenant_detail(call.state, _seen(call), call.now_s))
 
 
-async def create_tenant(call: Call) -> Answer:
+async def create_tenant(call: Call) -> Response:
     """Create a tenant."""
     body = await call.decode_body(TenantBody)
     refuse_problems(body.problems())
@@ -176,13 +176,13 @@ async def create_tenant(call: Call) -> Answer:
         status=tenant_status(tenant),
         message="Tenant created successfully",
     )
-    return Answer(answer, status=201)
+    return Response(answer, status=201)
 
 
 _SAME = ("name", "isolation_level", "resource_quotas", "defaults", "namespaces", "description", "labels")
 
 
-async def update_tenant(call: Call) -> Answer:
+async def update_tenant(call: Call) -> Response:
     """Change a tenant. Fields that are left out stay as they are."""
     body = await call.decode_body(TenantUpdate, answer=TenantDetail)
     refuse_problems(body.problems())
@@ -201,10 +201,10 @@ async def update_tenant(call: Call) -> Answer:
         updated_at=format_utc(tenant.updated_at_s),
         message="Tenant updated successfully",
     )
-    return Answer(answer)
+    return Response(answer)
 
 
-async def delete_tenant(call: Call) -> Answer:
+async def delete_tenant(call: Call) -> Response:
     """Delete a tenant. Without `cascade`, its namespaces must be empty."""
     tenant = call.require_row(call.state.tenants, "tenant_id", "tenant")
     cascade, volumes = call.query.boolean(_CASCADE.name), call.query.boolean(_VOLUMES.name)
@@ -214,10 +214,10 @@ async def delete_tenant(call: Call) -> Answer:
         await run_atomically(call, operations, titles=[each.path.partition("?")[0] for each in operations])
     else:
         await call.propose(DeleteTenant(tenant_id=tenant.id, kept=cascade and not volumes))
-    return Answer(Message(id=tenant.id, message="Tenant deleted successfully"))
+    return Response(Message(id=tenant.id, message="Tenant deleted successfully"))
 
 
-async def add_namespace(call: Call) -> Answer:
+async def add_namespace(call: Call) -> Response:
     """Add a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any."""
     tenant, body = _managed(call), await call.decode_body(NamespaceBody)
     previous = call.state.find_tenant(body.namespace)
@@ -241,50 +241,50 @@ async def add_namespace(call: Call) -> Answer:
     answer = TenantNamespaceAnswer(
         tenant_id=tenant.id, namespace=body.namespace, message="Namespace added successfully"
     )
-    return Answer(answer)
+    return Response(answer)
 
 
-async def remove_namespace(call: Call) -> Answer:
+async def remove_namespace(call: Call) -> Response:
     """Remove a namespace from a tenant. What is in it stays."""
     tenant_id, namespace = call.path["tenant_id"], call.path["namespace"]
     await call.propose(AssignNamespace(tenant_id=tenant_id, namespace=namespace, assigned=False))
     answer = TenantNamespaceAnswer(tenant_id=tenant_id, namespace=namespace, message="Namespace removed successfully")
-    return Answer(answer)
+    return Response(answer)
 
 
-async def update_quotas(call: Call) -> Answer:
+async def update_quotas(call: Call) -> Response:
     """Change quotas of a tenant. Those that are left out stay, and null lifts one. What runs goes on."""
     body = await call.decode_body(QuotasBody)
     refuse_problems(body.problems())
     tenant_id = call.path["tenant_id"]
     await call.propose(UpdateTenant(tenant_id=tenant_id, quotas=body.given()))
-    return Answer(TenantMessage(tenant_id=tenant_id, message="Resource quotas updated successfully"))
+    return Response(TenantMessage(tenant_id=tenant_id, message="Resource quotas updated successfully"))
 
 
-async def get_usage(call: Call) -> Answer:
+async def get_usage(call: Call) -> Response:
     """Get what a tenant uses: the numbers that its quotas are compared with."""
     tenant = _seen(call)
-    return Answer(tenant_usage(call.state, tenant, call.now_s))
+    return Response(tenant_usage(call.state, tenant, call.now_s))
 
 
-async def suspend_tenant(call: Call) -> Answer:
+async def suspend_tenant(call: Call) -> Response:
     """Stop the containers of a tenant. Specs and data stay, and nothing new can be created."""
     return await _suspend(call, suspended=True)
 
 
-async def resume_tenant(call: Call) -> Answer:
+async def resume_tenant(call: Call) -> Response:
     """Start the containers of a suspended tenant again."""
     return await _suspend(call, suspended=False)
 
 
-async def _suspend(call: Call, *, suspended: bool) -> Answer:
+async def _suspend(call: Call, *, suspended: bool) -> Response:
     tenant_id = call.path["tenant_id"]
     await call.propose(SuspendTenant(tenant_id=tenant_id, suspended=suspended))
     done = "suspended" if suspended else "resumed"
-    return Answer(TenantMessage(tenant_id=tenant_id, message=f"Tenant {done} successfully"))
+    return Response(TenantMessage(tenant_id=tenant_id, message=f"Tenant {done} successfully"))
 
 
-async def set_member(call: Call) -> Answer:
+async def set_member(call: Call) -> Response:
     """Give a user a role in a tenant, or create a user for it."""
     tenant, body = _managed(call), await call.decode_body(MemberBody)
     delegation.authorise_grant(call, grants.of_namespaces(body.role, tenant.namespaces), what="a member")
@@ -296,10 +296,10 @@ async def set_member(call: Call) -> Answer:
         raise NotFound(f"there is no user {body.username!r}; give a password to create it")
     commands.append(SetMember(tenant_id=tenant.id, user_id=body.username, role=body.role))
     await call.propose(Batch(commands=commands))
-    return Answer(TenantMessage(tenant_id=tenant.id, message=f"{body.username} is {body.role} of the tenant"))
+    return Response(TenantMessage(tenant_id=tenant.id, message=f"{body.username} is {body.role} of the tenant"))
 
 
-async def remove_member(call: Call) -> Answer:
+async def remove_member(call: Call) -> Response:
     """Remove a member from a tenant. A user who was created for the tenant, and has no other rights, is deleted."""
     tenant, user_id = _managed(call), call.path["user_id"]
     if user_id not in tenant.members:
@@ -307,7 +307,7 @@ async def remove_member(call: Call) -> Answer:
     user = call.state.users[user_id]
     own = user.tenant == tenant.id and not has_uses_beyond(call.state, user, tenant.id)
     await call.propose(DeleteUser(user_id=user_id) if own else SetMember(tenant_id=tenant.id, user_id=user_id))
-    return Answer(TenantMessage(tenant_id=tenant.id, message=f"{user_id} has left the tenant"))
+    return Response(TenantMessage(tenant_id=tenant.id, message=f"{user_id} has left the tenant"))
 
 
 _TENANT = Subject("tenants", "tenant_id")

@@ -8,7 +8,7 @@ from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.byte_body import ByteBody
 from api.http.errors import NotFound
-from api.http.responses import Answer, Stream
+from api.http.responses import Response, Stream
 from api.resources.route import Route
 
 BACKUP_TYPE = "application/octet-stream"
@@ -28,7 +28,7 @@ class LeaderAnswer(Struct, frozen=True):
     message: str
 
 
-async def transfer_leader(call: Call) -> Answer:
+async def transfer_leader(call: Call) -> Response:
     """Make another node the leader, by default the voter whose log is most complete."""
     body = await call.decode_body(TransferBody)
     if body.node is not None and body.node not in call.state.nodes:
@@ -36,7 +36,7 @@ async def transfer_leader(call: Call) -> Answer:
     previous = call.deps.cluster.leader_id
     leader = await call.deps.upkeep.transfer_leadership(body.node)
     call.note()
-    return Answer(LeaderAnswer(leader, previous, f"Node {leader} leads now"))
+    return Response(LeaderAnswer(leader, previous, f"Node {leader} leads now"))
 
 
 async def back_up(call: Call) -> Stream:

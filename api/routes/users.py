@@ -12,7 +12,7 @@ from api.auth.access import Access, Need
 from api.auth.weak_passwords import find_weakness
 from api.dispatch.call import Call
 from api.http.errors import AuthenticationFailed, InvalidRequest, PermissionDenied
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -89,12 +89,12 @@ USER = Noun(
 )
 
 
-async def list_users(call: Call) -> Answer:
+async def list_users(call: Call) -> Response:
     """List the users."""
     return await call.list_rows(USER)
 
 
-async def get_user(call: Call) -> Answer:
+async def get_user(call: Call) -> Response:
     """Get a user."""
     return call.show_details(USER)
 
@@ -124,25 +124,25 @@ def _require_rights_of(call: Call, user: User) -> None:
     delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
 
 
-async def create_user(call: Call) -> Answer:
+async def create_user(call: Call) -> Response:
     """Create a user."""
     body = await call.decode_body(UserBody)
     delegation.authorise_grant(call, grants.of_roles(call.state, [body.role]), what=f"a user of role {body.role}")
     user = await make_user(call, body.username, body.password, role=body.role)
     await call.propose(CreateUser(user=user))
-    return Answer(Message(id=user.id, name=user.username, message="User created successfully"), status=201)
+    return Response(Message(id=user.id, name=user.username, message="User created successfully"), status=201)
 
 
-async def delete_user(call: Call) -> Answer:
+async def delete_user(call: Call) -> Response:
     """Delete a user."""
     user_id = call.path["user_id"]
     if user_id in call.state.users:
         _require_rights_of(call, _find(call))
     await call.propose(DeleteUser(user_id=user_id))
-    return Answer(Message(id=user_id, message="User deleted successfully"))
+    return Response(Message(id=user_id, message="User deleted successfully"))
 
 
-async def set_password(call: Call) -> Answer:
+async def set_password(call: Call) -> Response:
     """Set the password of a user, which revokes the user's tokens and API keys. Your own needs the current one."""
     body = await call.decode_body(PasswordBody)
     if call.path["user_id"] == call.identity.user_id:
@@ -156,10 +156,10 @@ async def set_password(call: Call) -> Answer:
     message = "Password changed successfully; existing tokens are no longer valid"
     if body.keep_api_keys:
         await call.propose(UpdateUser(user_id=user.id, password_hash=password_hash))
-        return Answer(Message(id=user.id, message=message))
+        return Response(Message(id=user.id, message=message))
     keys = sorted(call.state.api_keys[key_id].name for key_id in find_keys(call.state, user.id))
     await call.propose(plan_password_change(call.state, user.id, password_hash))
-    return Answer(Message(id=user.id, message=f"{message}, nor the API keys {', '.join(keys)}" if keys else message))
+    return Response(Message(id=user.id, message=f"{message}, nor the API keys {', '.join(keys)}" if keys else message))
 
 
 async def _check_current_password(call: Call, password: str | None) -> None:
@@ -173,13 +173,13 @@ async def _check_current_password(call: Call, password: str | None) -> None:
         raise refusal from None
 
 
-async def set_role(call: Call) -> Answer:
+async def set_role(call: Call) -> Response:
     """Set the role of a user."""
     user, body = _find(call), await call.decode_body(RoleBody)
     _require_rights_of(call, user)
     delegation.authorise_grant(call, grants.of_roles(call.state, [body.role]), what=f"a user of role {body.role}")
     await call.propose(UpdateUser(user_id=user.id, role=body.role))
-    return Answer(Message(id=user.id, message="Role changed successfully"))
+    return Response(Message(id=user.id, message="Role changed successfully"))
 
 
 _USER = Subject("users", "user_id")

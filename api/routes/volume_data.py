@@ -18,7 +18,7 @@ from api.dispatch.call import Call
 from api.http.byte_body import Archive
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Parameter
-from api.http.responses import Answer, Message, Stream
+from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
@@ -131,12 +131,12 @@ async def _arriving(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
             log.warning("volume_arrival_not_told", volume=name, node=node_id, reason=str(error))
 
 
-async def usage(call: Call) -> Answer:
+async def usage(call: Call) -> Response:
     """Get the size of the data in a volume."""
     volume = _find(call)
     node_id = _home(volume)
     contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
-    return Answer(
+    return Response(
         UsageAnswer(
             name=short(volume.name),
             node_id=node_id,
@@ -166,7 +166,7 @@ async def backup(call: Call) -> Stream:
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
 
 
-async def restore(call: Call) -> Answer:
+async def restore(call: Call) -> Response:
     """Replace the data of a volume by an archive."""
     volume = _find(call)
     node_id = reader_of(call, volume, call.query.text("node"))
@@ -175,7 +175,7 @@ async def restore(call: Call) -> Answer:
     return await _restored(call, volume, node_id, fill, "Volume restored successfully")
 
 
-async def restore_stored(call: Call) -> Answer:
+async def restore_stored(call: Call) -> Response:
     """Replace the data of a volume by a scheduled backup, by default the newest."""
     volume, body = _find(call), await call.decode_body(RestoreBody)
     key = call.resolve_key("backup_schedules", body.schedule)
@@ -196,7 +196,7 @@ async def restore_stored(call: Call) -> Answer:
 
 async def _restored(
     call: Call, volume: Volume, node_id: str, fill: Callable[[], Awaitable[ArrivedData]], message: str
-) -> Answer:
+) -> Response:
     note = describe_absent(call.state, volume)
     async with _arriving(call, node_id, volume.name):
         done = await fill()
@@ -205,12 +205,12 @@ async def _restored(
     return _done(call, volume.name, node_id, done, f"{message}. {note}" if note else message)
 
 
-async def reset_volume(call: Call) -> Answer:
+async def reset_volume(call: Call) -> Response:
     """Go on with an empty volume, because its data is missing or its node is away. No data is deleted."""
     volume = _find(call)
     note = describe_absent(call.state, volume)
     await call.propose(ResetVolume(volume.name))
-    return Answer(Message(name=short(volume.name), message=f"Volume starts empty. {note}".strip()))
+    return Response(Message(name=short(volume.name), message=f"Volume starts empty. {note}".strip()))
 
 
 def reader_of(call: Call, volume: Volume, requested: str | None) -> str:
@@ -234,13 +234,13 @@ def reader_of(call: Call, volume: Volume, requested: str | None) -> str:
     return home.id
 
 
-async def clone(call: Call) -> Answer:
+async def clone(call: Call) -> Response:
     """Copy a volume to a new one on the same node."""
     source, body = _find(call), await call.decode_body(CopyBody)
     return await _copied(call, source, body, snapshot=False)
 
 
-async def take_snapshot(call: Call) -> Answer:
+async def take_snapshot(call: Call) -> Response:
     """Take a snapshot of a volume."""
     source, body = _find(call), await call.decode_body(CopyBody)
     if source.snapshot:
@@ -248,7 +248,7 @@ async def take_snapshot(call: Call) -> Answer:
     return await _copied(call, source, body, snapshot=True)
 
 
-async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Answer:
+async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Response:
     node_id = _home(source)
     # The data is copied before the volume is created in the state, so its key is needed already here.
     name = find_or_make_key(map_homes(call.state, "volumes"), source.namespace, body.name)
@@ -272,7 +272,7 @@ async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool)
     return _done(call, name, node_id, done, f"{noun} of {short(source.name)} created successfully", status=201)
 
 
-async def list_snapshots(call: Call) -> Answer:
+async def list_snapshots(call: Call) -> Response:
     """List the snapshots of a volume, oldest first."""
     volume, state = _find(call), call.state
     users = users_by_volume(state)
@@ -281,7 +281,7 @@ async def list_snapshots(call: Call) -> Answer:
     return await call.paginate(snapshots, lambda v: volume_item(state, v, users.get(v.name, [])))
 
 
-async def roll_back(call: Call) -> Answer:
+async def roll_back(call: Call) -> Response:
     """Restore a volume to one of its snapshots."""
     volume, body = _find(call), await call.decode_body(RollbackBody)
     home = map_homes(call.state, "volumes")
@@ -296,7 +296,7 @@ async def roll_back(call: Call) -> Answer:
     return await _restored(call, volume, node_id, fill, f"Volume restored to snapshot {short(snapshot.name)}")
 
 
-async def move(call: Call) -> Answer:
+async def move(call: Call) -> Response:
     """Move a volume that no container mounts to another node."""
     volume, body = _find(call), await call.decode_body(MoveBody)
     source = _home(volume)
@@ -312,12 +312,14 @@ async def move(call: Call) -> Answer:
     return _done(call, volume.name, node.id, done, f"Volume moved from {source}")
 
 
-def _done(call: Call, name: str, node_id: str, contents: VolumeContents, message: str, *, status: int = 200) -> Answer:
+def _done(
+    call: Call, name: str, node_id: str, contents: VolumeContents, message: str, *, status: int = 200
+) -> Response:
     call.note(message)
     answer = DataAnswer(
         name=short(name), node_id=node_id, bytes=contents.size_bytes, files=contents.files, message=message
     )
-    return Answer(answer, status=status)
+    return Response(answer, status=status)
 
 
 _VOLUME = Subject("volumes", "volume_name")

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Answer, Message
+from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -59,17 +59,17 @@ VOLUME = Noun(
 )
 
 
-async def list_volumes(call: Call) -> Answer:
+async def list_volumes(call: Call) -> Response:
     """List the volumes."""
     return await call.list_rows(VOLUME)
 
 
-async def get_volume(call: Call) -> Answer:
+async def get_volume(call: Call) -> Response:
     """Get a volume."""
     return call.show_details(VOLUME)
 
 
-async def create(call: Call) -> Answer:
+async def create(call: Call) -> Response:
     """Create a volume."""
     body = await call.place_new_row(await call.decode_body(CreateBody))
     volume = Volume(
@@ -90,7 +90,7 @@ async def create(call: Call) -> Answer:
     if volume.is_remote and not call.author.may_change_nodes and call.state.feature_level >= GUARDED_SERVERS:
         volume = replace(volume, access=ServerAccess(guarded=True))
     await call.propose(CreateVolume(volume=_seal_passwords(call, volume)))
-    return Answer(Message(name=body.name, message="Volume created successfully"), status=201)
+    return Response(Message(name=body.name, message="Volume created successfully"), status=201)
 
 
 def _seal_passwords(call: Call, volume: Volume) -> Volume:
@@ -101,22 +101,22 @@ def _seal_passwords(call: Call, volume: Volume) -> Volume:
     return volume.with_sealed_options(seal((volume.mount_options or "").encode()))
 
 
-async def delete(call: Call) -> Answer:
+async def delete(call: Call) -> Response:
     """Delete a volume. With `force`, containers may still use it."""
     body = await call.decode_body(DeleteBody)
     return await _delete(call, call.resolve_key("volumes", body.name), force=body.force)
 
 
-async def delete_by_path(call: Call) -> Answer:
+async def delete_by_path(call: Call) -> Response:
     """Delete a volume."""
     return await _delete(call, call.path["volume_name"], force=call.query.boolean("force"))
 
 
-async def _delete(call: Call, name: str, *, force: bool) -> Answer:
+async def _delete(call: Call, name: str, *, force: bool) -> Response:
     volume, message = call.state.volumes.get(name), "Volume deleted successfully"
     note = "" if volume is None else describe_absent(call.state, volume)
     await call.propose(DeleteVolume(name=name, force=force), about=("volumes", name))
-    return Answer(Message(name=short(name), message=f"{message}. {note}" if note else message))
+    return Response(Message(name=short(name), message=f"{message}. {note}" if note else message))
 
 
 _VOLUME = Subject("volumes", "volume_name")

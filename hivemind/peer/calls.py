@@ -9,7 +9,7 @@ import trio
 from hivemind.peer.client import Dialler
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.messages import Answer, Cancel, Failure, Message, Ping, Pong, Refused, Request
+from hivemind.peer.messages import Cancel, Failure, Message, Ping, Pong, Refused, Request, Response
 from hivemind.peer.outbox import Outbox
 from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
 
@@ -152,7 +152,7 @@ class CallConnection:
             return "it closed the connection"
         for message in messages:
             match message:
-                case Answer(call_id, body):
+                case Response(call_id, body):
                     self._settle(call_id, body, None)
                 case Failure(call_id, code, text):
                     self._settle(call_id, None, PeerRefusal(code, text))

@@ -13,7 +13,7 @@ from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
 from hivemind.peer.hello import check_welcome, refusal_error
 from hivemind.peer.identity import Identity
-from hivemind.peer.messages import REMOVED, Answer, Failure, Hello, Kind, Refused, Request, Welcome
+from hivemind.peer.messages import REMOVED, Failure, Hello, Kind, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.names import certificate_name_of_der
 from hivemind.peer.removal_notices import RemovalNotices
@@ -116,7 +116,7 @@ async def call_once(
             await connection.send(Request(1, service, body))
             while True:
                 match await connection.receive():
-                    case Answer(1, answer):
+                    case Response(1, answer):
                         return answer
                     case Failure(1, code, message):
                         raise PeerRefusal(code, message)

@@ -7,7 +7,18 @@ import trio
 
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.messages import REMOVED, Answer, Cancel, Failure, LinkMessage, Message, Ping, Pong, Refused, Request
+from hivemind.peer.messages import (
+    REMOVED,
+    Cancel,
+    Failure,
+    LinkMessage,
+    Message,
+    Ping,
+    Pong,
+    Refused,
+    Request,
+    Response,
+)
 from hivemind.peer.metrics import Counters
 from hivemind.peer.outbox import Outbox
 from hivemind.peer.services import LinkReceiver, Services
@@ -101,7 +112,7 @@ class InboundCalls:
             return self._connection.encode(Failure(request.id, REMOVED, reason))
         try:
             body = await self._services.call(self._peer, request.service, request.body, request.index)
-            return self._connection.encode(Answer(request.id, body))
+            return self._connection.encode(Response(request.id, body))
         except PeerRefusal as refusal:
             return self._connection.encode(Failure(request.id, refusal.code, refusal.message))
         except FrameTooLarge as error:

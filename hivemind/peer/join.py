@@ -17,7 +17,7 @@ from hivemind.peer.client import connect_tcp
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
 from hivemind.peer.hello import MAX_VERSION, MIN_VERSION, refusal_error
-from hivemind.peer.messages import MET, Answer, Failure, Hello, Refused, Request, Welcome
+from hivemind.peer.messages import MET, Failure, Hello, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.names import certificate_name
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake
@@ -165,7 +165,7 @@ class _Joining:
 
 def _answer(where: str, message: object) -> dict[str, Any]:
     match message:
-        case Answer(_, dict() as answer):
+        case Response(_, dict() as answer):
             return answer
         case Failure(_, code, text):
             raise PeerRefusal(code, text)

@@ -64,7 +64,7 @@ class Request(msgspec.Struct, frozen=True, array_like=True, tag=3):
     index: int = 0
 
 
-class Answer(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class Response(msgspec.Struct, frozen=True, array_like=True, tag=4):
     id: int
     body: Any
 
@@ -103,7 +103,7 @@ class Eof(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """The sender sends no more Data."""
 
 
-Message = Hello | Welcome | Refused | Request | Answer | Failure | Cancel | Ping | Pong | LinkMessage | Data | Eof
+Message = Hello | Welcome | Refused | Request | Response | Failure | Cancel | Ping | Pong | LinkMessage | Data | Eof
 
 _DATA_HEAD = struct.Struct(">I3sI")
 """The frame's length; an array of 2 with the tag of `Data`, and bytes with a length of 32 bits."""

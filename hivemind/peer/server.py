@@ -13,7 +13,7 @@ from hivemind.peer.connection import Connection, ConnectionLost
 from hivemind.peer.hello import answer_hello
 from hivemind.peer.inbound import InboundCalls, InboundLinks, serve_stream
 from hivemind.peer.lost_machines import LostMachines
-from hivemind.peer.messages import MET, REMOVED, Answer, Failure, Hello, Refused, Request, Welcome
+from hivemind.peer.messages import MET, REMOVED, Failure, Hello, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.names import CertificateName, certificate_name_of_der
 from hivemind.peer.services import Services, guarded
@@ -170,7 +170,7 @@ class PeerServer:
         match message:
             case Request(call_id, service, body) if (handler := self._services.for_strangers(service)) is not None:
                 try:
-                    reply: Answer | Failure = Answer(call_id, await guarded(handler, address, service, body))
+                    reply: Response | Failure = Response(call_id, await guarded(handler, address, service, body))
                 except PeerRefusal as refusal:
                     self._refused(address, f"{service} rejected: {refusal.message}")
                     reply = Failure(call_id, refusal.code, refusal.message)

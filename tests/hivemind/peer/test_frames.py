@@ -11,12 +11,12 @@ from hivemind.peer.config import PeerConfig
 from hivemind.peer.frames import FrameDecoder, FrameError, pack_frame
 from hivemind.peer.hello import LocalNode, answer_hello, check_welcome
 from hivemind.peer.messages import (
-    Answer,
     Data,
     Hello,
     Ping,
     Refused,
     Request,
+    Response,
     Welcome,
     data_head,
     decode_payload,
@@ -78,7 +78,7 @@ def test_malicious_msgpack_is_a_frame_error(payload: bytes) -> None:
 def test_messages_round_trip_and_newer_fields_are_ignored() -> None:
     for message in (
         Request(7, "raft", {"a": [1, b"x", None]}),
-        Answer(7, 1.5),
+        Response(7, 1.5),
         Ping(),
         Data(b"x"),
         Hello(1, 2, "a", "alpha", "link"),
@@ -90,7 +90,7 @@ def test_messages_round_trip_and_newer_fields_are_ignored() -> None:
     for length in (1, 300, len(data)):
         (payload,) = FrameDecoder(100_000).feed(data_head(length) + data[:length])
         assert decode_payload(payload) == Data(data[:length])
-    assert decode_payload(b"\x94\x04\x07\x01\xa3new") == Answer(7, 1)
+    assert decode_payload(b"\x94\x04\x07\x01\xa3new") == Response(7, 1)
     with pytest.raises(FrameTooLarge, match="the limit is 100"):
         encode_frame(Data(bytes(200)), 100)
 
