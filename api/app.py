@@ -44,7 +44,7 @@ REMEMBERED_ANSWERS = 64
 class Api(QuartTrio):
     """One node's API. `journal.run` and `background.run` must run beside it (api/serve.py does that).
 
-    Quart handles WebSockets only. HTTP requests bypass it (http_connection.py), because its contexts, hooks, signals
+    Quart handles WebSockets only. HTTP requests bypass it (http/connection.py), because its contexts, hooks, signals
     and tasks, which this API does not use, would take half of the time of a small response.
     """
 

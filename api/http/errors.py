@@ -34,7 +34,7 @@ from werkzeug.exceptions import HTTPException
 from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown
 from api.interfaces.upkeep import LeadershipKept, LeaveRefused
 from consensus.log import errors as consensus_errors
-from consensus.model.cloud_instance import CloudAway, CloudMissing, CloudRefusal
+from consensus.model.cloud_instance import CloudError, CloudMissing, CloudRefusal
 from consensus.model.container_access import ContainerGone, EngineRefusal, FileMissing, GatewayError
 from consensus.model.expansion import TooLarge
 from consensus.model.image_scan import ImageNotScanned, ScannerMissing
@@ -196,7 +196,7 @@ _TRANSLATIONS: tuple[tuple[type[Exception], Callable[[Exception], ApiError]], ..
     (GatewayError, _make_unavailable),
     (CloudMissing, lambda error: NotFound(str(error))),
     (CloudRefusal, lambda error: Conflict(str(error))),
-    (CloudAway, _make_unavailable),
+    (CloudError, _make_unavailable),
     (LoginRefused, lambda error: InvalidRequest(str(error))),
     (LeaveRefused, lambda error: Conflict(str(error))),
     (VolumeUnreachable, _make_unavailable),

@@ -1,4 +1,4 @@
-"""Synonyms for commands, and suggestions by meaning. Whole commands of other tools are in habits.py."""
+"""Synonyms for commands, and suggestions by meaning. Whole commands of other tools are in compat/."""
 
 from __future__ import annotations
 

@@ -59,12 +59,11 @@ async def dial_local_udp(backend: Backend) -> AsyncIterator[Datagrams]:
 
 
 class Dialer:
-    """Dials backends on any node. `broken` are the errors that an open connection may raise."""
+    """Dials backends on any node."""
 
     def __init__(self, node_id: str, peers: PeerStreams) -> None:
         self.node_id = node_id
         self._peers = peers
-        self.broken = BROKEN
 
     def dial(self, backend: Backend) -> AbstractAsyncContextManager[ByteStream]:
         """Raises DialFailed when the context is entered."""
@@ -142,18 +141,17 @@ class MeshServer:
 
     async def handle(self, peer: str, request: Any, stream: PeerStream) -> None:
         """Serve one stream; registered with `PeerStreams.serve_stream(SERVICE, …)`."""
-        broken = BROKEN
         try:
             backend = self._requested_backend(request)
             if request.get("protocol") == "udp":
                 async with dial_local_udp(backend) as local:
                     await stream.send(_READY)
                     remote = StreamDatagrams(stream)
-                    await exchange(remote, local, broken=broken, idle_s=self._udp_idle_s)
+                    await exchange(remote, local, broken=BROKEN, idle_s=self._udp_idle_s)
             else:
                 async with dial_local(backend) as connection:
                     await stream.send(_READY)
-                    await pump(stream, connection, broken=broken, idle_s=self._idle_s)
+                    await pump(stream, connection, broken=BROKEN, idle_s=self._idle_s)
         except DialFailed as error:
             try:
                 await stream.send(_FAILED + str(error).encode())

@@ -12,7 +12,7 @@ import trio
 
 from runtime.network import proxy_protocol
 from runtime.network.balancer import Balancer
-from runtime.network.dial import Dialer, DialFailed
+from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend, Frontend, ServiceAddress
 from runtime.supervision.containment import contained
@@ -137,12 +137,12 @@ class TcpPort:
                         balancer.record_success(backend, client[0], trio.current_time())
                         if balancer.policy.proxy_protocol:
                             await upstream.send(proxy_protocol.header(client, server))
-                        await pump(SocketBytes(stream), upstream, broken=self._dialer.broken, idle_s=self._idle_s)
+                        await pump(SocketBytes(stream), upstream, broken=BROKEN, idle_s=self._idle_s)
                         return
             except DialFailed as error:
                 balancer.record_failure(backend, trio.current_time())
                 log.info("mesh_dial_failed", port=str(self._frontend), reason=str(error))
-            except self._dialer.broken as error:
+            except BROKEN as error:
                 log.info("mesh_connection_broken", port=str(self._frontend), reason=str(error))
                 return
 

@@ -12,7 +12,7 @@ import trio
 from runtime.network import reply_source
 from runtime.network.balancer import Balancer
 from runtime.network.datagrams import DATAGRAM_BYTES, exchange
-from runtime.network.dial import Dialer, DialFailed
+from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.routes import Frontend
 from runtime.network.tcp_port import IP_FREEBIND, Aim, Allows
 from runtime.supervision.containment import contained
@@ -146,12 +146,12 @@ class UdpPort:
                 with balancer.connected(backend):
                     async with self._dialer.dial_udp(target) as upstream:
                         balancer.record_success(backend, client_ip, trio.current_time())
-                        await exchange(client, upstream, broken=self._dialer.broken, idle_s=self._idle_s)
+                        await exchange(client, upstream, broken=BROKEN, idle_s=self._idle_s)
                         return client.held is not None
             except DialFailed as error:
                 balancer.record_failure(backend, trio.current_time())
                 log.info("mesh_dial_failed", port=str(self._frontend), reason=str(error))
-            except self._dialer.broken as error:
+            except BROKEN as error:
                 # The client's next datagram opens another flow.
                 log.info("mesh_flow_ended", port=str(self._frontend), reason=str(error))
                 return False

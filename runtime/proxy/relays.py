@@ -12,7 +12,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from runtime.network.dial import Dialer, DialFailed
+from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend
 from runtime.supervision.containment import contained
@@ -108,8 +108,8 @@ class Relays:
     async def _relay(self, stream: trio.SocketStream, backend: Backend) -> None:
         try:
             async with self._dialer.dial(backend) as remote:
-                await pump(SocketBytes(stream), remote, broken=self._dialer.broken, idle_s=self._idle_s)
+                await pump(SocketBytes(stream), remote, broken=BROKEN, idle_s=self._idle_s)
         except DialFailed as error:
             log.info("relay_failed", reason=str(error))
-        except self._dialer.broken:
+        except BROKEN:
             return

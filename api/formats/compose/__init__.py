@@ -5,7 +5,7 @@ A stack has no row. Its apps carry the label ``hivemind.stack``, so everything t
 loader/              loads compose projects as ``docker compose config`` does
 aliases.py           the other names under which the services of a project find each other
 files.py             a compose file as text, with the files beside it
-model.py             the compose model
+model.py             the project as ``docker compose config --format json`` prints it
 networks.py          the networks of a compose project, and who is in them
 other_keys.py        notes on the keys of a compose service that are not honoured
 project.py           turns a compose project into the objects of a stack

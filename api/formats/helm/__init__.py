@@ -3,9 +3,9 @@
 charts/          fetches charts and renders them to Kubernetes objects, as ``helm template`` does
 changes.py       carries out a change of a release: the hooks before it, its objects, and the hooks after it
 hiding.py        hides the values of a release's Secrets in answers
-hooks.py         hooks
+hooks.py         the hooks of a chart, and the order in which they run
 keeping.py       objects that outlive a release
-releases.py      releases
+releases.py      releases and their revisions, each release stored as a secret
 repositories.py  repositories of charts
 secrets.py       secrets that hold repositories and releases, as Helm stores its releases in Kubernetes
 sources.py       finds the chart that a request names, and renders it

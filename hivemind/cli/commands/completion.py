@@ -1,4 +1,4 @@
-"""``hivemind completion bash|zsh|fish``; completed_names.py completes the names of resources."""
+"""``hivemind completion bash|zsh|fish``; connection/completed_names.py completes the names of resources."""
 
 from __future__ import annotations
 

@@ -162,7 +162,7 @@ MEANINGS = {
     "token create|list": "cluster token",
     "etcd-snapshot save {file}": "admin backup {file}",
 }
-"""Pattern → the command here. Words that `words.py` knows, such as ``pods`` and ``rm``, need no rule."""
+"""Pattern → the command here. Words that `synonyms.py` knows, such as ``pods`` and ``rm``, need no rule."""
 
 ANSWERS = {
     "attach ...": "`hivemind logs --follow {app}` shows the output, and `hivemind exec -it {app} sh` starts a shell",

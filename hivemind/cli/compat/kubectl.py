@@ -1,4 +1,4 @@
-"""Commands of kubectl whose flags have another form here. Pure. The others are in habits.py."""
+"""Commands of kubectl whose flags have another form here. Pure. The others are in commands.py."""
 
 from __future__ import annotations
 

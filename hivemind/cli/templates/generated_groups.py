@@ -10,7 +10,7 @@ import click
 
 
 class PlainNoun(NamedTuple):
-    """An entry of plain_nouns.py.
+    """An entry of generated_nouns.py.
 
     Attributes:
         command: the name of the command group.
