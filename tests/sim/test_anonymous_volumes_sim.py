@@ -319,8 +319,8 @@ async def test_a_copy_that_fails_starts_nothing_and_deletes_nothing(
             if restored:
                 (copy,) = world.fsm.state.live_copies.values()
                 await accept(world, c.RenewCopy(copy.volume, copy.node_id, copy.engine_name))
-                file = trio.Path(home(world).engine.volumes[copy.engine_name].path, "rows")
-                await file.write_text("restored")
+                # Not in a thread: the clock would jump meanwhile, and the replica could start before the write.
+                Path(home(world).engine.volumes[copy.engine_name].path, "rows").write_text("restored")  # noqa: ASYNC240
         await world.settle()
         assert world.starts[-1].found == ["restored" if restored else "row-0"]
         assert "row-0" in world.stored_rows()
