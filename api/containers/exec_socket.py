@@ -27,6 +27,8 @@ DEFAULT_COMMAND = ("sh",)
 MAX_SIZE = 65535
 FAILED = 1011
 UNREADABLE = 1003
+LINGER_S = 5.0
+"""How long the connection stays open after the Close frame, unless the client answers that."""
 
 
 class Socket(Protocol):
@@ -97,6 +99,10 @@ async def run(
         await end(await _send_output(socket, command))
     if why is not None:
         await socket.close(why.code, why.reason)
+        # The client's own Close cancels this. Input that met a closed connection would reset it, and the client could
+        # lose the last messages.
+        with closing.wait_scope(LINGER_S):
+            await trio.sleep_forever()
 
 
 async def _send_output(socket: Socket, command: ExecStream) -> CloseReason:
