@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
+from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,7 @@ from tests.lab.lab import why_no_lab
 from tests.support.browser import why_no_browser
 from tests.support.cluster import Cluster
 from tests.support.engine_api import EngineApi
+from tests.support.garbage import RareCollections
 from tests.support.go import why_no_go
 from tests.support.haproxy import why_no_haproxy
 from tests.support.images import BUSYBOX_IMAGE, BusyboxMissing, busybox_archive, find_busybox
@@ -79,6 +81,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(OrderlyEnd())
     config.pluginmanager.register(StrayCancellation())
+    config.pluginmanager.register(RareCollections())
     config.addinivalue_line("markers", "browser: needs Chromium (scripts/test installs it where it can)")
     config.addinivalue_line("markers", "go: needs Go and unshare (scripts/test installs golang-go where it can)")
     config.addinivalue_line("markers", "trivy: needs Trivy (scripts/test installs it where it can)")
@@ -89,6 +92,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     not_run = config.stash.setdefault(_NOT_RUN, {})
+    by_marker = defaultdict[str, list[pytest.Item]](list)
+    for item in items:
+        for name in {mark.name for mark in item.iter_markers()}:
+            by_marker[name].append(item)
     for marker, why_not in (
         ("docker", why_no_docker),
         ("lab", why_no_lab),
@@ -99,10 +106,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         ("pebble", why_no_pebble),
         ("haproxy", why_no_haproxy),
     ):
-        marked = [item for item in items if item.get_closest_marker(marker)]
-        reason = why_not() if marked else None
+        reason = why_not() if by_marker[marker] else None
         if reason is None:
             continue
+        marked = [item for item in items if item.get_closest_marker(marker)]
         config.hook.pytest_deselected(items=marked)
         items[:] = [item for item in items if item not in marked]
         not_run[reason] = [item.nodeid for item in marked]
