@@ -106,11 +106,12 @@ async def _main(config: DaemonConfig, lag: LoopLag, reload: Callable[[], None]) 
         async with trio.open_nursery() as nursery:
             stop = trio.Event()
             await nursery.start(signals.watch, stop, nursery.cancel_scope, reload)
-            await _run_daemon(config, lag, stop)
+            await run_node(config, lag, stop)
             nursery.cancel_scope.cancel()
 
 
-async def _run_daemon(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None:
+async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None:
+    """Run a node in the current event loop until `stop`. The caller has locked its data directory."""
     for name in unknown_variables(os.environ):
         log.warning("unknown_setting", variable=name, expected="the variables that hivemind daemon --help names")
     log.info("daemon_starting", version=VERSION, **_loggable(redacted(config)))

@@ -121,6 +121,9 @@ class FakeEngine:
         """Returns after the next start."""
         await self._start.wait()
 
+    def now_s(self) -> float:
+        return trio.current_time()
+
     def by_task(self, task_id: str) -> ContainerState:
         return next(c for c in self.containers.values() if c.labels.get("hivemind.task") == task_id)
 
@@ -215,7 +218,7 @@ class FakeEngine:
             image=spec.image,
             labels=dict(spec.labels),
             status="created",
-            created_at_s=trio.current_time(),
+            created_at_s=self.now_s(),
             writes=spec.writes,
             network_of=spec.network_of,
         )
@@ -238,7 +241,7 @@ class FakeEngine:
         self._set(
             engine_id,
             status="running",
-            started_at_s=trio.current_time(),
+            started_at_s=self.now_s(),
             finished_at_s=None,
             exit_code=None,
             address="127.0.0.1",
@@ -323,7 +326,7 @@ class FakeEngine:
         if self._get(engine_id).status != "running":
             raise ContainerNotRunning(engine_id)
         return ContainerStats(
-            timestamp_s=trio.current_time(),
+            timestamp_s=self.now_s(),
             cpu_percent=12.5,
             memory_bytes=1000,
             memory_limit_bytes=None,
@@ -338,13 +341,13 @@ class FakeEngine:
 
     async def usage(self, engine_id: str) -> ContainerUsage:
         await self._call("usage", engine_id)
-        return ContainerUsage(cpu_s=trio.current_time(), memory_bytes=1 << 20)
+        return ContainerUsage(cpu_s=self.now_s(), memory_bytes=1 << 20)
 
     async def cpu_time(self, engine_id: str) -> CpuTime:
         await self._call("cpu_time", engine_id)
         if self._get(engine_id).status != "running":
             raise ContainerNotRunning(engine_id)
-        return CpuTime(trio.current_time(), trio.current_time() / 8)
+        return CpuTime(self.now_s(), self.now_s() / 8)
 
     async def exec(
         self, engine_id: str, command: Sequence[str], *, timeout_s: float, env: Mapping[str, str] | None = None
@@ -442,7 +445,7 @@ class FakeEngine:
             engine_id,
             status="exited",
             exit_code=exit_code,
-            finished_at_s=trio.current_time(),
+            finished_at_s=self.now_s(),
             address=None,
             port_map={},
         )
@@ -453,7 +456,7 @@ class FakeEngine:
             engine_id=engine_id,
             action=action,
             labels=self._get(engine_id).labels,
-            timestamp_s=trio.current_time(),
+            timestamp_s=self.now_s(),
             exit_code=exit_code,
         )
         for subscriber in self._subscribers:

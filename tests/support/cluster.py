@@ -168,6 +168,10 @@ class Cluster:
         names = [node.name for node in self.nodes]
         ending = [sys.executable, "-m", "tests.support.leftovers", str(self.data_dir), self.docker_host or "", *names]
         self._release = reap_after_exit(ending)
+        self.form()
+
+    def form(self) -> None:
+        """Start the founder, and then the other nodes with its token."""
         founder = self.node(1)
         founder.argv += ["--admin-password-file", str(self._password_file)]
         founder.start()
@@ -186,12 +190,17 @@ class Cluster:
 
     def cli(self, number: int, *arguments: str, timeout_s: float = 120.0) -> subprocess.CompletedProcess[str]:
         """Run `hivemind …` as the admin against a node."""
-        environment = clean_environment()
-        environment["HOME"] = str(self.data_dir)
-        environment["HIVEMIND_SERVER"] = self.node(number).url
-        environment["HIVEMIND_USERNAME"] = "admin"
-        environment["HIVEMIND_PASSWORD"] = self.admin_password
+        environment = clean_environment() | self.login_variables(number)
         return forked.run_text([*self.program, *arguments], environment, timeout_s=timeout_s)
+
+    def login_variables(self, number: int) -> dict[str, str]:
+        """The variables with which the command line calls a node as the admin."""
+        return {
+            "HOME": str(self.data_dir),
+            "HIVEMIND_SERVER": self.node(number).url,
+            "HIVEMIND_USERNAME": "admin",
+            "HIVEMIND_PASSWORD": self.admin_password,
+        }
 
     def client(self, number: int, *, timeout_s: float = 10.0) -> httpx2.Client:
         """A client for a node with the admin's Basic credentials. Close it, or use it in a `with` statement."""

@@ -1,0 +1,15 @@
+"""What is written through one node is found at once at the others, although they are behind."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from tests.support.pairs import send_pairs
+
+
+def test_a_request_finds_what_the_one_before_wrote_at_another_node(simulate):
+    cluster = simulate()
+    cluster.node(3).lag_s = 0.05
+    with ExitStack() as stack:
+        _, wrong = send_pairs([stack.enter_context(cluster.client(number)) for number in (1, 2, 3)], 50)
+    assert not wrong, "\n".join(wrong)

@@ -1,0 +1,69 @@
+"""The simulation itself: its clock, its lag, and containers that outlive their daemon."""
+
+from __future__ import annotations
+
+import threading
+import time
+
+import httpx2
+import pytest
+import trio
+
+from tests.support.apps import deploy, wait_running
+from tests.support.leaders import followers, leader, wait_all_voting
+from tests.support.simulated.loop import open_loop
+
+
+def test_time_passes_only_while_the_test_waits():
+    with open_loop(()) as loop:
+        began = time.time()
+        threading.Event().wait(0.05)
+        assert (time.time(), time.monotonic()) == (began, 0)
+        time.sleep(3600)
+        assert (time.time(), time.monotonic()) == (began + 3600, 3600)
+        assert loop.call(trio.current_time) == 3600
+    assert time.time() < began + 3600
+
+
+def test_no_timeout_passes_while_a_thread_works():
+    async def work():
+        with trio.fail_after(0.001):
+            await trio.to_thread.run_sync(threading.Event().wait, 0.05)
+            await trio.to_thread.run_sync(trio.from_thread.run, trio.sleep, 0.0005)
+
+    with open_loop(()) as loop:
+        loop.run(work)
+        assert time.monotonic() == 0.0005
+
+
+def test_an_error_of_a_task_fails_the_test():
+    async def fail():
+        raise KeyError("a program of a container")
+
+    with pytest.RaisesGroup(KeyError), open_loop(()) as loop:
+        loop.call(loop.nursery.start_soon, fail)
+
+
+def test_a_lagging_follower_waits_for_the_leader_and_requests_time_out(simulate):
+    cluster = simulate()
+    wait_all_voting(cluster)
+    slow = followers(cluster)[0]
+    slow.lag_s = 0.3
+    with cluster.client(slow.number, timeout_s=0.2) as client, pytest.raises(httpx2.ReadTimeout):
+        client.get("/api/cluster?consistent=true")
+    with cluster.client(slow.number, timeout_s=5) as client:
+        assert client.get("/api/cluster?consistent=true").status_code == 200
+
+
+def test_containers_outlive_their_daemon(simulate):
+    cluster = simulate()
+    wait_all_voting(cluster)
+    deploy(cluster, 2, {"name": "web", "image": "web", "command": ["sleep", "600"], "replicas": 3})
+    before = cluster.list_running()
+    first = leader(cluster)
+    assert first.sigterm() == 0
+    first.start()
+    wait_all_voting(cluster)
+    wait_running(cluster, first.number, "web", 3)
+    assert cluster.list_running() == before
+    assert len(before) == 3

@@ -1,0 +1,9 @@
+"""A cluster of whole daemons in the test's process, under simulated time.
+
+| module | job |
+| --- | --- |
+| `cluster` | `SimulatedCluster`, which tests use in the same way as a `Cluster` of real daemons |
+| `loop` | the event loop of all its daemons, and the rules by which its clock moves |
+| `wall_clock` | a `time.time` that follows this clock |
+| `engine` | containers whose programs are Python functions |
+"""

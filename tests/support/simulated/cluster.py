@@ -1,0 +1,196 @@
+"""Whole daemons in one event loop, for tests that need no process, disk or engine of their own.
+
+    with SimulatedCluster(nodes=3, data_dir=tmp_path) as cluster:
+        cluster.node(2).lag_s = 0.5
+        with cluster.client(2) as client:
+            client.get("/api/apps")
+        time.sleep(60)  # simulated
+
+All parts are real, and talk over loopback: API, Raft, gossip, orchestrator, agent. The engine is not (see `engine`).
+Each node gets the messages of its peers with a delay, so followers are always behind the leader.
+"""
+
+from __future__ import annotations
+
+import contextvars
+import math
+import os
+import signal
+import subprocess
+import traceback
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+import structlog
+import trio
+from click.testing import CliRunner
+
+from consensus.raft import durability
+from consensus.raft.journal import Flush
+from hivemind.cli.commands.admin.daemon import daemon
+from hivemind.cli.main import cli
+from hivemind.config import load
+from hivemind.node import engine as engine_choice
+from hivemind.node import heap, run
+from hivemind.observability.loop_lag import LoopLag
+from hivemind.peer.tls_stream import TlsStream
+from runtime.data_mounts import memory_folder
+from tests.support.cluster import Cluster, Node, clean_environment
+from tests.support.simulated.engine import PROGRAMS, Process, Program, SimulatedEngine
+from tests.support.simulated.loop import SimulatedLoop, open_loop
+
+LAG_S = 0.005
+
+_current_node = contextvars.ContextVar["SimulatedNode"]("current_node")
+
+
+class SimulatedNode(Node):
+    """One daemon as a task. `lag_s` is the delay of the messages from its peers, apart from gossip.
+
+    `kill9` cancels the task. Unlike the signal, this runs `finally` blocks, so it shows nothing about durability.
+    """
+
+    engine: SimulatedEngine
+    loop: SimulatedLoop
+
+    def __init__(self, number: int, name: str, address: str, folder: Path, argv: Sequence[str]) -> None:
+        super().__init__(number, name, address, folder, argv)
+        self.lag_s = LAG_S
+        self.error: Exception | None = None
+        """What has ended the last daemon, if neither a signal nor leaving did."""
+        self._scope, self._stop, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
+        self._ended.set()
+
+    def is_running(self) -> bool:
+        return not self._ended.is_set()
+
+    def start(self) -> None:
+        assert not self.is_running(), f"{self.name} runs already"
+        self._scope, self._stop, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
+        self.error = None
+        self.loop.call(self.loop.nursery.start_soon, self._run)
+
+    def signal(self, number: signal.Signals) -> None:
+        actions: dict[int, Callable[[], None]] = {signal.SIGTERM: self._stop.set, signal.SIGKILL: self._scope.cancel}
+        self.loop.call(actions[number])
+
+    def wait(self, timeout_s: float = 30.0) -> int:
+        async def wait() -> None:
+            with trio.fail_after(timeout_s):
+                await self._ended.wait()
+
+        self.loop.run(wait)
+        return -signal.SIGKILL if self._scope.cancel_called else int(self.error is not None)
+
+    def write_log(self, line: str) -> None:
+        with self.log.open("a") as log:
+            log.write(line + "\n")
+
+    async def _run(self) -> None:
+        _current_node.set(self)
+        try:
+            flags = daemon.make_context("daemon", self.argv[self.argv.index("daemon") + 1 :]).params
+            path = flags.pop("config")
+            config = load(flags, clean_environment(), path)
+            config.data_dir.mkdir(mode=0o700, exist_ok=True)
+            with self._scope:
+                await run.run_node(config, LoopLag(), self._stop)
+        except Exception as error:
+            self.error = error
+            self.write_log(traceback.format_exc())
+        finally:
+            self._ended.set()
+
+
+class SimulatedCluster(Cluster):
+    """A `Cluster` under simulated time, which passes while the test sleeps or waits for a node (see `loop`).
+
+    `programs` are what containers can run, by the first word of their command. Only one such cluster can run at a time.
+    """
+
+    loop: SimulatedLoop
+
+    def __init__(self, *, programs: Mapping[str, Program] | None = None, **settings: Any) -> None:
+        super().__init__(**settings)
+        self.programs = {**PROGRAMS, **(programs or {})}
+        self._stack = ExitStack()
+
+    def make_node(self, number: int, address: str, argv: Sequence[str]) -> Node:
+        return SimulatedNode(number, f"node-{number}-{self.name}", address, self.data_dir, argv)
+
+    def node(self, number: int) -> SimulatedNode:
+        node = super().node(number)
+        assert isinstance(node, SimulatedNode)
+        return node
+
+    def list_running(self) -> list[Process]:
+        """Return the programs that run on all nodes."""
+        return [process for node in self.nodes for process in self.node(node.number).engine.list_running()]
+
+    def start(self) -> None:
+        _replace_machine(self._stack.enter_context(pytest.MonkeyPatch.context()), self.data_dir)
+        self._stack.callback(structlog.configure, **structlog.get_config())
+        structlog.configure(processors=[structlog.processors.format_exc_info, _log_at_node])
+        self.loop = self._stack.enter_context(open_loop({node.address for node in self.nodes}))
+        for node in map(self.node, range(1, len(self.nodes) + 1)):
+            node.loop, node.engine = self.loop, SimulatedEngine(node.address, self.programs, self.loop.nursery)
+        self.form()
+
+    def stop(self) -> None:
+        self._stack.close()
+
+    def cli(self, number: int, *arguments: str, timeout_s: float = math.inf) -> subprocess.CompletedProcess[str]:
+        """Run `hivemind …` in this process. Commands with an event loop of their own, such as `exec`, cannot run."""
+        done = CliRunner().invoke(cli, arguments, env=self.login_variables(number), catch_exceptions=False)
+        return subprocess.CompletedProcess(arguments, done.exit_code, done.stdout, done.stderr)
+
+
+def _log_at_node(_: object, method: str, event: structlog.typing.EventDict) -> str:
+    node = _current_node.get(None)
+    if node is not None and method != "debug":
+        node.write_log(f"{node.loop.elapsed_s():8.3f} {method} " + " ".join(f"{k}={v}" for k, v in event.items()))
+    raise structlog.DropEvent
+
+
+class _InstantFlushes:
+    """Stands in for Raft's thread of writes, whose pace would be the real disk's."""
+
+    def __init__(self, ended: Callable[[Flush, BaseException | None], None]) -> None:
+        self._ended = ended
+
+    def submit(self, flush: Flush) -> None:
+        trio.lowlevel.current_trio_token().run_sync_soon(self._ended, *self.run_briefly(flush, 0.0))
+
+    def run_briefly(self, flush: Flush, patience_s: float) -> tuple[Flush, None]:
+        flush.run()
+        return flush, None
+
+    async def aclose(self) -> None:
+        await trio.lowlevel.cancel_shielded_checkpoint()
+
+
+def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
+    """Replace the engine, the disk's pace and the network's pace, and leave the settings of this process alone."""
+    read = TlsStream._read
+
+    async def open_engine(*_: object, **__: object) -> SimulatedEngine:
+        return _current_node.get().engine
+
+    async def read_late(stream: TlsStream, expected_bytes: int = 0) -> bytes:
+        await trio.lowlevel.wait_readable(stream.transport_stream.socket)
+        await trio.sleep(_current_node.get().lag_s)
+        return await read(stream)
+
+    patch.setattr(engine_choice, "select_engine", open_engine)
+    patch.setattr(engine_choice, "open_engine", open_engine)
+    patch.setattr(TlsStream, "_read", read_late)
+    patch.setattr(durability, "FlushThread", _InstantFlushes)
+    patch.setattr(memory_folder, "usual_path", lambda name: folder / "run" / name)
+    patch.setattr(run, "_announce", lambda text: _current_node.get().write_log(text))
+    for name in ("fsync", "fdatasync"):
+        patch.setattr(os, name, lambda descriptor: None)
+    for name in ("exclude_objects", "tune_garbage_collector"):
+        patch.setattr(heap, name, lambda: None)

@@ -1,0 +1,32 @@
+"""A plugin for pytest that lets a simulation set `time.time`.
+
+It is loaded before the product, whose functions keep `time.time` as a default argument when they are imported.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+_real_time = _source = time.time
+
+
+def _read() -> float:
+    return _source()
+
+
+@contextmanager
+def follow(elapsed_s: Callable[[], float]) -> Iterator[None]:
+    """Let `time.time` return the time of this call plus `elapsed_s()`, in all threads."""
+    global _source
+    assert _source is _real_time, "only one simulation can run at a time"
+    began_s = _real_time()
+    _source = lambda: began_s + elapsed_s()  # noqa: E731
+    try:
+        yield
+    finally:
+        _source = _real_time
+
+
+time.time = _read
