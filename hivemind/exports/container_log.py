@@ -9,7 +9,8 @@ import trio
 from hivemind.exports.courier import Courier
 from hivemind.exports.log_lines import LogOrigin, LogPart, Position, Resumed
 from hivemind.exports.positions import Positions
-from runtime.gateway.local import LogRequest, NodeContainers
+from runtime.gateway.local import NodeContainers
+from runtime.gateway.logs import LogRequest
 
 PATIENCE_S = 1.0
 """How long lines may wait for room. After that the log is closed, so that the engine does not wait, too."""

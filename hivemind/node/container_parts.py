@@ -33,7 +33,6 @@ from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.gateway import VolumeGateway
-from runtime.volumes.server import VolumeServer
 
 
 class ContainerParts:
@@ -113,7 +112,6 @@ class ContainerParts:
         )
         self.backup_runner = BackupRunner(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
-        VolumeServer(volume_data).serve(core.nodes)
 
     def list_parts(self) -> list[Part]:
         """Return the parts beside the agent."""

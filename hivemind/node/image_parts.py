@@ -9,7 +9,6 @@ from functools import partial
 from hivemind.node.core import NodeCore
 from runtime.builds.gateway import BuildGateway
 from runtime.builds.node import NodeBuilder
-from runtime.builds.server import BuildServer
 from runtime.builds.shares import share
 from runtime.engine.base import Engine
 from runtime.engine.docker.engine import DockerEngine
@@ -116,8 +115,8 @@ class ImageParts:
         )
         self._running_scans = RunningScans(self._scans, vulnerabilities, fsm, node_id=node_id, caught_up=caught_up)
         self.scans = ScanGateway(core.nodes, self._scans, fsm)
-        for server in (self.local, BuildServer(self.builder), ContentServer(self._content)):
-            server.serve(core.nodes)
+        self.local.serve(core.nodes)
+        ContentServer(self._content).serve(core.nodes)
 
     def list_parts(self) -> list[Part]:
         return [

@@ -1,7 +1,7 @@
 """Builds images on nodes with a container engine, and stores them in the cluster's registry.
 
 node      builds on this node's engine, one image at a time
-gateway   builds on any node; `server` answers the gateways of other nodes
+gateway   builds on any node; `stream` has both ends of a build on another node
 places    pure: on which node an image is built
 shares    pure: what a step may use
 base_images  pure: the images that a Dockerfile builds on

@@ -15,10 +15,9 @@ from consensus.model.container_access import (
 )
 from consensus.model.task import Task
 from runtime import labels
-from runtime.gateway.exec import EXEC_SERVICE, PORT_SERVICE, ExecRequest, ExecServer, PortRequest, exec_elsewhere
-from runtime.gateway.files import FileRequest, FileServer, read_elsewhere, write_elsewhere
-from runtime.gateway.local import HEALTH, STATS, LogRequest, NodeContainers
-from runtime.gateway.logs import LogServer, read_log_elsewhere
+from runtime.gateway.exec import EXEC, PORT, ExecRequest, PortRequest
+from runtime.gateway.local import HEALTH, READ_FILES, STATS, WRITE_FILES, FileRequest, NodeContainers
+from runtime.gateway.logs import LOGS, LogRequest
 from runtime.peers.nodes import Nodes
 
 
@@ -30,13 +29,7 @@ class ContainerGateway:
 
     def __init__(self, nodes: Nodes, local: NodeContainers) -> None:
         self._nodes = nodes
-        self._local = local
         local.serve(nodes)
-        commands = ExecServer(local)
-        nodes.serve_stream(EXEC_SERVICE, commands.serve)
-        nodes.serve_stream(PORT_SERVICE, commands.serve_port)
-        FileServer(local).serve(nodes)
-        LogServer(local).serve(nodes)
 
     async def stats(self, task: Task, *, container: str = "") -> ContainerStats:
         return await self._nodes.call(_node_of(task), STATS, _id_of(task, container))
@@ -66,13 +59,8 @@ class ContainerGateway:
         """
         task_id = _id_of(task, container)
         request = LogRequest(task_id=task_id, tail=tail, since_s=since_s, until_s=until_s, follow=follow, search=search)
-        node_id = _node_of(task)
-        if node_id == self._nodes.node_id:
-            async with self._local.logs(request) as lines:
-                yield lines
-        else:
-            async with read_log_elsewhere(self._nodes, node_id, request) as lines:
-                yield lines
+        async with self._nodes.call_streaming(_node_of(task), LOGS, request) as lines:
+            yield lines
 
     @asynccontextmanager
     async def exec(
@@ -87,7 +75,6 @@ class ContainerGateway:
         workdir: str = "",
     ) -> AsyncIterator[ExecStream]:
         """Run a command in the container while the context is open. With `tty`, the command has a terminal."""
-        node_id = _node_of(task)
         request = ExecRequest(
             task_id=_id_of(task, container),
             command=list(command),
@@ -96,42 +83,26 @@ class ContainerGateway:
             user=user,
             workdir=workdir,
         )
-        if node_id == self._nodes.node_id:
-            async with self._local.exec_stream(request) as local:
-                yield local
-        else:
-            async with exec_elsewhere(self._nodes, node_id, request) as remote:
-                yield remote
+        async with self._nodes.call_streaming(_node_of(task), EXEC, request) as stream:
+            yield stream
 
     @asynccontextmanager
     async def connect(self, task: Task, port: int) -> AsyncIterator[ExecStream]:
-        """A TCP connection to any port of the container, as a command whose input and output it carries."""
-        node_id, request = _node_of(task), PortRequest(task_id=task.id, port=port)
-        if node_id == self._nodes.node_id:
-            async with self._local.port_stream(request) as local:
-                yield local
-        else:
-            async with exec_elsewhere(self._nodes, node_id, request) as remote:
-                yield remote
+        """Open a TCP connection to any port of the container, as a command whose input and output it carries."""
+        async with self._nodes.call_streaming(_node_of(task), PORT, PortRequest(task_id=task.id, port=port)) as stream:
+            yield stream
 
     @asynccontextmanager
     async def read_files(self, task: Task, path: str, *, container: str = "") -> AsyncIterator[AsyncIterator[bytes]]:
-        """A file or directory of the container as a tar archive, piece by piece. The iterator raises GatewayError."""
-        node_id, request = _node_of(task), FileRequest(_id_of(task, container), path)
-        if node_id == self._nodes.node_id:
-            async with self._local.read_files(request) as pieces:
-                yield pieces
-        else:
-            async with read_elsewhere(self._nodes, node_id, request) as pieces:
-                yield pieces
+        """Open a file or directory of the container as a tar archive, in pieces. The iterator raises GatewayError."""
+        request = FileRequest(_id_of(task, container), path)
+        async with self._nodes.call_streaming(_node_of(task), READ_FILES, request) as pieces:
+            yield pieces
 
     async def write_files(self, task: Task, path: str, pieces: AsyncIterator[bytes], *, container: str = "") -> None:
         """Unpack a tar archive into an existing directory of the container."""
-        node_id, request = _node_of(task), FileRequest(_id_of(task, container), path)
-        if node_id == self._nodes.node_id:
-            await self._local.write_files(request, pieces)
-        else:
-            await write_elsewhere(self._nodes, node_id, request, pieces)
+        request = FileRequest(_id_of(task, container), path)
+        await self._nodes.call_streaming(_node_of(task), WRITE_FILES, request, pieces)
 
 
 def _id_of(task: Task, container: str) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Any, Protocol
+from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 import trio
@@ -18,11 +18,11 @@ from consensus.model.container_access import ExecStream, GatewayError, LogStream
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
-from runtime.peers.nodes import Nodes
+from runtime.peers.nodes import Nodes, StreamingService
 from runtime.peers.responses import GATEWAY_ERRORS, Response
 
-EXEC_SERVICE = "container.exec"
-PORT_SERVICE = "container.port"
+Q = TypeVar("Q")
+_Command: TypeAlias = AbstractAsyncContextManager[ExecStream]
 
 
 class ExecRequest(Struct, frozen=True, kw_only=True):
@@ -61,13 +61,6 @@ class _Output(Struct, frozen=True, omit_defaults=True):
     data: bytes = b""
     ended: bool = False
     exit_code: int | None = None
-
-
-class LocalExec(Protocol):
-    """This node's containers. Entering the context, and the stream's methods, raise GatewayError."""
-
-    def exec_stream(self, request: ExecRequest) -> AbstractAsyncContextManager[ExecStream]: ...
-    def port_stream(self, request: PortRequest) -> AbstractAsyncContextManager[ExecStream]: ...
 
 
 class RemoteExec:
@@ -112,70 +105,66 @@ class RemoteExec:
             await send_frame(self._stream, message)
 
 
-@asynccontextmanager
-async def exec_elsewhere(nodes: Nodes, node_id: str, request: ExecRequest | PortRequest) -> AsyncIterator[RemoteExec]:
-    """Run a command, or connect to a port, on another node. Leaving the context also closes its streams there."""
-    service = EXEC_SERVICE if isinstance(request, ExecRequest) else PORT_SERVICE
-    with GATEWAY_ERRORS.translate(node_id, decodes=False):
-        async with nodes.open_stream(node_id, service, request) as stream:
-            remote = RemoteExec(node_id, stream)
-            await remote.begin()
-            try:
-                yield remote
-            finally:
-                if service == EXEC_SERVICE:
-                    # The command may never read the rest of its input.
-                    stream.discard_unsent()
+def _declare(name: str, request_type: type[Q], *, discards_input: bool) -> StreamingService[[Q], _Command]:
+    """Return a service that opens an ExecStream. Leaving the context also closes the stream at the container's node.
 
+    With `discards_input`, leaving also drops the input that has not been sent: a command may never read it.
+    """
 
-class ExecServer:
-    """Runs commands and connects to ports for other nodes' gateways."""
+    @asynccontextmanager
+    async def connect(nodes: Nodes, node_id: str, request: Q) -> AsyncIterator[ExecStream]:
+        with GATEWAY_ERRORS.translate(node_id, decodes=False):
+            async with nodes.open_stream(node_id, name, request) as stream:
+                remote = RemoteExec(node_id, stream)
+                await remote.begin()
+                try:
+                    yield remote
+                finally:
+                    if discards_input:
+                        stream.discard_unsent()
 
-    def __init__(self, local: LocalExec) -> None:
-        self._local = local
-
-    async def serve(self, peer: str, body: Any, stream: PeerStream) -> None:
-        await self._serve(lambda: self._local.exec_stream(msgspec.convert(body, ExecRequest)), stream)
-
-    async def serve_port(self, peer: str, body: Any, stream: PeerStream) -> None:
-        await self._serve(lambda: self._local.port_stream(msgspec.convert(body, PortRequest)), stream)
-
-    async def _serve(self, opened: Callable[[], AbstractAsyncContextManager[ExecStream]], stream: PeerStream) -> None:
+    async def respond(handler: Callable[[Q], _Command], peer: str, body: Any, stream: PeerStream) -> None:
         with suppress(PeerError):
             try:
-                async with opened() as command:
+                async with handler(GATEWAY_ERRORS.decode_request(body, request_type)) as command:
                     await send_frame(stream, Response())
-                    await self._relay(command, stream)
-            except msgspec.ValidationError as error:
-                await send_frame(stream, GATEWAY_ERRORS.encode(GatewayError(f"invalid request: {error}")))
+                    await _relay(command, stream)
             except GatewayError as error:
                 await send_frame(stream, GATEWAY_ERRORS.encode(error))
 
-    async def _relay(self, command: ExecStream, stream: PeerStream) -> None:
-        failure: Exception | None = None
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._receive_input, command, stream, nursery.cancel_scope)
-            nursery.start_soon(_end_with_client, stream, nursery.cancel_scope)
-            try:
-                await _send_output(command, stream)
-            except Exception as error:
-                if not isinstance(error, (GatewayError, PeerError)):
-                    raise
-                failure = error
-            nursery.cancel_scope.cancel()
-        if failure is not None:
-            raise failure
+    return StreamingService(name, connect, respond)
 
-    async def _receive_input(self, command: ExecStream, stream: PeerStream, scope: trio.CancelScope) -> None:
-        frames = FrameReader(stream)
-        with suppress(FrameError, msgspec.MsgspecError, PeerError):
-            while (data := await frames.next()) is not None:
-                message = msgspec.msgpack.decode(data, type=_Input)
-                # A command that has exited or closed its stdin accepts no input, but its output still matters.
-                with suppress(GatewayError, OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-                    await _apply_input(command, message)
-        # The client has closed the connection.
-        scope.cancel()
+
+EXEC = _declare("container.exec", ExecRequest, discards_input=True)
+PORT = _declare("container.port", PortRequest, discards_input=False)
+
+
+async def _relay(command: ExecStream, stream: PeerStream) -> None:
+    failure: Exception | None = None
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_receive_input, command, stream, nursery.cancel_scope)
+        nursery.start_soon(_end_with_client, stream, nursery.cancel_scope)
+        try:
+            await _send_output(command, stream)
+        except Exception as error:
+            if not isinstance(error, (GatewayError, PeerError)):
+                raise
+            failure = error
+        nursery.cancel_scope.cancel()
+    if failure is not None:
+        raise failure
+
+
+async def _receive_input(command: ExecStream, stream: PeerStream, scope: trio.CancelScope) -> None:
+    frames = FrameReader(stream)
+    with suppress(FrameError, msgspec.MsgspecError, PeerError):
+        while (data := await frames.next()) is not None:
+            message = msgspec.msgpack.decode(data, type=_Input)
+            # A command that has exited or closed its stdin accepts no input, but its output still matters.
+            with suppress(GatewayError, OSError, trio.BrokenResourceError, trio.ClosedResourceError):
+                await _apply_input(command, message)
+    # The client has closed the connection.
+    scope.cancel()
 
 
 async def _end_with_client(stream: PeerStream, scope: trio.CancelScope) -> None:

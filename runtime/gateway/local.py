@@ -23,37 +23,31 @@ from consensus.model.container_access import (
     HealthReport,
     LogLine,
     LogLines,
-    LogSearch,
     LogStreamName,
 )
 from consensus.model.former_container import FormerContainer
 from consensus.model.node_vitals import NodeVitals
 from runtime.engine.base import ContainerState, CpuTime, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec, NoSuchFile
-from runtime.gateway.exec import ExecRequest, PortRequest
-from runtime.gateway.files import FileRequest
+from runtime.gateway.exec import EXEC, PORT, ExecRequest, PortRequest
+from runtime.gateway.logs import LOGS, LogRequest
 from runtime.gateway.ports import open_port
 from runtime.logs.kept_logs import KeptLogs
 from runtime.logs.read_ahead import read_ahead
 from runtime.logs.search import After, Matching
 from runtime.peers.nodes import NOTHING, Nodes, Service
+from runtime.peers.pieces import declare_download, declare_upload
+from runtime.peers.responses import GATEWAY_ERRORS
 
 _PARALLEL_REQUESTS = 16
 """Requests for CPU times that the engine gets at once."""
 
 
-class LogRequest(Struct, frozen=True, kw_only=True):
-    """The last `tail` lines (None: all) between two times in Unix seconds; with `follow`, also new lines.
-
-    With `search`, only matching lines count. Nodes of older versions ignore it.
-    """
+class FileRequest(Struct, frozen=True):
+    """A file or directory of a container."""
 
     task_id: str
-    tail: int | None = None
-    since_s: float | None = None
-    until_s: float | None = None
-    follow: bool = False
-    search: LogSearch | None = None
+    path: str
 
 
 class FormerRequest(Struct, frozen=True, kw_only=True):
@@ -71,6 +65,8 @@ HEALTH = Service("container.health", str, HealthReport)
 FORMER = Service("container.former", FormerRequest, list[FormerContainer])
 NODE_HISTORY = Service("node.history", NOTHING, list[NodeVitals])
 """The node's samples of the last minutes, oldest first."""
+READ_FILES = declare_download("container.files.read", FileRequest, GATEWAY_ERRORS)
+WRITE_FILES = declare_upload("container.files.write", FileRequest, NOTHING, GATEWAY_ERRORS, GatewayError)
 
 
 class TaskContainers(Protocol):
@@ -117,6 +113,11 @@ class NodeContainers:
         nodes.serve(HEALTH, self.health)
         nodes.serve(FORMER, self.former)
         nodes.serve(NODE_HISTORY, self._read_history)
+        nodes.serve_streaming(LOGS, self.logs)
+        nodes.serve_streaming(EXEC, self.exec_stream)
+        nodes.serve_streaming(PORT, self.port_stream)
+        nodes.serve_streaming(READ_FILES, self.read_files)
+        nodes.serve_streaming(WRITE_FILES, self.write_files)
 
     def _engine_id(self, task_id: str) -> str:
         container = self._tasks.container(task_id)

@@ -2,38 +2,49 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Any
 
 import msgspec
 import trio
 from msgspec import Struct
 
-from consensus.model.container_access import (
-    GatewayError,
-    LogLines,
-    NodeUnreachable,
-)
-from runtime.gateway.local import LogRequest, NodeContainers
+from consensus.model.container_access import GatewayError, LogLines, LogSearch, NodeUnreachable
 from runtime.logs.search import Matching
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameReader, send_frame
-from runtime.peers.nodes import Nodes
+from runtime.peers.nodes import Nodes, StreamingService
 from runtime.peers.responses import GATEWAY_ERRORS, Response
 
-LOGS_SERVICE = "container.logs"
 _FRAME_BYTES = 256 * 1024
 _LINE_BYTES = 64
 """The size of a line in a frame, beside its text."""
 
 
+class LogRequest(Struct, frozen=True, kw_only=True):
+    """The last `tail` lines (None: all) between two times in Unix seconds; with `follow`, also new lines.
+
+    With `search`, only matching lines count. Nodes of older versions ignore it.
+    """
+
+    task_id: str
+    tail: int | None = None
+    since_s: float | None = None
+    until_s: float | None = None
+    follow: bool = False
+    search: LogSearch | None = None
+
+
+_OpenLog = Callable[[LogRequest], AbstractAsyncContextManager[AsyncIterator[LogLines]]]
+
+
 @asynccontextmanager
-async def read_log_elsewhere(nodes: Nodes, node_id: str, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
+async def _read_remote_log(nodes: Nodes, node_id: str, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
     """Open the lines of a log on another node, in batches. Raises GatewayError, also from the iterator."""
     with GATEWAY_ERRORS.translate(node_id, decodes=False):
-        async with nodes.open_stream(node_id, LOGS_SERVICE, request) as stream:
+        async with nodes.open_stream(node_id, LOGS.name, request) as stream:
             lines = _RemoteLines(node_id, FrameReader(stream))
             await lines.begin()
             yield lines if request.search is None else Matching(lines, request.search)
@@ -79,45 +90,32 @@ class _RemoteLines(AsyncIterator[LogLines]):
 _lines_decoder = msgspec.msgpack.Decoder(_LinesResponse)
 
 
-class LogServer:
-    """Sends the logs of this node's containers to other nodes."""
-
-    def __init__(self, local: NodeContainers) -> None:
-        self._local = local
-
-    def serve(self, nodes: Nodes) -> None:
-        nodes.serve_stream(LOGS_SERVICE, self._logs)
-
-    async def _logs(self, peer: str, body: Any, stream: PeerStream) -> None:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._until_gone, stream, nursery.cancel_scope)
-            # A client ends a followed log by closing the connection.
-            with suppress(PeerError):
-                await self._send_log(body, stream)
-            nursery.cancel_scope.cancel()
-
-    async def _until_gone(self, stream: PeerStream, scope: trio.CancelScope) -> None:
-        """Cancel `scope` when the client closes the connection, which sending alone would not notice on a quiet log."""
+async def _respond(open_log: _OpenLog, peer: str, body: Any, stream: PeerStream) -> None:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_cancel_when_closed, stream, nursery.cancel_scope)
+        # A client ends a followed log by closing the connection.
         with suppress(PeerError):
-            while await stream.receive():
-                continue
-        scope.cancel()
+            await _send_log(open_log, body, stream)
+        nursery.cancel_scope.cancel()
 
-    async def _send_log(self, body: Any, stream: PeerStream) -> None:
-        try:
-            request = msgspec.convert(body, LogRequest)
-            async with self._local.logs(request) as lines:
-                await send_frame(stream, Response(value=[]))
-                await self._send_lines(lines, stream)
-        except msgspec.ValidationError as error:
-            await send_frame(stream, GATEWAY_ERRORS.encode(GatewayError(f"invalid log request: {error}")))
-        except GatewayError as error:
-            await send_frame(stream, GATEWAY_ERRORS.encode(error))
 
-    async def _send_lines(self, lines: AsyncIterator[LogLines], stream: PeerStream) -> None:
-        async for batch in lines:
-            for part in _split(batch):
-                await send_frame(stream, Response(value=part))
+async def _cancel_when_closed(stream: PeerStream, scope: trio.CancelScope) -> None:
+    """Cancel `scope` when the client closes the connection, which sending alone would not notice on a quiet log."""
+    with suppress(PeerError):
+        while await stream.receive():
+            continue
+    scope.cancel()
+
+
+async def _send_log(open_log: _OpenLog, body: Any, stream: PeerStream) -> None:
+    try:
+        async with open_log(GATEWAY_ERRORS.decode_request(body, LogRequest)) as lines:
+            await send_frame(stream, Response(value=[]))
+            async for batch in lines:
+                for part in _split(batch):
+                    await send_frame(stream, Response(value=part))
+    except GatewayError as error:
+        await send_frame(stream, GATEWAY_ERRORS.encode(error))
 
 
 def _split(lines: LogLines) -> Iterator[LogLines]:
@@ -132,3 +130,8 @@ def _split(lines: LogLines) -> Iterator[LogLines]:
             part, size = [], 0
     if part:
         yield part
+
+
+LOGS: StreamingService[[LogRequest], AbstractAsyncContextManager[AsyncIterator[LogLines]]] = StreamingService(
+    "container.logs", _read_remote_log, _respond
+)

@@ -1,6 +1,7 @@
 """The one way to call an operation of a node, be it this node or another.
 
-A module declares its `Service` beside the code that does the work, and registers that code with `Nodes.serve`.
+A module declares its `Service` beside the code that does the work, and registers that code with `Nodes.serve`. An
+operation whose input or output is a stream is a `StreamingService`.
 """
 
 from __future__ import annotations
@@ -8,14 +9,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 import msgspec
 from msgspec import Struct
 
-from runtime.peers.channel import PeerChannel, StreamHandler
+from runtime.peers.channel import PeerChannel, PeerStream, StreamHandler
 from runtime.peers.responses import GATEWAY_ERRORS, ErrorFamily, Response
 
+P = ParamSpec("P")
 Q = TypeVar("Q")
 R = TypeVar("R")
 NOTHING: type[None] = type(None)
@@ -39,6 +41,19 @@ class Service(Struct, Generic[Q, R], frozen=True, eq=False):
     envelope: str = "value"
 
 
+class StreamingService(Struct, Generic[P, R], frozen=True, eq=False):
+    """An operation of a node that needs a stream. Its handler takes `P`, and returns a context manager or an awaitable.
+
+    Attributes:
+        call_remote: does the handler's work through a stream to the node with the given id.
+        respond: the other end of that stream. It gets the handler, the caller's id, the request and the stream.
+    """
+
+    name: str
+    call_remote: Callable[Concatenate[Nodes, str, P], R]
+    respond: Callable[[Callable[P, R], str, Any, PeerStream], Awaitable[None]]
+
+
 class Nodes:
     """Calls and serves services.
 
@@ -51,7 +66,7 @@ class Nodes:
         self.node_id = node_id
         self._channel = channel
         self._get_index = get_index
-        self._handlers: dict[str, Callable[[Any], Awaitable[Any]]] = {}
+        self._handlers: dict[str, Callable[..., Any]] = {}
 
     def serve(self, service: Service[Q, R], handler: Callable[[Q], Awaitable[R]]) -> None:
         """Handle the calls of all nodes, including this one."""
@@ -72,6 +87,18 @@ class Nodes:
                 body = body.get(service.envelope)
             return msgspec.convert(body, service.response)
 
+    def serve_streaming(self, service: StreamingService[P, R], handler: Callable[P, R]) -> None:
+        """Handle the calls of all nodes, including this one."""
+        self.serve_stream(service.name, partial(service.respond, handler))
+        self._handlers[service.name] = handler
+
+    def call_streaming(self, node_id: str, service: StreamingService[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+        """Run a service at a node. At this node the handler runs directly, so no data is encoded or copied."""
+        if node_id == self.node_id:
+            handler: Callable[P, R] = self._handlers[service.name]
+            return handler(*args, **kwargs)
+        return service.call_remote(self, node_id, *args, **kwargs)
+
     def serve_stream(self, service: str, handler: StreamHandler) -> None:
         self._channel.serve_stream(service, handler)
 
@@ -84,10 +111,7 @@ async def _respond(service: Service[Q, R], handler: Callable[[Q], Awaitable[R]],
     if not service.envelope:
         return msgspec.to_builtins(await handler(msgspec.convert(body, service.request)))
     try:
-        try:
-            request = msgspec.convert(body, service.request)
-        except msgspec.ValidationError as error:
-            raise service.errors.base(f"invalid request: {error}") from error
+        request = service.errors.decode_request(body, service.request)
         return {service.envelope: msgspec.to_builtins(await handler(request))}
     except service.errors.base as error:
         return msgspec.to_builtins(service.errors.encode(error))

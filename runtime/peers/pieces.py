@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 from msgspec import Struct
 
 from runtime.peers.channel import PeerStream
+from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
+from runtime.peers.nodes import Nodes, StreamingService
+from runtime.peers.responses import ErrorFamily, Response
+
+Q = TypeVar("Q")
+R = TypeVar("R")
+Download: TypeAlias = AbstractAsyncContextManager[AsyncIterator[bytes]]
 
 
 class Piece(Struct, frozen=True, omit_defaults=True):
@@ -37,3 +46,74 @@ async def next_piece(frames: FrameReader) -> bytes:
     if piece.end:
         raise StopAsyncIteration
     return piece.data
+
+
+class ReceivedPieces(AsyncIterator[bytes]):
+    """The pieces of an archive that another node sends. Raises `incomplete`, and `errors.unreachable`."""
+
+    def __init__(self, node_id: str, frames: FrameReader, errors: ErrorFamily, incomplete: type[Exception]) -> None:
+        self._node_id = node_id
+        self._frames = frames
+        self._errors = errors
+        self._incomplete = incomplete
+
+    async def __anext__(self) -> bytes:
+        with self._errors.translate(self._node_id):
+            try:
+                return await next_piece(self._frames)
+            except (FrameError, msgspec.MsgspecError) as error:
+                raise self._incomplete(f"the archive from node {self._node_id} is incomplete: {error}") from error
+
+
+def declare_download(name: str, request_type: type[Q], errors: ErrorFamily) -> StreamingService[[Q], Download]:
+    """Return a service that opens an archive. The node sends an empty Response or an error, and then the pieces."""
+
+    @asynccontextmanager
+    async def download(nodes: Nodes, node_id: str, request: Q) -> AsyncIterator[AsyncIterator[bytes]]:
+        with errors.translate(node_id, decodes=False):
+            async with nodes.open_stream(node_id, name, request) as stream:
+                frames = FrameReader(stream)
+                await errors.require(frames, node_id)
+                yield ReceivedPieces(node_id, frames, errors, errors.base)
+
+    async def respond(handler: Callable[[Q], Download], peer: str, body: Any, stream: PeerStream) -> None:
+        has_started = False
+        # The caller cancels a download by closing the connection.
+        with suppress(PeerError):
+            try:
+                async with handler(errors.decode_request(body, request_type)) as pieces:
+                    await send_frame(stream, Response())
+                    has_started = True
+                    await send_pieces(stream, pieces)
+            except errors.base as error:
+                await send_frame(stream, Piece(problem=str(error)) if has_started else errors.encode(error))
+
+    return StreamingService(name, download, respond)
+
+
+def declare_upload(
+    name: str, request_type: type[Q], response_type: type[R], errors: ErrorFamily, incomplete: type[Exception]
+) -> StreamingService[[Q, AsyncIterator[bytes]], Awaitable[R]]:
+    """Return a service that takes an archive, and sends one Response. The handler's pieces may raise `incomplete`."""
+
+    async def upload(nodes: Nodes, node_id: str, request: Q, pieces: AsyncIterator[bytes]) -> R:
+        with errors.translate(node_id):
+            async with nodes.open_stream(node_id, name, request) as stream:
+                # The node closes the stream if it refuses. Its response has the reason.
+                with suppress(PeerError):
+                    await send_pieces(stream, pieces)
+                    await stream.send_eof()
+                return msgspec.convert((await errors.require(FrameReader(stream), node_id)).value, response_type)
+
+    async def respond(
+        handler: Callable[[Q, AsyncIterator[bytes]], Awaitable[R]], peer: str, body: Any, stream: PeerStream
+    ) -> None:
+        pieces = ReceivedPieces(peer, FrameReader(stream), errors, incomplete)
+        try:
+            response = Response(value=await handler(errors.decode_request(body, request_type), pieces))
+        except errors.base as error:
+            response = errors.encode(error)
+        with suppress(PeerError):
+            await send_frame(stream, response)
+
+    return StreamingService(name, upload, respond)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -23,6 +23,8 @@ from consensus.model.container_access import (
 from consensus.model.image_scan import ImageNotScanned, ScannerMissing
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader
+
+Q = TypeVar("Q")
 
 
 class Response(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -49,6 +51,13 @@ class ErrorFamily(Struct, frozen=True):
     def encode(self, error: Exception) -> Response:
         code = next((code for code, kind in self.by_code.items() if isinstance(error, kind)), "error")
         return Response(error=code, message=str(error))
+
+    def decode_request(self, body: Any, kind: type[Q]) -> Q:
+        """Convert the request of another node. Raises `base`."""
+        try:
+            return msgspec.convert(body, kind)
+        except msgspec.ValidationError as error:
+            raise self.base(f"invalid request: {error}") from error
 
     def check(self, code: str, message: str) -> None:
         """Raise the error that another node has sent, unless `code` is empty."""

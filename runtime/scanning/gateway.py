@@ -17,9 +17,9 @@ from consensus.model.node import NodeStatus
 from consensus.replica.state_machine import StateMachine
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
-from runtime.peers.framing import FrameError, FrameReader, send_frame
+from runtime.peers.framing import FrameReader, send_frame
 from runtime.peers.nodes import Nodes, Service
-from runtime.peers.pieces import Piece, next_piece, send_pieces
+from runtime.peers.pieces import Piece, ReceivedPieces, send_pieces
 from runtime.peers.responses import GATEWAY_ERRORS
 from runtime.scanning.node import READ_TIMEOUT_S, NodeScans, Offer
 
@@ -77,7 +77,7 @@ class ScanGateway:
         """The archive of an image that another node has."""
         with GATEWAY_ERRORS.translate(node_id, decodes=False):
             async with self._nodes.open_stream(node_id, ARCHIVE_SERVICE, request) as stream:
-                yield _Pieces(node_id, FrameReader(stream))
+                yield ReceivedPieces(node_id, FrameReader(stream), GATEWAY_ERRORS, EngineTrouble)
 
     async def _send_archive(self, peer: str, body: Any, stream: PeerStream) -> None:
         with suppress(PeerError):
@@ -101,17 +101,3 @@ def _chosen(offers: dict[str, Offer], *, in_registry: bool) -> tuple[str, str]:
     if both or in_registry:
         return (both or able)[0], ""
     return able[0], next((node_id for node_id, offer in offers.items() if offer.image_id), "")
-
-
-class _Pieces(AsyncIterator[bytes]):
-    """The pieces of an archive that another node sends."""
-
-    def __init__(self, node_id: str, frames: FrameReader) -> None:
-        self._node_id = node_id
-        self._frames = frames
-
-    async def __anext__(self) -> bytes:
-        try:
-            return await next_piece(self._frames)
-        except (FrameError, msgspec.MsgspecError) as error:
-            raise EngineTrouble(f"node {self._node_id} sent an incomplete image: {error}") from error

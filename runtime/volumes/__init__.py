@@ -17,5 +17,5 @@ directories  replaces a volume's directory atomically
 archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase
 attributes   extended attributes of files
 backups/     scheduled backups
-gateway      access to volumes on any node; `server` answers the gateways of other nodes
+gateway      access to volumes on any node
 """

@@ -8,7 +8,8 @@ import trio
 
 from consensus import commands
 from consensus.model.usage import UsageQuery
-from runtime.gateway.local import LogRequest, NodeContainers
+from runtime.gateway.local import NodeContainers
+from runtime.gateway.logs import LogRequest
 from runtime.history.sampler import UsageSampler
 from runtime.history.store import SLOT_S
 from runtime.logs.kept_logs import KeptLogs

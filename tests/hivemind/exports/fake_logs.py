@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from consensus.model.container_access import ContainerGone, LogLine, LogLines
-from runtime.gateway.local import LogRequest
+from runtime.gateway.logs import LogRequest
 
 BATCH = 500
 

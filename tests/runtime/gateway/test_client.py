@@ -129,7 +129,7 @@ async def test_a_node_that_does_not_answer_is_named() -> None:
 async def test_invalid_requests_and_answers_of_a_peer_are_rejected() -> None:
     async with pair() as it:
         async with it.net.channel("n2").open_stream("n1", "container.logs", {"tail": "x"}) as stream:
-            assert b"invalid log request" in await stream.receive()
+            assert b"invalid request" in await stream.receive()
         it.net.channel("n1")._calls["container.stats"] = _invalid_answer
         with pytest.raises(GatewayError, match="invalid answer from node n1"):
             await it.gateways["n2"].stats(it.task)

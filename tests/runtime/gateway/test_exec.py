@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from consensus.model.container_access import ContainerGone, EngineTrouble, ExecStream, NodeUnreachable
-from runtime.gateway.exec import EXEC_SERVICE, PORT_SERVICE, ExecRequest, ExecServer, PortRequest, exec_elsewhere
+from runtime.gateway.exec import EXEC, PORT, ExecRequest, PortRequest
 from tests.runtime.peer_net import PeerNet
 
 
@@ -69,9 +69,9 @@ class Local:
 async def cluster() -> AsyncIterator[tuple[PeerNet, Local]]:
     async with trio.open_nursery() as nursery:
         net, local = PeerNet(nursery), Local()
-        server = ExecServer(local)
-        net.channel("n1").serve_stream(EXEC_SERVICE, server.serve)
-        net.channel("n1").serve_stream(PORT_SERVICE, server.serve_port)
+        nodes = net.channel("n1").nodes
+        nodes.serve_streaming(EXEC, local.exec_stream)
+        nodes.serve_streaming(PORT, local.port_stream)
         yield net, local
         nursery.cancel_scope.cancel()
 
@@ -83,7 +83,7 @@ def request(task_id: str = "t1", command: Sequence[str] = ("sh",), env: Mapping[
 async def test_input_output_size_and_exit_code_are_transferred() -> None:
     async with cluster() as (net, local):
         peers = net.channel("n2").nodes
-        async with exec_elsewhere(peers, "n1", request(env={"A": "b"})) as remote:
+        async with peers.call_streaming("n1", EXEC, request(env={"A": "b"})) as remote:
             await remote.resize(columns=80, rows=24)
             await remote.send(b"hello \xff")
             assert await remote.receive() == ("stdout", b"hello \xff")
@@ -102,7 +102,7 @@ async def test_input_output_size_and_exit_code_are_transferred() -> None:
 async def test_a_connection_to_a_port() -> None:
     async with cluster() as (net, local):
         wanted = PortRequest(task_id="t1", port=5432)
-        async with exec_elsewhere(net.channel("n2").nodes, "n1", wanted) as remote:
+        async with net.channel("n2").nodes.call_streaming("n1", PORT, wanted) as remote:
             await remote.send(b"SELECT 1")
             assert await remote.receive() == ("stdout", b"SELECT 1")
         assert local.asked == wanted
@@ -110,7 +110,7 @@ async def test_a_connection_to_a_port() -> None:
 
 async def test_the_command_ends_when_its_client_disconnects() -> None:
     async with cluster() as (net, local):
-        async with exec_elsewhere(net.channel("n2").nodes, "n1", request()):
+        async with net.channel("n2").nodes.call_streaming("n1", EXEC, request()):
             pass
         with trio.fail_after(2):
             await local.command.left.wait()
@@ -120,12 +120,12 @@ async def test_errors_are_sent_to_the_client() -> None:
     async with cluster() as (net, _):
         peers = net.channel("n2").nodes
         with pytest.raises(ContainerGone):
-            async with exec_elsewhere(peers, "n1", request("gone")):
+            async with peers.call_streaming("n1", EXEC, request("gone")):
                 pass
         with pytest.raises(NodeUnreachable):
-            async with exec_elsewhere(peers, "n3", request()):
+            async with peers.call_streaming("n3", EXEC, request()):
                 pass
-        async with exec_elsewhere(peers, "n1", request()) as remote:
+        async with peers.call_streaming("n1", EXEC, request()) as remote:
             await remote.send(b"break")
             with pytest.raises(EngineTrouble, match="went away"):
                 await remote.receive()

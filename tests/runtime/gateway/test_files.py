@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from consensus.model.container_access import EngineTrouble, FileMissing, GatewayError, NodeUnreachable
-from runtime.gateway.files import FileRequest, FileServer, read_elsewhere, write_elsewhere
+from runtime.gateway.local import READ_FILES, WRITE_FILES, FileRequest
 from tests.runtime.peer_net import PeerNet
 
 
@@ -47,7 +47,9 @@ class Pieces(AsyncIterator[bytes]):
 async def cluster() -> AsyncIterator[tuple[PeerNet, Local]]:
     async with trio.open_nursery() as nursery:
         net, local = PeerNet(nursery), Local()
-        FileServer(local).serve(net.channel("n1"))
+        nodes = net.channel("n1").nodes
+        nodes.serve_streaming(READ_FILES, local.read_files)
+        nodes.serve_streaming(WRITE_FILES, local.write_files)
         yield net, local
         nursery.cancel_scope.cancel()
 
@@ -55,15 +57,15 @@ async def cluster() -> AsyncIterator[tuple[PeerNet, Local]]:
 async def test_archives_of_any_length_arrive_whole() -> None:
     async with cluster() as (net, local):
         peers = net.channel("n2").nodes
-        async with read_elsewhere(peers, "n1", FileRequest("t1", "/data")) as archive:
+        async with peers.call_streaming("n1", READ_FILES, FileRequest("t1", "/data")) as archive:
             assert sum([len(piece) async for piece in archive]) == 5_000_000
-        await write_elsewhere(peers, "n1", FileRequest("t1", "/data"), Pieces(100))
+        await peers.call_streaming("n1", WRITE_FILES, FileRequest("t1", "/data"), Pieces(100))
         assert len(local.written) == 5_000_000
 
 
 async def test_an_incomplete_archive_is_an_error() -> None:
     request = FileRequest("t1", "/broken")
-    async with cluster() as (net, _), read_elsewhere(net.channel("n2").nodes, "n1", request) as archive:
+    async with cluster() as (net, _), net.channel("n2").nodes.call_streaming("n1", READ_FILES, request) as archive:
         for _ in range(100):
             await anext(archive)
         with pytest.raises(GatewayError, match="went away"):
@@ -75,7 +77,7 @@ async def test_the_reason_of_a_refusal_arrives(node_id: str, error: type[Gateway
     async with cluster() as (net, _):
         peers, request = net.channel("n2").nodes, FileRequest("t1", "/missing")
         with pytest.raises(error):
-            async with read_elsewhere(peers, node_id, request):
+            async with peers.call_streaming(node_id, READ_FILES, request):
                 pass
         with pytest.raises(error):
-            await write_elsewhere(peers, node_id, request, Pieces(3))
+            await peers.call_streaming(node_id, WRITE_FILES, request, Pieces(3))

@@ -18,7 +18,8 @@ from consensus.model.task import DesiredState, Health, Task, TaskState
 from runtime import labels
 from runtime.engine.base import LogFiles
 from runtime.engine.docker.json_file import json_files
-from runtime.gateway.local import LogRequest, NodeContainers
+from runtime.gateway.local import NodeContainers
+from runtime.gateway.logs import LogRequest
 from runtime.logs.kept_logs import MAX_AGE_S, MAX_BYTES, MAX_LOGS, KeptLogs
 from runtime.tasks.effects import Remove, Stop
 from runtime.tasks.former_container import former_container

@@ -48,7 +48,6 @@ from runtime.volumes.gateway import (
     RestoreStoredRequest,
     VolumeGateway,
 )
-from runtime.volumes.server import VolumeServer
 from tests.runtime.peer_net import PeerNet
 from tests.runtime.volumes.hosts import World
 from tests.support.deep_tree import nest
@@ -66,7 +65,6 @@ class Node:
         )
         self.nodes = channel.nodes
         self.gateway = VolumeGateway(self.nodes, self.data, backups)
-        VolumeServer(self.data).serve(self.nodes)
 
     async def directory(self, name: str) -> Path:
         return Path((await self.provider.engine_volume(name)).path)
