@@ -35,8 +35,8 @@ from api.http.responses import JSON, Reply, encode_error, make_error_reply
 from api.resources.memo import Memo
 from api.resources.route import Route, RouteTable
 from api.site import acme_challenges, install, registry, static
-from consensus.model.registry import RegistryAnswer, RegistryRequest
 from consensus.replica.challenges import PREFIX, Challenges
+from runtime.registry.messages import RegistryAnswer, RegistryRequest
 
 REMEMBERED_ANSWERS = 64
 

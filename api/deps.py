@@ -19,8 +19,6 @@ from api.interfaces.upkeep import ClusterUpkeep
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import IssuedCertificate
 from consensus.model.image import ImageFound
-from consensus.model.node_vitals import NodeVitals
-from consensus.model.registry import AnswerRegistry
 from consensus.model.secret import DataKey, SealedValue
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import UserProposer
@@ -29,7 +27,9 @@ from consensus.store.state import State
 from runtime.builds.gateway import BuildGateway
 from runtime.engine.registry_login import RegistryLogins
 from runtime.gateway.client import ContainerGateway
+from runtime.node.node_vitals import NodeVitals
 from runtime.peers.nodes import Nodes
+from runtime.registry.messages import AnswerRegistry
 from runtime.scanning.gateway import ScanGateway
 from runtime.user_urls import Network, UserUrls
 from runtime.volumes.gateway import VolumeGateway

@@ -20,6 +20,7 @@ proxy/          the proxy of the apps' domains
 node/           measures this node, and reports its state to the cluster
 supervision/    keeps an unexpected error from stopping more than its own part, task or app
 peers/          how this package talks to other nodes
+container_access  the logs, statistics, health and commands of a container as values, and the errors of gateways
 oom_scores      which processes the kernel kills first when memory runs out
 tar_headers     reads the headers of users' archives within limits
 trees           removes directories of any depth

@@ -18,9 +18,7 @@ import trio
 from immutables import Map
 
 from consensus.commands import TaskReport
-from consensus.model.container_access import HealthReport
 from consensus.model.node import NodeFacts
-from consensus.model.port_names import numbered
 from consensus.model.service import Service, ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.writers import find_contested_volume, follows_when_ready
@@ -29,6 +27,7 @@ from consensus.replica.state_machine import StateMachine, Written
 from consensus.store.state import State
 from runtime import labels
 from runtime.agent_config import AgentConfig
+from runtime.container_access import HealthReport
 from runtime.data_mounts.delivery import DataDelivery
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
@@ -43,6 +42,7 @@ from runtime.tasks.driver import TaskDriver
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.tasks.inputs import Desired, Permitted, Seen, Unassigned
 from runtime.tasks.operations import Operations
+from runtime.tasks.port_names import numbered
 from runtime.tasks.status_reporter import StatusReporter
 from runtime.user_urls import UserUrls
 from runtime.volumes.anonymous import AnonymousVolumes

@@ -13,14 +13,15 @@ import trio
 from api.deps import Deps
 from api.http.errors import SCANNER_RETRY_S, ApiError, Conflict, Unavailable
 from consensus.commands import AnyCommand, Batch
-from consensus.model.container_access import GatewayError
-from consensus.model.image_scan import ImageNotScanned, ImageScan, ScannerMissing, scan_key
+from consensus.model.image_scan import ImageScan, scan_key
 from consensus.model.namespace import Reach
 from consensus.model.security_policy import SecurityPolicy
 from consensus.queries import image_policy
 from consensus.queries.image_policy import Brought
 from consensus.store.state import State
+from runtime.container_access import GatewayError
 from runtime.scanning.gateway import ScanGateway
+from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 
 WAIT_S = 20.0
 """For scans. Clients wait 30 s for an answer, and repeat requests that get status 503."""

@@ -9,11 +9,11 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.container_access import ContainerGone, GatewayError, LogLine, LogSearch
 from consensus.model.run import Run
 from consensus.model.task import Task, TaskState
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from runtime.container_access import ContainerGone, GatewayError, LogLine, LogSearch
 from runtime.gateway.client import ContainerGateway
 
 AT_ONCE = 64

@@ -9,9 +9,9 @@ import trio
 from msgspec import Struct
 
 from api.http.errors import InvalidRequest
-from consensus.model.container_access import GatewayError
 from consensus.model.node import NodeStatus
 from consensus.store.state import State
+from runtime.container_access import GatewayError
 from runtime.peers.nodes import Nodes, Service
 
 Q = TypeVar("Q")

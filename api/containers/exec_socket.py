@@ -19,7 +19,7 @@ from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason
 from api.http.closing import Closing
 from api.http.errors import InvalidRequest
 from api.http.responses import encode
-from consensus.model.container_access import ExecStream, GatewayError
+from runtime.container_access import ExecStream, GatewayError
 
 STDIN, STDOUT, STDERR = 0, 1, 2
 _CHANNELS = {"stdout": bytes([STDOUT]), "stderr": bytes([STDERR])}

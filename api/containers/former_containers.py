@@ -7,10 +7,10 @@ from collections.abc import Iterable
 
 from api.containers.each_node import ask_nodes
 from api.dispatch.call import Call
-from consensus.model.container_access import LogLine
-from consensus.model.former_container import FormerContainer
 from consensus.model.task import Task
+from runtime.container_access import LogLine
 from runtime.gateway.local import FORMER, FormerRequest
+from runtime.logs.former_container import FormerContainer
 
 
 async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:

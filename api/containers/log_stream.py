@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from api.http.closing import Closing
 from api.http.responses import encode
 from consensus.encoding.timestamp import format_utc
-from consensus.model.container_access import LogLine
+from runtime.container_access import LogLine
 
 MULTIPLEXED = "application/vnd.docker.multiplexed-stream"
 """stdout and stderr in one stream of frames: Docker Engine API, "Attach to a container", stream format."""

@@ -9,7 +9,7 @@ import trio
 
 from api.http.errors import Unavailable
 from api.http.responses import Raw
-from consensus.model.container_access import ExecStream
+from runtime.container_access import ExecStream
 
 MOST_BYTES = 64 * 1024 * 1024
 TIMEOUT_S = 30.0

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.namespace import short
-from consensus.model.usage import Usage, UsageSeries
+from runtime.history.usage import Usage, UsageSeries
 
 Figures = list[float | None]
 """A value for each interval; null: there is none."""

@@ -16,7 +16,7 @@ from api.http.errors import ApiError, InvalidRequest, NotFound
 from api.resources.noun import ReadContext
 from api.routes.cluster import ClusterAnswer, cluster_answer
 from api.routes.images import ImageItem
-from consensus.model.container_access import ContainerStats
+from runtime.container_access import ContainerStats
 
 
 class FrozenCluster:

@@ -29,7 +29,7 @@ from api.graphql.schema import schema
 from api.graphql.singletons import SEE_EVENTS
 from api.http.errors import InvalidRequest, translate
 from api.routes.images import images_on
-from consensus.model.container_access import GatewayError
+from runtime.container_access import GatewayError
 
 INLINE_COST = 200
 """Queries with a higher cost run in a worker thread, because they would block the event loop for milliseconds."""

@@ -32,14 +32,15 @@ from msgspec import Struct
 from werkzeug.exceptions import HTTPException
 
 from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown
+from api.interfaces.cloud_instance import CloudError, CloudMissing, CloudRefusal
 from api.interfaces.upkeep import LeadershipKept, LeaveRefused
 from consensus.log import errors as consensus_errors
-from consensus.model.cloud_instance import CloudError, CloudMissing, CloudRefusal
-from consensus.model.container_access import ContainerGone, EngineRefusal, FileMissing, GatewayError
 from consensus.model.expansion import TooLarge
-from consensus.model.image_scan import ImageNotScanned, ScannerMissing
-from consensus.model.node_images import LoginRefused
-from consensus.model.volume_data import (
+from consensus.outcomes import Refusal, RefusalCode
+from runtime.container_access import ContainerGone, EngineRefusal, FileMissing, GatewayError
+from runtime.images.results import LoginRefused
+from runtime.scanning.messages import ImageNotScanned, ScannerMissing
+from runtime.volumes.results import (
     ArchiveRefused,
     BackupMissing,
     BackupStoreFailed,
@@ -48,7 +49,6 @@ from consensus.model.volume_data import (
     VolumeStorageFull,
     VolumeUnreachable,
 )
-from consensus.outcomes import Refusal, RefusalCode
 
 log = structlog.get_logger()
 

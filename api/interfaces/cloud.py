@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, Protocol
 
-from consensus.model.cloud_instance import CloudNetwork, FoundInstances, OfferedTypes, SshKey
+from api.interfaces.cloud_instance import CloudNetwork, FoundInstances, OfferedTypes, SshKey
 from consensus.model.cloud_machine import MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 

@@ -13,9 +13,9 @@ from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.encoding.timestamp import format_utc
-from consensus.model.handled_request import HandledRequest, RequestQuery
 from consensus.model.namespace import short
 from runtime.proxy.access_log import READ_REQUESTS
+from runtime.proxy.handled_request import HandledRequest, RequestQuery
 
 USUAL_LIMIT, MAX_LIMIT = 100, 10_000
 

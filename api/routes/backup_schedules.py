@@ -38,11 +38,11 @@ from consensus.model.backup import (
     Target,
 )
 from consensus.model.namespace import qualified, short, split
-from consensus.model.volume_data import StoredBackup
 from consensus.outcomes import BackupStarted
 from runtime.volumes.gateway import (
     STORED,
 )
+from runtime.volumes.results import StoredBackup
 
 
 class StoredItem(Struct, frozen=True):

@@ -15,12 +15,12 @@ from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.interfaces.cloud import PowerChange
+from api.interfaces.cloud_instance import CloudRefusal, FoundInstances
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.cloud_instance import CloudInstanceItem, instance_item, instance_items, own_item
 from consensus.commands import DeleteCloudMachine
-from consensus.model.cloud_instance import CloudRefusal, FoundInstances
 from consensus.model.cloud_machine import CloudMachine, MachineName, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import Place, Word
 from consensus.model.namespace import Name

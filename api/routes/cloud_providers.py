@@ -9,10 +9,10 @@ from api.dispatch.call import Call
 from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
 from api.http.errors import InvalidRequest, NotFound
 from api.http.responses import Response
+from api.interfaces.cloud_instance import CloudNetwork, CloudRefusal, InstanceType, ProviderTrouble, SshKey
 from api.resources.listing import Listing
 from api.resources.route import Route
 from consensus.commands import CreateCloudProvider, DeleteCloudProvider, UpdateCloudProvider
-from consensus.model.cloud_instance import CloudNetwork, CloudRefusal, InstanceType, ProviderTrouble, SshKey
 from consensus.model.cloud_provider import CloudProvider
 
 CLOUD_PROVIDER = declare_plain_noun(

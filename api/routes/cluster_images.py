@@ -23,10 +23,10 @@ from consensus.commands import RemoveImageName
 from consensus.encoding.timestamp import format_utc
 from consensus.model.cluster_image import ClusterImage, tagged
 from consensus.model.container_values import host_address, host_name
-from consensus.model.image_build import BuildEvent, BuildOptions, BuildRequest, ImageName
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
 from consensus.store.state import State
+from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest, ImageName
 
 EVENTS = "application/x-ndjson"
 

@@ -45,10 +45,10 @@ from api.views.container import (
     revision_number,
 )
 from consensus.encoding.timestamp import format_utc
-from consensus.model.container_access import GatewayError, LogLine, LogSearch
 from consensus.model.namespace import short, split
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import WorkloadSpec
+from runtime.container_access import GatewayError, LogLine, LogSearch
 
 MAX_LOG_BYTES = 8 * 1024 * 1024
 LAST_CHECK_WAIT_S = 1.0

@@ -12,9 +12,9 @@ from api.dispatch.sockets import SocketCall, SocketRoute
 from api.http.errors import InvalidRequest, NotFound, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.resources.subject import Subject
-from consensus.model.container_access import ExecStream
 from consensus.model.task import Task
 from consensus.outcomes import refuse_level
+from runtime.container_access import ExecStream
 
 _SETTINGS_SINCE = 3
 """The feature level from which on all nodes honour the settings of a command."""

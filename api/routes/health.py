@@ -26,11 +26,11 @@ from api.views.container import out_of_sight, time_or_none
 from consensus.apply.node import health_word
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Severity
-from consensus.model.container_access import ContainerGone, HealthReport
 from consensus.model.part_alerts import list_failing_parts
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
+from runtime.container_access import ContainerGone, HealthReport
 from runtime.gateway.local import NODE_HISTORY
 
 

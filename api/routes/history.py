@@ -19,8 +19,8 @@ from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
 from consensus.model.quantity import duration_s
-from consensus.model.usage import Grouping, UsageQuery
 from runtime.history.sampler import READ_USAGE
+from runtime.history.usage import Grouping, UsageQuery
 
 SHORTEST_STEP_S = 15
 KEPT_S = 6 * 3600

@@ -14,11 +14,11 @@ from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.route import Route
 from consensus.encoding.timestamp import format_utc
-from consensus.model.container_access import NodeUnreachable
 from consensus.model.namespace import DEFAULT, Name
-from consensus.model.node_images import PullUnderWay
 from consensus.store.state import State
+from runtime.container_access import NodeUnreachable
 from runtime.images.node import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest
+from runtime.images.results import PullUnderWay
 from runtime.peers.nodes import Nodes, Service
 
 T = TypeVar("T")

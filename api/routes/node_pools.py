@@ -8,10 +8,10 @@ from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
 from api.http.errors import InvalidRequest, NotFound
+from api.interfaces.cloud_instance import CloudRefusal, InstanceType
 from api.resources.listing import Listing
 from api.views.node_pool import NodePoolItem, node_pool_item
 from consensus.commands import CreateNodePool, DeleteNodePool, UpdateNodePool
-from consensus.model.cloud_instance import CloudRefusal, InstanceType
 from consensus.model.node_pool import HOURS_A_MONTH, NodePool
 
 _SIMILAR = 10

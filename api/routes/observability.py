@@ -12,9 +12,9 @@ from api.containers.each_node import NodeProblem, ask_nodes
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest
 from api.http.responses import Message, Response
+from api.interfaces.exports import ExportName, ExportState
 from api.resources.route import Route
 from consensus.commands import ChangeSettings
-from consensus.model.export import ExportName, ExportState
 from consensus.model.observability_settings import (
     COLLECTORS,
     Collector,

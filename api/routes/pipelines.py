@@ -43,11 +43,11 @@ from consensus.commands import (
     UpdatePipeline,
 )
 from consensus.log.features import CONFINED_WORKLOADS
-from consensus.model.container_access import NodeUnreachable
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec, is_ref
 from consensus.model.pipeline_run import PipelineRun
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted
+from runtime.container_access import NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
 
 

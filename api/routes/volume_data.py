@@ -28,7 +28,6 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_data import ArrivedData, Compression, VolumeContents, VolumeUnreachable
 from consensus.queries.namespaces import map_homes
 from consensus.queries.volume_copies import describe_absent, find_live_copy, list_blocking_users
 from consensus.store.names import find_or_make_key
@@ -43,6 +42,7 @@ from runtime.volumes.gateway import (
     FetchRequest,
     RestoreStoredRequest,
 )
+from runtime.volumes.results import ArrivedData, Compression, VolumeContents, VolumeUnreachable
 
 log = structlog.get_logger()
 

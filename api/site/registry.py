@@ -19,8 +19,8 @@ from api.http.request import Request
 from api.http.responses import Reply
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
-from consensus.model.registry import TOKEN_USER, RegistryAnswer, RegistryCaller, RegistryRequest, refusal
 from consensus.store.state import State
+from runtime.registry.messages import TOKEN_USER, RegistryAnswer, RegistryCaller, RegistryRequest, refusal
 
 PUSH = Need(Access.OPERATE, "apps:create")
 PULL = Need(Access.VIEW, "apps:read")

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
+from api.interfaces.cloud_instance import FoundInstances, Instance
 from consensus.encoding.timestamp import format_utc
-from consensus.model.cloud_instance import FoundInstances, Instance
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.store.state import State
 

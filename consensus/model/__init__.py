@@ -20,15 +20,13 @@ priority.py          priority classes
 move.py              moves of running replicas
 image_settings.py    settings of the removal of unused images; observability_settings.py: of exported metrics
 part_alerts.py       alerts about failing parts of daemons
-export.py            the state of exports to other systems on a node
 image.py             names and digests of images; image_pin.py: those in specs; architecture.py: CPU architectures
-cluster_image.py     images that the cluster itself holds; image_build.py: their builds
+cluster_image.py     images that the cluster itself holds
 container.py         checks of the texts in a container's spec
 expansion.py         limits on what a user's document may grow to while it is read
 quantity.py          sizes and durations as users write them; urls.py: checks of URLs and servers
 service.py           services; published_port.py: ports that nodes open for clients
-port_names.py        names of ports in checks
-http_route.py        domains and paths under which HTTP clients reach apps; handled_request.py: their requests
+http_route.py        domains and paths under which HTTP clients reach apps
 network.py           the overlay
 isolation.py         networks of containers; network_policy.py: policies for connections
 pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
@@ -38,10 +36,11 @@ path_patterns.py     patterns of paths, as in .dockerignore
 image_scan.py        vulnerabilities of images; security_policy.py: which images may run
 certificate.py       certificates of domains; domain_settings.py: settings of domains
 secret.py            secrets; config_file.py: config files; versions.py: their versions
-volume.py            volumes; backup.py: their scheduled backups
+volume.py            volumes; backup.py: their scheduled backups; volume_copy.py: their live, kept and discarded copies
+anonymous_volume.py  the volumes of replicas at paths for which their spec names none
 node.py              nodes
 cloud_provider.py    cloud providers; cloud_machine.py: machines that the cluster creates there
-cloud_instance.py    what cloud providers answer; node_pool.py: node pools
+node_pool.py         node pools
 mount_passwords.py   the passwords in the mount options of volumes
 cluster.py           the cluster's identity and secrets; setting.py: its settings; join_token.py: tokens for new nodes
 namespace.py         namespaces; tenant.py: the tenants that they belong to
@@ -49,12 +48,4 @@ user.py              users, API keys and revoked tokens; access.py: roles and gr
 audit.py             the audit log; origin.py: the user's request that led to a command
 alert.py             alerts; alert_receiver.py: who hears of them
 event.py             events
-
-Values and errors that the API gets from the runtime of a node, and that are not replicated:
-container_access.py  logs, statistics, health and commands of a container; former_container.py: removed ones
-anonymous_volume.py  the volumes of replicas at paths for which their spec names none
-volume_data.py       the data of a volume; volume_copy.py: its live, kept and discarded copies
-node_vitals.py       the load of a node; usage.py: what nodes and apps have used in the last hours
-node_images.py       the images on a node
-registry.py          requests and answers of the image registry
 """

@@ -125,10 +125,3 @@ class BuiltImage(Struct, frozen=True, kw_only=True):
     name: str
     digest: Digest
     architectures: Architectures = field(default_factory=list)
-
-
-class LogPart(Struct, frozen=True):
-    """Lines of a run's log, each as ``step: text``. `next_offset` is where the next part begins."""
-
-    lines: list[str]
-    next_offset: int

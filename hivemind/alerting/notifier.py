@@ -10,10 +10,10 @@ import structlog
 import trio
 from msgspec import Struct
 
+from api.interfaces.exports import ExportStatus
 from consensus.commands import RecordSentAlerts
 from consensus.log.errors import ConsensusError
 from consensus.model.alert_receiver import AlertReceiver
-from consensus.model.export import ExportStatus
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.alerting.notice import Notice, next_end_of_silence_s, notice_for

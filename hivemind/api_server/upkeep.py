@@ -16,10 +16,10 @@ import trio
 
 from api.interfaces.upkeep import LeadershipKept, LeaveRefused
 from consensus.log.errors import StorageFull, Unavailable
-from consensus.model.container_access import NodeUnreachable
 from consensus.raft import NotLeader, RaftError, RaftNode
 from hivemind.lifecycle import leaving
 from hivemind.peer.channel import PeerChannel
+from runtime.container_access import NodeUnreachable
 from runtime.peers.errors import PeerError, PeerRefusal
 
 TRANSFER_SERVICE = "raft.transfer"

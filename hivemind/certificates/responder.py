@@ -7,9 +7,9 @@ from functools import partial
 
 import trio
 
-from consensus.model.registry import RegistryAnswer, RegistryRequest
 from consensus.replica.challenges import Challenges
 from runtime.registry.http import serve_connection
+from runtime.registry.messages import RegistryAnswer, RegistryRequest
 
 
 class ChallengeResponder:

@@ -16,7 +16,7 @@ import httpx2
 import trio
 from msgspec import Struct
 
-from consensus.model.cloud_instance import (
+from api.interfaces.cloud_instance import (
     CloudNetwork,
     CloudRefusal,
     Instance,

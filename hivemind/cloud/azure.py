@@ -12,7 +12,7 @@ from typing import Any
 import httpx2
 import trio
 
-from consensus.model.cloud_instance import (
+from api.interfaces.cloud_instance import (
     CloudNetwork,
     CloudRefusal,
     Instance,

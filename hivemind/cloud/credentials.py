@@ -14,8 +14,8 @@ import msgspec
 import trio
 from msgspec import Struct
 
+from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.encoding.timestamp import parse_deadline
-from consensus.model.cloud_instance import CloudAway, CloudRefusal
 from hivemind.cloud.aws import AwsKey
 from hivemind.cloud.requests import Authorise, json_of
 from runtime.request_errors import REQUEST_ERRORS

@@ -13,7 +13,7 @@ from typing import Any
 import httpx2
 import structlog
 
-from consensus.model.cloud_instance import (
+from api.interfaces.cloud_instance import (
     CloudNetwork,
     CloudRefusal,
     Instance,

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from consensus.model.cloud_instance import CloudNetwork, Instance, InstanceType, SshKey
+from api.interfaces.cloud_instance import CloudNetwork, Instance, InstanceType, SshKey
 
 CLUSTER_TAG = "hivemind-cluster"
 OPERATION_TAG = "hivemind-operation"

@@ -13,7 +13,7 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from consensus.model.cloud_instance import CloudRefusal, OfferedTypes
+from api.interfaces.cloud_instance import CloudRefusal, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws, aws_prices, azure, azure_prices, digitalocean, gcp, hetzner
 from hivemind.cloud.credentials import (

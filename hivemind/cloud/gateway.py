@@ -10,7 +10,7 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from consensus.model.cloud_instance import (
+from api.interfaces.cloud_instance import (
     CloudAway,
     CloudError,
     CloudMissing,
@@ -24,11 +24,11 @@ from consensus.model.cloud_instance import (
 )
 from consensus.model.cloud_machine import CloudMachine, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
-from consensus.model.container_access import NodeUnreachable
 from consensus.replica.state_machine import StateMachine
 from hivemind.cloud.drivers import Drivers
 from hivemind.cloud.machines import order_of
 from hivemind.cloud.prices import LONG_PATIENCE_S, PATIENCE_S
+from runtime.container_access import NodeUnreachable
 from runtime.peers.nodes import Nodes, Service
 from runtime.peers.responses import ErrorFamily
 

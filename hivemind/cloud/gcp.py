@@ -13,7 +13,7 @@ from uuid import UUID
 import httpx2
 import trio
 
-from consensus.model.cloud_instance import (
+from api.interfaces.cloud_instance import (
     CloudAway,
     CloudNetwork,
     CloudRefusal,

@@ -9,7 +9,7 @@ from xml.etree.ElementTree import ParseError
 import structlog
 import trio
 
-from consensus.model.cloud_instance import CloudAway, CloudNetwork, Instance, InstanceType, SshKey
+from api.interfaces.cloud_instance import CloudAway, CloudNetwork, Instance, InstanceType, SshKey
 from hivemind.cloud.driver import Driver, Order
 
 T = TypeVar("T")

@@ -10,7 +10,7 @@ from typing import Any
 
 import httpx2
 
-from consensus.model.cloud_instance import (
+from api.interfaces.cloud_instance import (
     CloudNetwork,
     CloudRefusal,
     Instance,

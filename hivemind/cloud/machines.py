@@ -18,6 +18,7 @@ import structlog
 import trio
 from msgspec import Struct
 
+from api.interfaces.cloud_instance import CloudAway, CloudMissing, CloudRefusal, Instance
 from consensus.commands import (
     AnyCommand,
     DeleteCloudMachine,
@@ -27,7 +28,6 @@ from consensus.commands import (
     SetMaintenance,
 )
 from consensus.log.errors import ConsensusError
-from consensus.model.cloud_instance import CloudAway, CloudMissing, CloudRefusal, Instance
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import Node

@@ -9,7 +9,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.cloud_instance import CloudAway, CloudError, InstanceType, OfferedTypes
+from api.interfaces.cloud_instance import CloudAway, CloudError, InstanceType, OfferedTypes
 from hivemind.cloud.guarded import read_answer
 
 log = structlog.get_logger()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from consensus.model.cloud_instance import CloudRefusal
+from api.interfaces.cloud_instance import CloudRefusal
 from hivemind.cloud.driver import Order
 
 

@@ -10,7 +10,7 @@ import httpx2
 import msgspec
 import trio
 
-from consensus.model.cloud_instance import CloudAway, CloudError, CloudMissing, CloudRefusal
+from api.interfaces.cloud_instance import CloudAway, CloudError, CloudMissing, CloudRefusal
 from runtime.backoff import Backoff
 from runtime.request_errors import REQUEST_ERRORS
 

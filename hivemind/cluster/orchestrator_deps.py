@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 import structlog
 import trio
 
-from consensus.model.container_access import GatewayError
 from consensus.model.task import Task
 from consensus.raft import RaftNode
 from hivemind.cluster import gossip_meta
@@ -16,6 +15,7 @@ from hivemind.orchestrator.members import MemberState, MemberView
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.peer.channel import PeerChannel
 from membership import Membership, VitalsChanged
+from runtime.container_access import GatewayError
 from runtime.engine.base import CpuTime
 from runtime.engine.errors import EngineError
 from runtime.gateway.client import ContainerGateway

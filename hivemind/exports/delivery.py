@@ -9,7 +9,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.model.export import ExportName, ExportStatus
+from api.interfaces.exports import ExportName, ExportStatus
 from runtime.backoff import Backoff
 
 log = structlog.get_logger()

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Protocol
 
+from api.interfaces.exports import ExportName, ExportStatus
 from consensus.model.alert_receiver import AlertReceiver
-from consensus.model.export import ExportName, ExportStatus
 from runtime.peers.nodes import NOTHING, Nodes, Service
 
 STATUS = Service("export.status", NOTHING, list[ExportStatus], timeout_s=5.0, envelope="")

@@ -17,8 +17,7 @@ from typing import Protocol
 import structlog
 import trio
 
-from consensus.model.container_access import ContainerGone, GatewayError, LogLine
-from consensus.model.export import ExportStatus
+from api.interfaces.exports import ExportStatus
 from consensus.model.namespace import short
 from consensus.model.observability_settings import LoggingSettings
 from consensus.model.setting import section_of
@@ -32,6 +31,7 @@ from hivemind.exports.log_lines import START, LogOrigin, LogPart
 from hivemind.exports.log_targets import log_target
 from hivemind.exports.positions import Positions
 from runtime import labels
+from runtime.container_access import ContainerGone, GatewayError, LogLine
 from runtime.gateway.local import NodeContainers
 from runtime.supervision.restarts import keep_running
 

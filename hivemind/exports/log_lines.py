@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from consensus.model.container_access import LogLine, LogLines
+from runtime.container_access import LogLine, LogLines
 from runtime.engine.log_notices import missing_time
 
 

@@ -10,13 +10,13 @@ import structlog
 import trio
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
-from consensus.model.export import ExportStatus
+from api.interfaces.exports import ExportStatus
 from consensus.model.observability_settings import COLLECTORS, MetricsSettings
-from consensus.model.registry import RegistryAnswer, RegistryRequest
 from consensus.model.setting import section_of
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.following import follow_settings
 from runtime.registry.http import serve_connection
+from runtime.registry.messages import RegistryAnswer, RegistryRequest
 
 log = structlog.get_logger()
 

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from consensus.model.export import ExportStatus
+from api.interfaces.exports import ExportStatus
 from consensus.model.observability_settings import TracingSettings
 from consensus.model.setting import section_of
 from consensus.replica.state_machine import StateMachine

@@ -10,8 +10,8 @@ import structlog
 import trio
 from nacl.exceptions import CryptoError
 
+from api.interfaces.cloud_instance import CloudAway
 from consensus.log.errors import ConsensusError
-from consensus.model.cloud_instance import CloudAway
 from consensus.model.cluster import Cluster
 from consensus.queries.machine_order import derive_token_secret
 from hivemind.cloud.drivers import Drivers

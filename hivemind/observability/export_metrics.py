@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 
-from consensus.model.export import ExportStatus
+from api.interfaces.exports import ExportStatus
 from hivemind.observability.metrics import Source
 
 

@@ -12,7 +12,7 @@ from collections import deque
 import structlog
 from structlog.processors import NAME_TO_LEVEL
 
-from consensus.model.container_access import LogLine
+from runtime.container_access import LogLine
 from runtime.engine.log_notices import missing_lines
 
 OWN_LINES = 10_000

@@ -12,12 +12,12 @@ from prometheus_client.metrics_core import Metric
 
 from consensus.model.alert import Severity
 from consensus.model.node import NodeStatus
-from consensus.model.node_vitals import NodeVitals
 from consensus.model.observability_settings import COLLECTORS, Collector
 from consensus.raft import LATENCY_BUCKETS_S, Latencies, RaftMetrics, RaftNode
 from consensus.replica.state_machine import StateMachine
 from hivemind.observability.loop_lag import BUCKETS_S, LoopLag
 from runtime.images.cleaner import ImageCounts
+from runtime.node.node_vitals import NodeVitals
 from runtime.supervision.containment import contained
 
 Source = Callable[[], Iterable[Metric]]

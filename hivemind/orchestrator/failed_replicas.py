@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from consensus.commands import AdvanceDeployment
 from consensus.log import features
-from consensus.model.container_access import LINES, shortened
 from consensus.model.deployment import FailedReplica
 from consensus.model.task import Task, TaskState
 from consensus.queries.progress import list_new_tasks
 from consensus.store.state import State
 from hivemind.orchestrator.deps import LastLines
+from runtime.container_access import LINES, shortened
 
 REPLICAS = 3
 READ_TIMEOUT_S = 2.0

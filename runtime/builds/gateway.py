@@ -8,14 +8,14 @@ from contextlib import asynccontextmanager
 import trio
 from msgspec.structs import replace
 
-from consensus.model.container_access import EngineRefusal
-from consensus.model.image_build import BuildEvent, BuildRequest
 from consensus.store.state import State
 from runtime.builds.base_images import base_images, find_obstacle
 from runtime.builds.node import NodeBuilder
 from runtime.builds.places import place
 from runtime.builds.staging import staged
 from runtime.builds.stream import BUILD
+from runtime.container_access import EngineRefusal
+from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.peers.nodes import Nodes
 from runtime.registry.blobs import Blobs
 

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from consensus.model.cluster_image import tagged
 from consensus.model.image import digest_in
-from consensus.model.image_build import BuildEvent, BuildOptions, BuildRequest
 from consensus.model.node import ConditionKind
 from runtime.builds.base_images import NO_URLS, fetches_url, find_loaded_image, is_usual_frontend
 from runtime.engine.base import PullPolicy
 from runtime.engine.docker.builds import BuildFailed, DockerBuilds
 from runtime.engine.docker.step_cgroups import StepCgroups, StepLimits
 from runtime.engine.errors import EngineError, ImageNotFound, LoginUnavailable
+from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.engine.registry_login import RegistryLogins
 from runtime.node.conditions import NodeConditions
 from runtime.registry.door import Door

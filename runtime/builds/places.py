@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import hashlib
 
-from consensus.model.container_access import GatewayError
 from consensus.store.state import State
 from consensus.store.tenancy import find_limited_tenant
+from runtime.container_access import GatewayError
 
 _BUILDERS = ("docker", "podman")
 

@@ -12,7 +12,7 @@ from typing import BinaryIO
 
 import trio
 
-from consensus.model.container_access import GatewayError
+from runtime.container_access import GatewayError
 from runtime.registry.blobs import BlobError, Blobs
 from runtime.registry.incoming import write_all
 from runtime.registry.reading import LocalFile

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import trio
 
-from consensus.model.image_build import BuildEvent, BuildRequest
+from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame

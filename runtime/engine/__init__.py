@@ -1,6 +1,7 @@
 """Container engines behind one interface.
 
 base          the interface, `Engine`, and the types of its arguments and results; `errors` has its errors
+image_build   the options and events of builds
 docker/       Docker (and Podman) behind that interface
 docker_api/   the client of Docker's HTTP API
 process/      the embedded engine: tasks as supervised processes, for machines without a container engine

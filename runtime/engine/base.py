@@ -13,10 +13,10 @@ from typing import Literal, Protocol
 
 from msgspec import Struct
 
-from consensus.model.container_access import ContainerStats, ExecStream, LogLines
 from consensus.model.container_settings import Ulimit
 from consensus.model.container_values import Device
 from consensus.model.image import ImageFound
+from runtime.container_access import ContainerStats, ExecStream, LogLines
 from runtime.engine.access import Access
 from runtime.engine.registry_login import RegistryLogin
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.model.container_access import LogLine
+from runtime.container_access import LogLine
 
 
 def missing_lines(count: int, timestamp_s: float) -> LogLine:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 
-from consensus.model.container_access import (
+from consensus.model.task import Task
+from runtime import labels
+from runtime.container_access import (
     ContainerGone,
     ContainerStats,
     ExecStream,
@@ -13,8 +15,6 @@ from consensus.model.container_access import (
     LogLines,
     LogSearch,
 )
-from consensus.model.task import Task
-from runtime import labels
 from runtime.gateway.exec import EXEC, PORT, ExecRequest, PortRequest
 from runtime.gateway.local import HEALTH, READ_FILES, STATS, WRITE_FILES, FileRequest, NodeContainers
 from runtime.gateway.logs import LOGS, LogRequest

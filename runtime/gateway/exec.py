@@ -14,7 +14,7 @@ import msgspec
 import trio
 from msgspec import Struct, field
 
-from consensus.model.container_access import ExecStream, GatewayError, LogStreamName
+from runtime.container_access import ExecStream, GatewayError, LogStreamName
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame

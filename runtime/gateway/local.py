@@ -12,7 +12,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.container_access import (
+from runtime.container_access import (
     ContainerGone,
     ContainerStats,
     EngineRefusal,
@@ -25,16 +25,16 @@ from consensus.model.container_access import (
     LogLines,
     LogStreamName,
 )
-from consensus.model.former_container import FormerContainer
-from consensus.model.node_vitals import NodeVitals
 from runtime.engine.base import ContainerState, CpuTime, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec, NoSuchFile
 from runtime.gateway.exec import EXEC, PORT, ExecRequest, PortRequest
 from runtime.gateway.logs import LOGS, LogRequest
 from runtime.gateway.ports import open_port
+from runtime.logs.former_container import FormerContainer
 from runtime.logs.kept_logs import KeptLogs
 from runtime.logs.read_ahead import read_ahead
 from runtime.logs.search import After, Matching
+from runtime.node.node_vitals import NodeVitals
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.peers.pieces import declare_download, declare_upload
 from runtime.peers.responses import GATEWAY_ERRORS

@@ -10,7 +10,7 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from consensus.model.container_access import GatewayError, LogLines, LogSearch, NodeUnreachable
+from runtime.container_access import GatewayError, LogLines, LogSearch, NodeUnreachable
 from runtime.logs.search import Matching
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 import trio
 
-from consensus.model.container_access import ContainerGone, GatewayError, LogStreamName
+from runtime.container_access import ContainerGone, GatewayError, LogStreamName
 from runtime.engine.base import ContainerState
 from runtime.network.namespaces import in_network_of
 

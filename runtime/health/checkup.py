@@ -12,8 +12,8 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.container_access import HealthRecord, HealthReport
 from consensus.model.task import Health
+from runtime.container_access import HealthRecord, HealthReport
 from runtime.health.plan import Checks, ProbePlan
 from runtime.health.tracker import FIRST_PROBE_S, HealthTracker
 

@@ -159,5 +159,5 @@ def _http(probe: HttpProbe, container: ContainerState, port: int | None) -> Http
 
 
 def _tcp(port: int | str | None, container: ContainerState) -> TcpTarget:
-    """A name is one that the app does not have. The others were replaced (consensus/model/port_names.py)."""
+    """A name is one that the app does not have. The others were replaced (runtime/tasks/port_names.py)."""
     return TcpTarget(container.address, container.port_map.get(port, port) if isinstance(port, int) else None)

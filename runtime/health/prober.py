@@ -7,8 +7,8 @@ from functools import partial
 
 import trio
 
-from consensus.model.container_access import HealthRecord, HealthReport
 from consensus.model.task import Health
+from runtime.container_access import HealthRecord, HealthReport
 from runtime.engine.base import Engine
 from runtime.health.checkup import HISTORY_LENGTH, CheckName, Checkup, Verdict
 from runtime.health.plan import Checks

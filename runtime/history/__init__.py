@@ -5,4 +5,5 @@ counters     what a container has used, from the files of the kernel; `process_t
 host         the same for the machine
 store        pure: the samples in memory, and their means over intervals
 series       pure: the samples of one container
+usage        pure: queries for the history, and their results
 """

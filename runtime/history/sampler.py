@@ -15,7 +15,6 @@ import trio
 from msgspec import Struct
 
 from consensus.model.task import Task
-from consensus.model.usage import UsageQuery, UsageSeries
 from consensus.queries.namespaces import map_homes
 from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
@@ -27,6 +26,7 @@ from runtime.history.counters import UsageReader
 from runtime.history.host import read_host
 from runtime.history.series import NONE, Sample
 from runtime.history.store import SLOT_S, Owner, RequestSamples, UsageStore
+from runtime.history.usage import UsageQuery, UsageSeries
 from runtime.peers.nodes import Service
 from runtime.proxy.figures import Requests, Totals
 

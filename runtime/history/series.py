@@ -7,7 +7,7 @@ from array import array
 from collections.abc import Sequence
 
 FIGURES = 5
-"""CPU, memory, bytes received and sent, and connections: see `consensus.model.usage.Usage`."""
+"""CPU, memory, bytes received and sent, and connections: see `runtime.history.usage.Usage`."""
 CPU, MEMORY = 0, 1
 REQUEST_FIGURES = 3
 """Requests, errors and time to response, as in the same Struct."""

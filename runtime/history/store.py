@@ -11,8 +11,8 @@ import msgspec
 from msgspec import Struct
 
 from consensus.model.namespace import short
-from consensus.model.usage import Usage, UsageQuery, UsageSeries
 from runtime.history.series import CPU, FIGURES, MEMORY, REQUEST_FIGURES, Sample, Series
+from runtime.history.usage import Usage, UsageQuery, UsageSeries
 
 SLOT_S = 15
 """The time between two samples. All nodes sample at its multiples."""

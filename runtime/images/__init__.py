@@ -5,4 +5,5 @@ needs     pure: the images that containers, jobs and kept revisions of apps need
 layers    pure: the space that the removal of images frees
 cleaner   removes images that nothing uses, by age and by free disk
 node      `NodeImages`: lists, pulls and removes the images of this node for users
+results   the values and errors that it returns
 """

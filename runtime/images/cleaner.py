@@ -11,7 +11,6 @@ import trio
 from msgspec import Struct
 
 from consensus.model.image_settings import ImageSettings
-from consensus.model.node_images import RemovedImage
 from consensus.model.setting import section_of
 from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import HOLDER_IMAGE, Engine, ImageLayer, ImageRef, StoredImage
@@ -20,6 +19,7 @@ from runtime.engine.registry_login import RegistryLogins
 from runtime.images.layers import SharedLayers
 from runtime.images.needs import Needs, needs_of, references
 from runtime.images.records import ImageRecords
+from runtime.images.results import RemovedImage
 from runtime.node.disks import Disk, measure
 
 log = structlog.get_logger()

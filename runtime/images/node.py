@@ -7,12 +7,12 @@ from contextlib import contextmanager
 
 from msgspec import Struct
 
-from consensus.model.container_access import EngineTrouble
-from consensus.model.node_images import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
+from runtime.container_access import EngineTrouble
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin, place_of
 from runtime.images.cleaner import ImageCleaner
+from runtime.images.results import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 

@@ -2,5 +2,5 @@
 
 read_ahead   buffers a followed log, so that a slow reader loses no lines to the engine's log rotation
 search       selects lines that contain a text
-kept_logs    keeps the logs of removed containers for a day
+kept_logs    keeps the logs of removed containers for a day; `former_container` describes such a container
 """

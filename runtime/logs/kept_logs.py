@@ -21,15 +21,15 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.container_access import LogLine, LogLines
-from consensus.model.former_container import FormerContainer
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from runtime import labels
+from runtime.container_access import LogLine, LogLines
 from runtime.engine.base import Engine, LogFiles
 from runtime.engine.docker.json_file import read_json_files
 from runtime.engine.errors import EngineError
 from runtime.engine.process.logs import LogIterator, record_of
+from runtime.logs.former_container import FormerContainer
 
 log = structlog.get_logger()
 

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from consensus.model.container_access import LogLines
+from runtime.container_access import LogLines
 from runtime.engine.log_notices import missing_lines
 
 BUFFER_BYTES = 16 * 1024 * 1024

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 
-from consensus.model.container_access import LogLines, LogSearch
+from runtime.container_access import LogLines, LogSearch
 
 
 def matcher(search: LogSearch) -> Callable[[LogLines], LogLines]:

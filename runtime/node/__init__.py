@@ -1,6 +1,6 @@
 """Measures this node, and reports its state to the cluster.
 
-vitals       samples CPU, memory and disk use every few seconds, for gossip and a short history
+vitals       samples CPU, memory and disk use every few seconds, for gossip and a short history; `node_vitals`: a sample
 disks        detects full disks
 conditions   the node's current problems, such as a full disk or an unavailable engine
 former_nodes removes the containers that earlier nodes of this machine have left

@@ -13,7 +13,7 @@ import psutil
 import structlog
 import trio
 
-from consensus.model.node_vitals import NodeVitals
+from runtime.node.node_vitals import NodeVitals
 
 log = structlog.get_logger()
 

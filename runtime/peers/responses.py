@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct
 
-from consensus.model.container_access import (
+from runtime.container_access import (
     ContainerGone,
     EngineRefusal,
     EngineTrouble,
@@ -20,9 +20,9 @@ from consensus.model.container_access import (
     GatewayError,
     NodeUnreachable,
 )
-from consensus.model.image_scan import ImageNotScanned, ScannerMissing
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader
+from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 
 Q = TypeVar("Q")
 

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import trio
 
-from consensus.model.container_access import GatewayError
 from consensus.model.image import pinned
-from consensus.model.image_build import BuildEvent, BuildOptions, BuildRequest
 from consensus.model.namespace import short
 from consensus.model.node import ConditionKind
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import CLONE, IMAGE, BuiltImage, Commit, PipelineRun
 from runtime.builds.base_images import base_images, find_obstacle
+from runtime.container_access import GatewayError
 from runtime.engine.docker.workspaces import DockerWorkspaces
 from runtime.engine.errors import EngineError
+from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.pipelines import caches, workspace
 from runtime.pipelines.checkout import CheckoutFailed
 from runtime.pipelines.commands import Commands

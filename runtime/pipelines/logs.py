@@ -9,13 +9,19 @@ from pathlib import Path
 import trio
 from msgspec import Struct
 
-from consensus.model.pipeline_run import LogPart
 from runtime.peers.nodes import Service
 
 MOST_BYTES = 16 * 1024 * 1024
 PART_BYTES = 256 * 1024
 _LONGEST_LINE = 16 * 1024
 _CUT = "the log is longer than 16 MiB; the rest is not kept"
+
+
+class LogPart(Struct, frozen=True):
+    """Lines of a run's log, each as ``step: text``. `next_offset` is where the next part begins."""
+
+    lines: list[str]
+    next_offset: int
 
 
 class LogRequest(Struct, frozen=True):

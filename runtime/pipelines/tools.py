@@ -9,12 +9,12 @@ from typing import Protocol
 from msgspec import Struct
 
 from consensus.commands import AnyCommand
-from consensus.model.image_build import BuildEvent, BuildRequest
 from consensus.model.pipeline import Pipeline
 from consensus.replica.watch import Watch
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.engine.docker.step_cgroups import StepLimits
 from runtime.engine.docker.workspaces import DockerWorkspaces
+from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.node.conditions import NodeConditions
 from runtime.pipelines.checkout import CheckoutFailed, Repository
 from runtime.pipelines.logs import RunLogs

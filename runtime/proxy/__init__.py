@@ -14,6 +14,6 @@ driver     keeps HAProxy in step with the State
 ports      where it listens, and whether that is free
 haproxy    the process: starts, reloads and commands it
 figures    how many requests each app got
-access_log the requests themselves
+access_log the requests themselves; `handled_request` describes one, and queries for them
 relays     connections to the API, and to replicas on other nodes where no overlay connects them
 """

@@ -12,8 +12,8 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.model.handled_request import HandledRequest, RequestQuery
 from runtime.peers.nodes import Service
+from runtime.proxy.handled_request import HandledRequest, RequestQuery
 
 log = structlog.get_logger()
 

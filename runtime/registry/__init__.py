@@ -9,6 +9,7 @@ reading       a blob from this node's disk or from other nodes
 incoming      receives a blob from an engine, while a second node writes it, too
 server        answers the `content` of other nodes
 distribution  the HTTP routes of a registry, for engines that push and pull
+messages      their requests and responses, independent of the server that carries them
 http          a small HTTP server for them; `chunked_body`, pure: decodes large bodies in place
 door          listens on loopback, for this node's engine and for users
 source        where this node's engine pulls an image of the cluster

@@ -17,8 +17,8 @@ from typing import BinaryIO
 import trio
 
 from consensus.durable import sync_directory
-from consensus.model.registry import Bytes
 from runtime.node.disks import measure
+from runtime.registry.messages import Bytes
 
 DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 SPARED_S = 24 * 3600.0

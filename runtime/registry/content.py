@@ -14,7 +14,6 @@ from msgspec import Struct
 
 from consensus.commands import PushImage
 from consensus.model.cluster_image import CONTEXT_LABEL, ImageVersion, image_id
-from consensus.model.container_access import GatewayError
 from consensus.model.image import pinned
 from consensus.model.image_settings import ImageSettings
 from consensus.model.origin import Origin
@@ -22,6 +21,7 @@ from consensus.model.setting import section_of
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
+from runtime.container_access import GatewayError
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.registry.blobs import DIGEST, BlobError, Blobs
 from runtime.registry.collection import COPIES, in_order, is_ready, repository_of, sources_for

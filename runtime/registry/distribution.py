@@ -16,7 +16,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus.log.errors import ConsensusError
-from consensus.model.registry import (
+from runtime.registry.blobs import DIGEST, BlobError, DiskTooFull
+from runtime.registry.content import Content, ImageRefused, NotStoredTwice
+from runtime.registry.incoming import IncomingBlob
+from runtime.registry.manifests import MAX_BYTES, parsed
+from runtime.registry.messages import (
     LOOPBACK_HEADER,
     RegistryAnswer,
     RegistryCaller,
@@ -24,10 +28,6 @@ from consensus.model.registry import (
     json_answer,
     refusal,
 )
-from runtime.registry.blobs import DIGEST, BlobError, DiskTooFull
-from runtime.registry.content import Content, ImageRefused, NotStoredTwice
-from runtime.registry.incoming import IncomingBlob
-from runtime.registry.manifests import MAX_BYTES, parsed
 from runtime.registry.paths import image_at
 from runtime.registry.reading import BlobUnavailable, OpenBlob
 

@@ -13,7 +13,10 @@ from functools import partial
 import structlog
 import trio
 
-from consensus.model.registry import (
+from runtime.engine.registry_login import RegistryLogin
+from runtime.registry.distribution import Distribution
+from runtime.registry.http import serve_connection
+from runtime.registry.messages import (
     LOOPBACK_HEADER,
     AnswerUser,
     RegistryAnswer,
@@ -21,9 +24,6 @@ from consensus.model.registry import (
     RegistryRequest,
     refusal,
 )
-from runtime.engine.registry_login import RegistryLogin
-from runtime.registry.distribution import Distribution
-from runtime.registry.http import serve_connection
 
 log = structlog.get_logger()
 

@@ -12,10 +12,10 @@ import h11
 import structlog
 import trio
 
-from consensus.model.registry import Bytes, RegistryAnswer, RegistryRequest, refusal
 from runtime.engine.docker_api.raw_body import ChunkError
 from runtime.network.bulk import BulkPieces, Steps, Wait, in_event_loop, transfer
 from runtime.registry.chunked_body import ChunkedBuffer
+from runtime.registry.messages import Bytes, RegistryAnswer, RegistryRequest, refusal
 from runtime.registry.reading import PIECE_BYTES, LocalFile
 
 log = structlog.get_logger()

@@ -15,13 +15,13 @@ import msgspec
 import structlog
 import trio
 
-from consensus.model.container_access import GatewayError
-from consensus.model.registry import Bytes
+from runtime.container_access import GatewayError
 from runtime.network.bulk import BulkPieces, Steps, limited, transfer
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.responses import GATEWAY_ERRORS, Response
 from runtime.registry.blobs import BlobError, Blobs, Upload
+from runtime.registry.messages import Bytes
 from runtime.registry.reading import PEER_IDLE_S, PIECE_BYTES
 
 log = structlog.get_logger()

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from consensus.apply.cluster_image import used_digests
 from consensus.commands import ForgetImages, Holders, ReportImageHolders
 from consensus.log.errors import ConsensusError
-from consensus.model.container_access import GatewayError
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
+from runtime.container_access import GatewayError
 from runtime.registry import collection
 from runtime.registry.blobs import SPARED_S, DiskTooFull
 from runtime.registry.collection import COPIES, KEPT_S, Copy

@@ -5,6 +5,7 @@ confinement     takes the daemon's rights and the network away from it
 database        the vulnerability database on this node: its age and its updates
 packages        keeps the list of packages of each image, so that only the first scan reads the image
 report          pure: reads Trivy's reports
+messages        the request for a scan, its report, and its errors
 node            `NodeScans`: scans images on this node, and records the results in the cluster
 running         scans the images that run, again after each update of the database
 gateway         scans on any node that has Trivy

@@ -12,7 +12,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.model.image_scan import ImageNotScanned, ScannerMissing
+from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 from runtime.scanning.trivy import DATABASE, Trivy
 
 log = structlog.get_logger()

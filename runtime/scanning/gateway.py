@@ -10,17 +10,17 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from consensus.model.container_access import EngineTrouble, GatewayError
 from consensus.model.image import digest_in
-from consensus.model.image_scan import ScannerMissing, ScanReport, ScanRequest
 from consensus.model.node import NodeStatus
 from consensus.replica.state_machine import StateMachine
+from runtime.container_access import EngineTrouble, GatewayError
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameReader, send_frame
 from runtime.peers.nodes import Nodes, Service
 from runtime.peers.pieces import Piece, ReceivedPieces, send_pieces
 from runtime.peers.responses import GATEWAY_ERRORS
+from runtime.scanning.messages import ScannerMissing, ScanReport, ScanRequest
 from runtime.scanning.node import READ_TIMEOUT_S, NodeScans, Offer
 
 OFFER = Service("scan.offer", ScanRequest, Offer, timeout_s=5.0)

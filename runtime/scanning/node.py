@@ -14,23 +14,15 @@ from msgspec import Struct
 
 from consensus.commands import RecordImageScan
 from consensus.log.errors import OutcomeUnknown, Unavailable
-from consensus.model.container_access import EngineTrouble, GatewayError
 from consensus.model.image import digest_in
-from consensus.model.image_scan import (
-    ImageNotScanned,
-    ImageScan,
-    ScannerMissing,
-    ScanReport,
-    ScanRequest,
-    findings_of,
-    pack,
-    scan_key,
-)
+from consensus.model.image_scan import ImageScan, findings_of, pack, scan_key
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
+from runtime.container_access import EngineTrouble, GatewayError
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, ImageNotFound, InvalidSpec, RegistryRefused
 from runtime.scanning.database import VulnerabilityDatabase
+from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
 from runtime.scanning.packages import PackageLists
 from runtime.scanning.report import read_report
 from runtime.scanning.trivy import Trivy

@@ -9,14 +9,15 @@ import trio
 from msgspec import Struct
 
 from consensus.log.features import get_first_level
-from consensus.model.container_access import GatewayError
 from consensus.model.image import digest_in
-from consensus.model.image_scan import ImageScan, ScannerMissing, ScanRequest, scan_key
+from consensus.model.image_scan import ImageScan, scan_key
 from consensus.model.node import NodeStatus
 from consensus.queries.image_policy import list_images
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from runtime.container_access import GatewayError
 from runtime.scanning.database import VulnerabilityDatabase
+from runtime.scanning.messages import ScannerMissing, ScanRequest
 from runtime.scanning.node import NodeScans
 
 log = structlog.get_logger()

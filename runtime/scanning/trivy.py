@@ -17,9 +17,9 @@ from pathlib import Path
 
 import trio
 
-from consensus.model.image_scan import ImageNotScanned, ScannerMissing
 from runtime import oom_scores
 from runtime.scanning.confinement import Confinement, nobody, offline, unprivileged
+from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 
 DATABASE = "db"
 MEMORY_LIMIT_KB = 8 * 1024 * 1024

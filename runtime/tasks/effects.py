@@ -5,12 +5,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.former_container import FormerContainer
 from consensus.model.namespace import DEFAULT
 from consensus.model.task import Health, Task, TaskStatus
 from consensus.model.wait import AwaitsWriter
 from runtime.engine.base import PullPolicy
 from runtime.health.plan import Action, Checks
+from runtime.logs.former_container import FormerContainer
 
 
 class EnsureImage(Struct, frozen=True):

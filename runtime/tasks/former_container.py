@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from consensus.model.former_container import FormerContainer
 from consensus.model.task import Task
 from runtime import labels
 from runtime.engine.base import ContainerState
+from runtime.logs.former_container import FormerContainer
 
 
 def former_container(task_id: str, container: ContainerState) -> FormerContainer | None:

@@ -13,13 +13,13 @@ from typing import Any, assert_never
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.former_container import FormerContainer
 from consensus.model.restart import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from runtime.engine.base import ContainerState
 from runtime.health.checkup import Verdict, adopted_verdict, first_verdict
 from runtime.health.plan import Checks
+from runtime.logs.former_container import FormerContainer
 from runtime.tasks import status as task_status
 from runtime.tasks.container_exit import exit_message, ran_s
 from runtime.tasks.effects import (

@@ -13,7 +13,6 @@ from consensus.model.anonymous_volume import mounted
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.node import NodeFacts
-from consensus.model.volume_data import VolumeBusy, VolumeNotHere
 from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import DataDelivery, DataUnavailable
@@ -38,6 +37,7 @@ from runtime.tasks.side_specs import SideSpec
 from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.container_files import ContainerFiles
 from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.results import VolumeBusy, VolumeNotHere
 from runtime.volumes.scratch_keeper import ScratchKeeper
 
 _MEBIBYTE = 1024 * 1024

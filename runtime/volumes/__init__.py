@@ -11,7 +11,7 @@ cleaner      reports this node's copies of volumes, and removes the discarded on
 inventory    pure: compares the engine's volumes with the cluster's records
 uses         keeps a volume's data from being replaced while a container uses it
 turns        makes a container wait for others that write to the same volume
-data         usage, backup, restore and copy of this node's volumes
+data         usage, backup, restore and copy of this node's volumes; `results` has their values and errors
 thread_streams  streams between the event loop and worker threads
 directories  replaces a volume's directory atomically
 archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase

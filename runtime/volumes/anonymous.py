@@ -26,7 +26,6 @@ from consensus.model.anonymous_volume import (
 from consensus.model.mounts import normal
 from consensus.model.namespace import short
 from consensus.model.task import Task
-from consensus.model.volume_data import VolumeBusy, VolumeError
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import find_live_copy
@@ -38,6 +37,7 @@ from runtime.engine.base import ContainerState, Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeNotFound
 from runtime.volumes.engine_copy import copy_volume
 from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.results import VolumeBusy, VolumeError
 from runtime.volumes.scratch import scratch_mounts
 
 log = structlog.get_logger()

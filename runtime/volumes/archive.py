@@ -21,9 +21,9 @@ from typing import IO, BinaryIO, Self, cast
 
 import zstandard
 
-from consensus.model.volume_data import Compression, VolumeContents
 from runtime.tar_headers import BoundedMember
 from runtime.volumes.attributes import attributes, set_attributes
+from runtime.volumes.results import Compression, VolumeContents
 
 PIECE_BYTES = 256 * 1024
 _GZIP_LEVEL = 1

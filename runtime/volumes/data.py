@@ -14,7 +14,14 @@ from typing import IO, cast
 import structlog
 import trio
 
-from consensus.model.volume_data import (
+from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
+from runtime.engine.base import Engine, VolumeState
+from runtime.engine.errors import EngineError
+from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive
+from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.directories import copy_contents, replace_contents
+from runtime.volumes.provider import VolumeProvider, made_whole
+from runtime.volumes.results import (
     ArchiveRefused,
     ArrivedData,
     Compression,
@@ -26,13 +33,6 @@ from consensus.model.volume_data import (
     VolumeUnreachable,
     VolumeUnsupported,
 )
-from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
-from runtime.engine.base import Engine, VolumeState
-from runtime.engine.errors import EngineError
-from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive
-from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.directories import copy_contents, replace_contents
-from runtime.volumes.provider import VolumeProvider, made_whole
 from runtime.volumes.thread_streams import ThreadReader
 
 log = structlog.get_logger()

@@ -6,7 +6,12 @@ from collections.abc import AsyncIterator
 
 from msgspec import Struct
 
-from consensus.model.volume_data import (
+from runtime.peers.nodes import NOTHING, Nodes, Service
+from runtime.peers.pieces import Download, declare_download, declare_upload
+from runtime.peers.responses import ErrorFamily
+from runtime.volumes.backups.volume_backups import VolumeBackups
+from runtime.volumes.data import VolumeData
+from runtime.volumes.results import (
     KINDS,
     ArchiveRefused,
     ArrivedData,
@@ -16,11 +21,6 @@ from consensus.model.volume_data import (
     VolumeError,
     VolumeUnreachable,
 )
-from runtime.peers.nodes import NOTHING, Nodes, Service
-from runtime.peers.pieces import Download, declare_download, declare_upload
-from runtime.peers.responses import ErrorFamily
-from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.data import VolumeData
 
 VOLUME_ERRORS = ErrorFamily(VolumeError, VolumeUnreachable, {kind.code: kind for kind in KINDS})
 _READ_TIMEOUT_S = 60.0

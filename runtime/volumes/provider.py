@@ -20,7 +20,6 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, LiveCopy, legacy_name, unique_name
-from consensus.model.volume_data import VolumeBusy, VolumeNotHere
 from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
 from consensus.replica.proposer import Proposer
@@ -32,6 +31,7 @@ from runtime.user_urls import UserUrls
 from runtime.volumes.directories import is_interrupted, undo_interrupted
 from runtime.volumes.inventory import CREATED, IDENTIFIED, NAMESPACE, is_legacy_data
 from runtime.volumes.mounts import driver_options, is_of_engine
+from runtime.volumes.results import VolumeBusy, VolumeNotHere
 from runtime.volumes.uses import ALIVE, VolumeUses
 
 log = structlog.get_logger()

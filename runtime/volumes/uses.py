@@ -10,10 +10,10 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 
-from consensus.model.volume_data import VolumeBusy, VolumeUnreachable
 from runtime import labels
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
+from runtime.volumes.results import VolumeBusy, VolumeUnreachable
 
 ALIVE = ("running", "paused", "restarting")
 

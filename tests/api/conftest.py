@@ -15,12 +15,7 @@ from api import catch_up
 from api.app import Api, create_app
 from api.deps import DeployPlan, Deps, KeyRound, KeyUnknown, MemberView, Settings
 from api.formats.helm.charts.service import HelmCharts
-from api.interfaces.upkeep import LeadershipKept
-from consensus import commands
-from consensus.log.errors import StorageFull, Unavailable
-from consensus.model.alert_receiver import AlertReceiver
-from consensus.model.app_spec import AppSpec
-from consensus.model.cloud_instance import (
+from api.interfaces.cloud_instance import (
     CloudError,
     CloudNetwork,
     FoundInstances,
@@ -30,10 +25,26 @@ from consensus.model.cloud_instance import (
     ProviderTrouble,
     SshKey,
 )
+from api.interfaces.exports import ExportName, ExportStatus
+from api.interfaces.upkeep import LeadershipKept
+from consensus import commands
+from consensus.log.errors import StorageFull, Unavailable
+from consensus.model.alert_receiver import AlertReceiver
+from consensus.model.app_spec import AppSpec
 from consensus.model.cloud_machine import MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster import Cluster
-from consensus.model.container_access import (
+from consensus.model.image import ImageFound
+from consensus.model.node import NodeFacts
+from consensus.model.task import Health, Task, TaskState, TaskStatus
+from consensus.model.user import Role, User
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import StateMachine
+from hivemind.certificates.uploads import Uploads
+from hivemind.credentials.data_keys import DataKeys
+from hivemind.credentials.sealing import MemberKeys
+from hivemind.credentials.secret_values import SecretValues
+from runtime.container_access import (
     ContainerGone,
     ContainerStats,
     EngineRefusal,
@@ -42,29 +53,18 @@ from consensus.model.container_access import (
     LogLine,
     NodeUnreachable,
 )
-from consensus.model.export import ExportName, ExportStatus
-from consensus.model.former_container import FormerContainer
-from consensus.model.handled_request import HandledRequest, RequestQuery
-from consensus.model.image import ImageFound
-from consensus.model.node import NodeFacts
-from consensus.model.node_images import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
-from consensus.model.node_vitals import NodeVitals
-from consensus.model.registry import refusal
-from consensus.model.task import Health, Task, TaskState, TaskStatus
-from consensus.model.usage import Usage, UsageQuery, UsageSeries
-from consensus.model.user import Role, User
-from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import StateMachine
-from hivemind.certificates.uploads import Uploads
-from hivemind.credentials.data_keys import DataKeys
-from hivemind.credentials.sealing import MemberKeys
-from hivemind.credentials.secret_values import SecretValues
 from runtime.gateway.local import FORMER, NODE_HISTORY
 from runtime.history.sampler import READ_USAGE
+from runtime.history.usage import Usage, UsageQuery, UsageSeries
 from runtime.images import node as images
+from runtime.images.results import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
+from runtime.logs.former_container import FormerContainer
+from runtime.node.node_vitals import NodeVitals
 from runtime.peers.nodes import Service
 from runtime.pipelines.logs import READ_LOG
 from runtime.proxy.access_log import READ_REQUESTS
+from runtime.proxy.handled_request import HandledRequest, RequestQuery
+from runtime.registry.messages import refusal
 from runtime.user_urls import UserUrls
 from runtime.volumes import gateway as volumes
 from tests.api.fake_charts import FakeCharts

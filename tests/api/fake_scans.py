@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from consensus.commands import RecordImageScan
-from consensus.model.container_access import GatewayError
-from consensus.model.image_scan import ImageScan, ScanReport, Vulnerability, findings_of, pack, scan_key
+from consensus.model.image_scan import ImageScan, Vulnerability, findings_of, pack, scan_key
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
+from runtime.container_access import GatewayError
+from runtime.scanning.messages import ScanReport
 
 SCANNED_S = 1_750_000_000.0
 

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from consensus.model.volume_data import ArrivedData, StoredBackup, VolumeContents, VolumeNotHere
+from runtime.volumes.results import ArrivedData, StoredBackup, VolumeContents, VolumeNotHere
 
 
 class FakeVolumes:

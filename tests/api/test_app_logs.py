@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from api.containers.app_logs import LogQuery, make_app_source, merge_logs
 from consensus import commands
-from consensus.model.container_access import ContainerGone, LogLine, LogSearch
-from consensus.model.former_container import FormerContainer
+from runtime.container_access import ContainerGone, LogLine, LogSearch
+from runtime.logs.former_container import FormerContainer
 
 ALL = LogQuery(tail=None, since_s=None, until_s=None, follow=False)
 

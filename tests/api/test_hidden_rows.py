@@ -13,8 +13,8 @@ from api.catalog import all_routes
 from api.resources.route import Route
 from consensus import commands
 from consensus.log.features import LEVEL
-from consensus.model.former_container import FormerContainer
 from consensus.store.tables import NAMESPACED_TABLES
+from runtime.logs.former_container import FormerContainer
 from tests.api.conftest import Client, World
 from tests.api.seeding import Seeded
 from tests.api.test_scopes import OURS, scoped

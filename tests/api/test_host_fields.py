@@ -21,7 +21,6 @@ from consensus import commands
 from consensus.log.features import LEVEL, _find_structs, _list_fields
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec
-from consensus.model.image_build import BuildOptions
 from consensus.model.job import JobSpec
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import BuiltImage
@@ -31,6 +30,7 @@ from consensus.model.volume import Volume
 from consensus.outcomes import Done
 from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from runtime.engine.image_build import BuildOptions
 
 ROOTS = (AppSpec, JobSpec, Volume, BackupSpec, ServiceChange, PipelineSpec, BuildOptions)
 ON_NODES = (

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from api.app import create_app
 from api.http.request import Request
-from consensus.model.image_build import BuildEvent, BuildRequest
+from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.distribution import Distribution

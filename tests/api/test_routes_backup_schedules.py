@@ -9,7 +9,7 @@ import pytest
 
 from consensus import commands
 from consensus.model.backup import S3Target
-from consensus.model.volume_data import BackupStoreFailed
+from runtime.volumes.results import BackupStoreFailed
 
 S3 = {"type": "s3", "bucket": "backups", "access_key_id": "id", "secret_access_key": "very secret"}
 BODY = {"name": "nightly", "volume": "v", "schedule": "0 3 * * *", "target": {"type": "directory", "path": "/b"}}

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 import trio
 
+from api.interfaces.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType
 from consensus import commands
 from consensus.log.features import LEVEL
-from consensus.model.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType
 from consensus.model.cloud_machine import MachinePhase
 from tests.api.conftest import World
 

@@ -13,9 +13,9 @@ from api.containers.log_stream import EVENTS, FRAMES, LogBody, LogForm
 from api.http.closing import Closing
 from consensus.commands import AdvanceDeployment, CreateDeployment, RaiseFeatureLevel
 from consensus.log.features import LEVEL
-from consensus.model.container_access import LogLine
 from consensus.model.deployment import Change, FailedReplica, Move
 from consensus.model.task import Health, TaskState, TaskStatus
+from runtime.container_access import LogLine
 
 
 async def test_list_and_detail_have_the_fields_of_the_api_reference(admin: Any, world: Any) -> None:

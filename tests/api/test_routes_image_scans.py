@@ -11,7 +11,8 @@ from api.admission import image_checks
 from consensus.commands import Batch, DeployApp
 from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
-from consensus.model.image_scan import ImageNotScanned, ScannerMissing, ScanReport, Severity, Vulnerability
+from consensus.model.image_scan import Severity, Vulnerability
+from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport
 from tests.api.conftest import Client, World
 from tests.api.test_scopes import OURS, scoped
 

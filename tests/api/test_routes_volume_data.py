@@ -8,7 +8,7 @@ import pytest
 
 from consensus import commands
 from consensus.model.node import NodeStatus
-from consensus.model.volume_data import ArchiveRefused, VolumeBusy, VolumeNotHere, VolumeStorageFull, VolumeUnreachable
+from runtime.volumes.results import ArchiveRefused, VolumeBusy, VolumeNotHere, VolumeStorageFull, VolumeUnreachable
 
 DATA = b"the volume's data"
 

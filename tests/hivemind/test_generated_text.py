@@ -15,12 +15,12 @@ from api.formats import go_yaml
 from consensus.model import container_values
 from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import EmailTarget
-from consensus.model.container_access import LogLine
 from hivemind.alerting import messages
 from hivemind.alerting.notice import Notice
 from hivemind.cli.output.printing import format_yaml
 from hivemind.exports import log_formats
 from hivemind.exports.log_lines import LogOrigin, LogPart, Position
+from runtime.container_access import LogLine
 
 PIECES = [
     *"a1 \t\r\n\0\x1b\x85\u2028\ufeff\"'\\]:#-|&*%ü😀",

@@ -10,8 +10,8 @@ from typing import Literal
 import trio
 from msgspec.structs import replace
 
-from consensus.model.container_access import ContainerStats, ExecStream, LogLine, LogLines, LogStreamName
 from consensus.model.image import ImageFound
+from runtime.container_access import ContainerStats, ExecStream, LogLine, LogLines, LogStreamName
 from runtime.engine.access import Access
 from runtime.engine.base import (
     ContainerSpec,

@@ -7,11 +7,11 @@ from pathlib import Path
 import trio
 
 from consensus import commands
-from consensus.model.usage import UsageQuery
 from runtime.gateway.local import NodeContainers
 from runtime.gateway.logs import LogRequest
 from runtime.history.sampler import UsageSampler
 from runtime.history.store import SLOT_S
+from runtime.history.usage import UsageQuery
 from runtime.logs.kept_logs import KeptLogs
 from tests.runtime.local_cluster import NODE
 from tests.runtime.place import Place, all_serving, running, spec_of_web

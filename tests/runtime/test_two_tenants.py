@@ -28,7 +28,6 @@ from consensus import commands as c
 from consensus.log.features import LEVEL
 from consensus.model.cluster_image import ImageVersion, tagged
 from consensus.model.image import digest_in, pinned, repository
-from consensus.model.image_build import BuildOptions
 from consensus.model.task import TaskState
 from hivemind.node.data_values import DataValues
 from runtime import labels
@@ -40,6 +39,7 @@ from runtime.engine.base import HOLDER_IMAGE, ImageRef
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import ImageNotFound, RegistryRefused
+from runtime.engine.image_build import BuildOptions
 from runtime.engine.registry_login import RegistryLogin
 from runtime.images.cleaner import ImageCleaner
 from runtime.registry.paths import image_at

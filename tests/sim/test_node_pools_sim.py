@@ -14,9 +14,9 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
+from api.interfaces.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType, OfferedTypes
 from consensus import commands as c
 from consensus.log.features import LEVEL
-from consensus.model.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType, OfferedTypes
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node_pool import NodePool

@@ -21,10 +21,10 @@ import pytest
 from consensus import commands as c
 from consensus.model.backup import Retention
 from consensus.model.namespace import short
-from consensus.model.volume_data import VolumeError, VolumeNotHere
 from consensus.queries.volume_copies import find_live_copy, is_away
 from runtime.volumes import cleaner
 from runtime.volumes.backups.names import backup_name, backups_of, expired
+from runtime.volumes.results import VolumeError, VolumeNotHere
 from tests.runtime.volumes.hosts import Host, World, copies_on
 
 # Node `a` with volume `b-c` and node `a-b` with volume `c` once had the same name on an engine.

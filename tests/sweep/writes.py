@@ -16,7 +16,7 @@ from typing import Any
 import yaml
 
 from api.formats.compose.model import ComposeProject
-from consensus.model.image_build import BuildOptions
+from runtime.engine.image_build import BuildOptions
 from tests.support.certificates import self_signed
 from tests.support.waiting import wait_until
 from tests.sweep import documents

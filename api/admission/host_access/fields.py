@@ -22,7 +22,6 @@ from consensus.model.dependency import Dependency
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.hook import Hook, Hooks
 from consensus.model.http_route import HttpRoute, Redirect
-from consensus.model.image_build import BuildOptions
 from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.mounts import BindMount, DataMount, ScratchMount, VolumeMount
 from consensus.model.pipeline import PipelineBuild, PipelineDeployment, PipelineRuns, PipelineSpec, PipelineTests
@@ -36,6 +35,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
 from consensus.model.volume import ServerAccess, Volume
 from consensus.model.workload import Toleration
+from runtime.engine.image_build import BuildOptions
 
 Check = Callable[[Any, Any, Scene], Objections]
 

@@ -9,12 +9,12 @@ import trio
 from api.deps import Deps
 from api.formats.helm.hooks import Hook
 from api.http.errors import Conflict
-from consensus.model.container_access import LINES, GatewayError, shortened
 from consensus.model.namespace import short
 from consensus.model.run import Run, RunStatus
 from consensus.queries.namespaces import map_homes
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
+from runtime.container_access import LINES, GatewayError, shortened
 
 _LOG_TIMEOUT_S = 5.0
 _SETTLE_S = 0.2

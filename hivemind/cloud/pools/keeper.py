@@ -10,9 +10,9 @@ import trio
 from immutables import Map
 from msgspec.structs import replace
 
+from api.interfaces.cloud_instance import CloudError, InstanceType, OfferedTypes
 from consensus.commands import AnyCommand
 from consensus.log.errors import ConsensusError
-from consensus.model.cloud_instance import CloudError, InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from consensus.outcomes import Refusal
 from consensus.queries.machine_order import UnreachableCluster, make_machine_order

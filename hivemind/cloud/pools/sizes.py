@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from consensus.model.cloud_instance import InstanceType
+from api.interfaces.cloud_instance import InstanceType
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.network import OverlayMode
 from consensus.model.node import Node, NodeFacts, NodeStatus

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 
-from consensus.model.image_build import BuildOptions
 from runtime.engine.base import ImageRef
 from runtime.engine.docker.buildkit import BuildLog, TraceInvalid
 from runtime.engine.docker.errors import translated
@@ -14,6 +13,7 @@ from runtime.engine.docker.step_cgroups import PERIOD_US, StepLimits
 from runtime.engine.docker_api import DockerError
 from runtime.engine.docker_api.errors import DockerConnectionError
 from runtime.engine.errors import EngineUnavailable, ImageNotFound
+from runtime.engine.image_build import BuildOptions
 
 _SINCE_BUILDKIT = (1, 39)
 

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 import anyio
 from msgspec.structs import replace
 
-from consensus.model.container_access import ContainerStats, LogLines
 from consensus.model.image import ImageFound
+from runtime.container_access import ContainerStats, LogLines
 from runtime.engine.access import Access
 from runtime.engine.base import (
     EXEC_OUTPUT_LIMIT_BYTES,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import anyio
 
-from consensus.model.container_access import LogStreamName
+from runtime.container_access import LogStreamName
 from runtime.engine.docker.errors import translated
 from runtime.engine.docker_api.answers import ExecState, decoded
 from runtime.engine.docker_api.exec import Exec, Stream

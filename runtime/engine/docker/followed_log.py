@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager
 from itertools import pairwise
 from typing import Any
 
-from consensus.model.container_access import LogLine, LogLines
+from runtime.container_access import LogLine, LogLines
 from runtime.engine.docker.logs import DockerLog, count_pieces
 from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.docker_api.multiplexed import Message

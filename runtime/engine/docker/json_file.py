@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from consensus.model.container_access import LogLines
+from runtime.container_access import LogLines
 from runtime.engine.docker.logs import LineJoiner
 from runtime.engine.docker_api.multiplexed import Message
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
 
-from consensus.model.container_access import LogLine, LogLines, LogStreamName
+from runtime.container_access import LogLine, LogLines, LogStreamName
 from runtime.engine.base import LINE_LIMIT_BYTES
 from runtime.engine.docker.errors import LOG_ERRORS, translated
 from runtime.engine.docker_api.errors import DockerAnswerError

@@ -12,9 +12,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.model.container_access import ContainerStats
 from consensus.model.container_values import HOST_GATEWAY
 from consensus.model.mounts import normal
+from runtime.container_access import ContainerStats
 from runtime.engine.base import (
     OF_CONTAINER,
     ContainerSpec,

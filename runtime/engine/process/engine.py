@@ -21,9 +21,9 @@ import psutil
 import structlog
 from msgspec.structs import replace
 
-from consensus.model.container_access import ContainerStats, LogLines
 from consensus.model.image import ImageFound
 from runtime import oom_scores
+from runtime.container_access import ContainerStats, LogLines
 from runtime.engine.access import Access, open_directory
 from runtime.engine.base import (
     ContainerSpec,

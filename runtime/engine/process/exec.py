@@ -17,8 +17,8 @@ from contextlib import suppress
 
 import anyio
 
-from consensus.model.container_access import LogStreamName
 from runtime import oom_scores
+from runtime.container_access import LogStreamName
 from runtime.engine.base import EXEC_OUTPUT_LIMIT_BYTES, ExecResult
 from runtime.engine.process.task_files import TaskRun
 

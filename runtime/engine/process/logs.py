@@ -9,7 +9,7 @@ from pathlib import Path
 import anyio
 import anyio.to_thread
 
-from consensus.model.container_access import LogLine, LogLines
+from runtime.container_access import LogLine, LogLines
 from runtime.engine.log_notices import missing_time
 
 _BATCH_BYTES = 256 * 1024

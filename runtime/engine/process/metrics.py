@@ -9,7 +9,7 @@ import anyio.to_thread
 import psutil
 from msgspec import Struct
 
-from consensus.model.container_access import ContainerStats
+from runtime.container_access import ContainerStats
 from runtime.engine.base import CpuTime
 
 _FIRST_INTERVAL_S = 0.25

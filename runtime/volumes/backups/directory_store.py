@@ -11,8 +11,8 @@ from typing import BinaryIO
 import trio
 
 from consensus import durable
-from consensus.model.volume_data import StoredBackup
 from runtime.volumes.backups.store import StoreError
+from runtime.volumes.results import StoredBackup
 
 _UNFINISHED = ".unfinished"
 _PIECE_BYTES = 256 * 1024

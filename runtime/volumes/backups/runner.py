@@ -14,13 +14,13 @@ import trio
 from consensus.commands import EndBackup
 from consensus.log.errors import ConsensusError
 from consensus.model.backup import BackupRun, BackupSchedule
-from consensus.model.volume_data import VolumeError
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.supervision.containment import contain
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
+from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 

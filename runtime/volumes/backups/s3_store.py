@@ -17,9 +17,9 @@ import structlog
 import trio
 
 from consensus.model.backup import S3Target
-from consensus.model.volume_data import StoredBackup
 from runtime.volumes.backups.s3_addresses import Resolve, pin_addresses
 from runtime.volumes.backups.store import StoreError
+from runtime.volumes.results import StoredBackup
 
 log = structlog.get_logger()
 

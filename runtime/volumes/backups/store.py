@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
-from consensus.model.volume_data import StoredBackup
+from runtime.volumes.results import StoredBackup
 
 
 class StoreError(Exception):

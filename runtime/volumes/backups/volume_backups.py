@@ -14,14 +14,6 @@ from nacl.exceptions import CryptoError
 
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
 from consensus.model.namespace import word
-from consensus.model.volume_data import (
-    ArchiveRefused,
-    ArrivedData,
-    BackupMissing,
-    BackupStoreFailed,
-    StoredBackup,
-    VolumeBusy,
-)
 from consensus.queries.volume_copies import records_copies
 from consensus.store.state import State
 from runtime.user_urls import UserUrls
@@ -31,6 +23,14 @@ from runtime.volumes.backups.names import backup_name, backups_of, expired, owne
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.data import VolumeData
+from runtime.volumes.results import (
+    ArchiveRefused,
+    ArrivedData,
+    BackupMissing,
+    BackupStoreFailed,
+    StoredBackup,
+    VolumeBusy,
+)
 from runtime.volumes.thread_streams import ThreadReader
 
 log = structlog.get_logger()

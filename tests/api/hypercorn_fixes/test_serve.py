@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from api.serve import ServeConfig, serve
 from consensus import commands
-from consensus.model.container_access import LogLine
 from consensus.model.volume import Volume
-from consensus.model.volume_data import VolumeContents
+from runtime.container_access import LogLine
+from runtime.volumes.results import VolumeContents
 
 QUICK = ServeConfig(
     idle_timeout_s=0.3, head_timeout_s=0.3, drain_timeout_s=0.5, send_timeout_s=0.4, head_limit_bytes=8192, grace_s=3.0

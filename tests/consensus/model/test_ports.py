@@ -8,8 +8,8 @@ import pytest
 
 from consensus.model.app_spec import Port
 from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction, TcpProbe
-from consensus.model.port_names import numbered
 from consensus.model.side_container import SideContainer
+from runtime.tasks.port_names import numbered
 from tests.consensus.making import spec
 
 ALREADY = "80/tcp of service 'web' leads to port 8080"

@@ -15,11 +15,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, EmailTarget, SlackTarget, WebhookTarget
-from consensus.model.registry import RegistryAnswer, RegistryRequest
 from hivemind.alerting import messages
 from hivemind.alerting.notice import Notice
 from hivemind.alerting.senders import Senders
 from runtime.registry.http import serve_connection
+from runtime.registry.messages import RegistryAnswer, RegistryRequest
 from runtime.user_urls import UserUrls
 from tests.hivemind.alerting.test_notifier import BEGIN_S, alert
 from tests.support.git_server import write_certificate

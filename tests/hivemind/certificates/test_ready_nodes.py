@@ -8,9 +8,9 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, StartNode
-from consensus.model.registry import RegistryAnswer, RegistryRequest
 from hivemind.certificates.ready_nodes import answering
 from runtime.registry.http import serve_connection
+from runtime.registry.messages import RegistryAnswer, RegistryRequest
 from tests.consensus.making import Feed, facts
 
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import trio
 
+from api.interfaces.cloud_instance import CloudAway
 from consensus import commands as c
-from consensus.model.cloud_instance import CloudAway
 from consensus.model.cloud_provider import CloudProvider
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from consensus.model.container_access import FileMissing
 from hivemind.cli.exits import Exit
+from runtime.container_access import FileMissing
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

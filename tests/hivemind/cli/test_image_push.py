@@ -10,10 +10,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from consensus.model.registry import LOOPBACK_HEADER
 from hivemind.cli.commands.images.push import _open_registry
 from hivemind.cli.connection.session import Session
 from hivemind.client import Basic
+from runtime.registry.messages import LOOPBACK_HEADER
 
 LOGIN = Basic("ann", "secret")
 ANSWER = b'{"success": true, "data": {}}'

@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl
 import httpx2
 import pytest
 
-from consensus.model.cloud_instance import CloudAway, CloudMissing, CloudRefusal
+from api.interfaces.cloud_instance import CloudAway, CloudMissing, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws
 from hivemind.cloud.driver import Order

@@ -16,7 +16,7 @@ import trio
 from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from consensus.model.cloud_instance import CloudAway, CloudRefusal
+from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.aws import AwsKey
 from hivemind.cloud.credentials import GoogleKey, MachineRole, Renewed, google_token

@@ -15,7 +15,7 @@ import pytest
 import trio.testing
 from jsonschema import validate
 
-from consensus.model.cloud_instance import CloudAway, CloudRefusal
+from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.digitalocean import DigitalOcean, fault
 from tests.hivemind.cloud.servers import OPERATION, URL, Server, order

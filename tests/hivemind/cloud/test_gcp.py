@@ -11,7 +11,7 @@ import httpx2
 import pytest
 import trio.testing
 
-from consensus.model.cloud_instance import CloudRefusal
+from api.interfaces.cloud_instance import CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.gcp import Gcp, fault
 from tests.hivemind.cloud.servers import OPERATION, URL, Server, order

@@ -12,7 +12,7 @@ import httpx2
 import pytest
 import trio.testing
 
-from consensus.model.cloud_instance import CloudAway, CloudRefusal
+from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.hetzner import Hetzner, fault
 from tests.hivemind.cloud.servers import OPERATION, URL, Server, order

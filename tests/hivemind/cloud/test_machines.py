@@ -11,9 +11,9 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
+from api.interfaces.cloud_instance import CloudAway, CloudError, CloudRefusal, Instance
 from consensus import commands as c
 from consensus.log.features import LEVEL
-from consensus.model.cloud_instance import CloudAway, CloudError, CloudRefusal, Instance
 from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster_image import ImageVersion

@@ -14,7 +14,7 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.model.cloud_instance import InstanceType, OfferedTypes
+from api.interfaces.cloud_instance import InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws_prices, azure_prices
 from hivemind.cloud.aws import AwsKey, endpoint, signing

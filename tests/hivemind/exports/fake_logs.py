@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from consensus.model.container_access import ContainerGone, LogLine, LogLines
+from runtime.container_access import ContainerGone, LogLine, LogLines
 from runtime.gateway.logs import LogRequest
 
 BATCH = 500

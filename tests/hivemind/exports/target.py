@@ -9,8 +9,8 @@ from functools import partial
 
 import trio
 
-from consensus.model.registry import RegistryAnswer, RegistryRequest
 from runtime.registry.http import serve_connection
+from runtime.registry.messages import RegistryAnswer, RegistryRequest
 
 
 class FakeElasticsearch:

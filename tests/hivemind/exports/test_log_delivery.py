@@ -13,7 +13,6 @@ import trio
 import trio.testing
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsPartialSuccess, ExportLogsServiceResponse
 
-from consensus.model.container_access import LogLine
 from hivemind.exports import courier as couriers
 from hivemind.exports.container_log import ContainerLog
 from hivemind.exports.courier import Courier
@@ -21,6 +20,7 @@ from hivemind.exports.delivery import Delivery, Refused, RequestTooLarge, Target
 from hivemind.exports.http_target import PROTOBUF, refused_by
 from hivemind.exports.log_lines import START, LogOrigin, LogPart, size_of
 from hivemind.exports.positions import Positions
+from runtime.container_access import LogLine
 from tests.hivemind.exports.fake_logs import FakeLogs
 
 ORIGIN = LogOrigin(node="n", container="web-0", id="t1", app="web")

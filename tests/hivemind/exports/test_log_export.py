@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.features import LEVEL
-from consensus.model.container_access import LogLine
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.exports.log_export import LogExport
 from hivemind.observability.logs import OWN_LINES, OwnLines
+from runtime.container_access import LogLine
 from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
 from tests.hivemind.exports.fake_logs import FakeLogs
 from tests.hivemind.exports.target import FakeElasticsearch, elasticsearch

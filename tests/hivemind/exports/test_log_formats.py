@@ -7,9 +7,9 @@ import json
 import pytest
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 
-from consensus.model.container_access import LogLine
 from hivemind.exports import log_formats as formats
 from hivemind.exports.log_lines import LogOrigin, LogPart, Position
+from runtime.container_access import LogLine
 
 ORIGIN = LogOrigin(node="node-1", container="web-0", id="t1", namespace="shop", app="web")
 DAEMON = LogOrigin(node="node-1", container="hivemind", id="hivemind-node-1", level="error")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.model.container_access import LogLine
 from hivemind.exports.log_lines import START, LogOrigin, LogPart, Resumed
+from runtime.container_access import LogLine
 
 ORIGIN = LogOrigin(node="n", container="c", id="t")
 

@@ -7,15 +7,15 @@ from pathlib import Path
 
 import trio
 
-from consensus.model.container_access import LogLine
-from consensus.model.former_container import FormerContainer
 from consensus.model.task import Task
 from hivemind.exports.container_log import ContainerLog
 from hivemind.exports.log_lines import LogOrigin, LogPart
 from hivemind.exports.positions import Positions
+from runtime.container_access import LogLine
 from runtime.engine.base import ContainerState, LogFiles
 from runtime.engine.process.logs import record_of
 from runtime.gateway.local import NodeContainers
+from runtime.logs.former_container import FormerContainer
 from runtime.logs.kept_logs import KeptLogs
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.tasks.test_transitions import container

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.model.export import ExportStatus
+from api.interfaces.exports import ExportStatus
 from hivemind.observability.export_metrics import of_exports
 from hivemind.observability.metrics import Metrics
 

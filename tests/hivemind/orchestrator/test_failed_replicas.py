@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.features import LEVEL
-from consensus.model.container_access import LINES, TEXT_LENGTH, shortened
 from consensus.model.deployment import Change, FailedReplica, Move
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Health, Task
 from hivemind.orchestrator import replicas, rolling
 from hivemind.orchestrator.failed_replicas import READ_TIMEOUT_S, with_failed_replicas
+from runtime.container_access import LINES, TEXT_LENGTH, shortened
 from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
 

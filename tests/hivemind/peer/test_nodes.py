@@ -8,8 +8,8 @@ import msgspec
 import pytest
 from msgspec import Struct
 
-from consensus.model.container_access import ContainerGone, GatewayError, NodeUnreachable
 from hivemind.peer.messages import Request
+from runtime.container_access import ContainerGone, GatewayError, NodeUnreachable
 from runtime.peers.nodes import Nodes, Service
 
 

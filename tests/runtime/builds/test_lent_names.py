@@ -10,12 +10,12 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from consensus.model.image_build import BuildRequest
 from runtime.builds.node import NodeBuilder
 from runtime.engine.base import ImageRef
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineBusy, EngineError, EngineUnavailable, ImageNotFound
+from runtime.engine.image_build import BuildRequest
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource

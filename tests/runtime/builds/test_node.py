@@ -13,12 +13,12 @@ import psutil
 import pytest
 import trio
 
-from consensus.model.image_build import BuildEvent, BuildRequest
 from consensus.model.node import ConditionKind
 from runtime.builds.node import NodeBuilder
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker.step_cgroups import OOM_SCORE, StepLimits
 from runtime.engine.docker_api import Docker
+from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
 from runtime.tasks.lent_names import LentNames

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.model.container_access import GatewayError
 from consensus.model.tenant import Quotas, Tenant
 from runtime.builds.places import place
 from runtime.builds.shares import LEAST, share
+from runtime.container_access import GatewayError
 from runtime.engine.docker.step_cgroups import StepLimits
 from tests.consensus.making import ADMIN, Feed
 

@@ -12,7 +12,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from consensus.model.container_access import LogLine
+from runtime.container_access import LogLine
 from runtime.engine.base import ContainerPort, ContainerState, Engine, EngineEvent, LogRotation, Mount
 from runtime.engine.errors import (
     ContainerNotFound,

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import trio
 
-from consensus.model.container_access import ContainerGone
+from runtime.container_access import ContainerGone
 from runtime.engine.base import ContainerPort
 from runtime.gateway.ports import open_port
 

@@ -10,11 +10,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.container_access import ContainerGone, EngineTrouble, GatewayError, LogLine, NodeUnreachable
-from consensus.model.node_vitals import NodeVitals
 from consensus.model.task import Health, Task
+from runtime.container_access import ContainerGone, EngineTrouble, GatewayError, LogLine, NodeUnreachable
 from runtime.gateway.client import ContainerGateway
 from runtime.gateway.local import CPU_TIMES, NODE_HISTORY, NodeContainers
+from runtime.node.node_vitals import NodeVitals
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet

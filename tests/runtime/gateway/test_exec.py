@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from consensus.model.container_access import ContainerGone, EngineTrouble, ExecStream, NodeUnreachable
+from runtime.container_access import ContainerGone, EngineTrouble, ExecStream, NodeUnreachable
 from runtime.gateway.exec import EXEC, PORT, ExecRequest, PortRequest
 from tests.runtime.peer_net import PeerNet
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from consensus.model.container_access import EngineTrouble, FileMissing, GatewayError, NodeUnreachable
+from runtime.container_access import EngineTrouble, FileMissing, GatewayError, NodeUnreachable
 from runtime.gateway.local import READ_FILES, WRITE_FILES, FileRequest
 from tests.runtime.peer_net import PeerNet
 

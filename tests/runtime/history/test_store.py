@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from consensus.model.usage import UsageQuery
 from runtime.history import store as stores
 from runtime.history.series import NONE, Sample
 from runtime.history.store import KEPT_SLOTS, SLOT_S, Owner, RequestSamples, UsageStore
+from runtime.history.usage import UsageQuery
 
 WEB, DB = Owner("web", "default"), Owner("shop/db", "shop")
 NODE = (1.0, 100.0, 0.0, 0.0, NONE)

@@ -12,14 +12,14 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from consensus.model.container_access import ContainerGone, LogLine, LogSearch
-from consensus.model.former_container import FormerContainer
 from consensus.model.task import DesiredState, Health, Task, TaskState
 from runtime import labels
+from runtime.container_access import ContainerGone, LogLine, LogSearch
 from runtime.engine.base import LogFiles
 from runtime.engine.docker.json_file import json_files
 from runtime.gateway.local import NodeContainers
 from runtime.gateway.logs import LogRequest
+from runtime.logs.former_container import FormerContainer
 from runtime.logs.kept_logs import MAX_AGE_S, MAX_BYTES, MAX_LOGS, KeptLogs
 from runtime.tasks.effects import Remove, Stop
 from runtime.tasks.former_container import former_container

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Sequence
 import pytest
 import trio
 
-from consensus.model.container_access import LogLine, LogLines
+from runtime.container_access import LogLine, LogLines
 from runtime.engine.errors import EngineUnavailable
 from runtime.logs.read_ahead import TAKEN_BYTES, LogBuffer, read_ahead
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import trio
 import trio.testing
 
-from consensus.model.node_vitals import NodeVitals
+from runtime.node.node_vitals import NodeVitals
 from runtime.node.vitals import MAX_PACKED_BYTES, VitalsSampler, pack, unpack
 
 

@@ -12,11 +12,11 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from consensus.model.registry import RegistryAnswer, RegistryCaller, RegistryRequest
 from consensus.replica.state_machine import StateMachine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.distribution import UPLOAD_IDLE_S, Distribution
+from runtime.registry.messages import RegistryAnswer, RegistryCaller, RegistryRequest
 from runtime.registry.upkeep import RegistryUpkeep
 from tests.runtime.peer_net import PeerNet
 from tests.support.waiting import wait_until_async

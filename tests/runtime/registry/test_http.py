@@ -14,7 +14,6 @@ import httpx2
 import trio
 import trio.testing
 
-from consensus.model.registry import RegistryAnswer, RegistryRequest, refusal
 from consensus.replica.state_machine import StateMachine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
@@ -22,6 +21,7 @@ from runtime.registry.distribution import Distribution
 from runtime.registry.door import Door
 from runtime.registry.http import serve_connection
 from runtime.registry.incoming import IncomingBlob
+from runtime.registry.messages import RegistryAnswer, RegistryRequest, refusal
 from runtime.registry.reading import BlobUnavailable, LocalFile
 from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_addresses

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from consensus.model.image_scan import ScannerMissing
 from runtime.scanning.database import OFF, RETRY_S, VulnerabilityDatabase
+from runtime.scanning.messages import ScannerMissing
 from runtime.scanning.trivy import Trivy
 from tests.support.debian_images import ADVISORIES
 from tests.support.registry import Registry

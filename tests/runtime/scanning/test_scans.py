@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from consensus.commands import DeployApp, FoundCluster
 from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
-from consensus.model.image_scan import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest, Severity
+from consensus.model.image_scan import Severity
 from runtime.engine.base import ImageRef
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
@@ -24,6 +24,7 @@ from runtime.engine.errors import ImageNotFound
 from runtime.engine.registry_login import RegistryLogin
 from runtime.scanning import node as scanning
 from runtime.scanning.database import OFF, VulnerabilityDatabase
+from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
 from runtime.scanning.node import NodeScans
 from runtime.scanning.packages import PackageLists
 from runtime.scanning.running import RunningScans

@@ -12,10 +12,10 @@ import trio
 from consensus import commands as c
 from consensus.log.features import LEVEL
 from consensus.model.volume import Volume
-from consensus.model.volume_data import VolumeBusy, VolumeNotHere
 from runtime import labels
 from runtime.volumes import cleaner
 from runtime.volumes import data as data_module
+from runtime.volumes.results import VolumeBusy, VolumeNotHere
 from tests.runtime.volumes.hosts import Host, World
 
 

@@ -19,18 +19,6 @@ from immutables import Map
 from consensus.commands import CreateVolume, DeleteVolume
 from consensus.model.backup import BackupSchedule, BackupSpec, DirectoryTarget
 from consensus.model.volume import Volume
-from consensus.model.volume_data import (
-    ArchiveRefused,
-    ArrivedData,
-    BackupMissing,
-    VolumeBusy,
-    VolumeContents,
-    VolumeError,
-    VolumeNotHere,
-    VolumeStorageFull,
-    VolumeUnreachable,
-    VolumeUnsupported,
-)
 from consensus.store.state import State
 from runtime.peers.errors import PeerError
 from runtime.peers.nodes import Nodes
@@ -47,6 +35,18 @@ from runtime.volumes.gateway import (
     FetchRequest,
     RestoreStoredRequest,
     VolumeGateway,
+)
+from runtime.volumes.results import (
+    ArchiveRefused,
+    ArrivedData,
+    BackupMissing,
+    VolumeBusy,
+    VolumeContents,
+    VolumeError,
+    VolumeNotHere,
+    VolumeStorageFull,
+    VolumeUnreachable,
+    VolumeUnsupported,
 )
 from tests.runtime.peer_net import PeerNet
 from tests.runtime.volumes.hosts import World

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from msgspec import Struct
 
-from consensus.model.volume_data import VolumeBusy
 from runtime import labels
+from runtime.volumes.results import VolumeBusy
 from runtime.volumes.uses import VolumeUses
 
 

@@ -15,12 +15,12 @@ import click
 
 from consensus.model.cluster_image import tagged
 from consensus.model.namespace import DEFAULT
-from consensus.model.registry import LOOPBACK_HEADER, TOKEN_USER
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.exits import print_remark
 from hivemind.cli.output.printing import show
 from hivemind.client import Basic
+from runtime.registry.messages import LOOPBACK_HEADER, TOKEN_USER
 
 if TYPE_CHECKING:
     import ssl

@@ -11,9 +11,9 @@ import httpx2
 import trio
 from anyio.from_thread import start_blocking_portal
 
-from consensus.model.registry import Bytes, RegistryAnswer, RegistryRequest, refusal
 from hivemind.client.trust import trusted_by_clients_of
 from runtime.registry.http import serve_connection
+from runtime.registry.messages import Bytes, RegistryAnswer, RegistryRequest, refusal
 
 if TYPE_CHECKING:
     from hivemind.client import Credentials

@@ -98,7 +98,7 @@ def list_builds(project: Project) -> list[ServiceBuild]:
 
 
 def _parse_options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of `consensus.model.image_build.BuildOptions`. Raises click.UsageError."""
+    """Return the fields of `runtime.engine.image_build.BuildOptions`. Raises click.UsageError."""
     platforms = given.get("platforms") or []
     if len(platforms) > 1:
         raise click.UsageError(f"{place}.platforms: expected one platform, got {', '.join(platforms)}")

@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from api.interfaces.cloud_instance import InstanceType
 from consensus import commands as c
 from consensus.log.features import LEVEL
-from consensus.model.cloud_instance import InstanceType
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster_image import ImageVersion

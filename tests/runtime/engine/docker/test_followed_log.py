@@ -10,7 +10,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from consensus.model.container_access import LogLine, LogLines
+from runtime.container_access import LogLine, LogLines
 from runtime.engine.base import LogRotation
 from runtime.engine.docker.followed_log import FollowedLog
 from runtime.engine.errors import ContainerNotFound

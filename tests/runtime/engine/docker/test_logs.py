@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.model.container_access import LogLine
+from runtime.container_access import LogLine
 from runtime.engine.base import LINE_LIMIT_BYTES
 from runtime.engine.docker.logs import LineJoiner
 from runtime.engine.docker_api.multiplexed import Message

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.model.container_access import LogLine
+from runtime.container_access import LogLine
 from runtime.engine.process.logs import LogReader, parse_record
 
 

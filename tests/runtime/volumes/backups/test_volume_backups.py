@@ -30,13 +30,13 @@ from consensus.model.backup import (
     S3Target,
 )
 from consensus.model.volume import Volume
-from consensus.model.volume_data import ArchiveRefused, BackupMissing, BackupStoreFailed, VolumeNotHere
 from consensus.store.state import State
 from runtime.volumes import sealing
 from runtime.volumes.backups import s3_store
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
+from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, VolumeNotHere
 from runtime.volumes.sealing import MAGIC, SealBroken, Sealer, opened
 from tests.runtime.volumes.backups.strict_store import StrictStore
 from tests.runtime.volumes.hosts import World
