@@ -35,7 +35,7 @@ from api.resources import etags
 from api.resources import listing as lists
 from api.resources.memo import Memo
 from api.resources.names import Names, Selector
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext
 from api.resources.route import Route, RouteTable
 from api.views.container import ContainerItem
 from consensus.commands import AnyCommand, Batch
@@ -363,22 +363,6 @@ class Call:
         if row is None:
             raise NotFound(f"there is no {noun} {self.path[variable]!r}")
         return row
-
-    async def list_rows(self, noun: Noun) -> Response:
-        """Return the page of the noun's list that the query selects."""
-        context = self.read_context
-        keys = [key for key in noun.keys(context.state) if noun.shows(context, key)]
-        return await self.paginate(keys, partial(noun.item, context))
-
-    def show_details(self, noun: Noun) -> Response:
-        """Return the details of the row that the path names. Raises NotFound."""
-        context, subject = self.read_context, self.route.subject
-        if subject is None:
-            raise RuntimeError(f"{self.route.name} is not declared as being about one row")
-        key = self.path[subject.variable]
-        if not noun.exists(context.state, key):
-            raise NotFound(f"there is no {noun.words} {key!r}")
-        return Response(noun.details(context, key))
 
     @property
     def read_context(self) -> ReadContext:

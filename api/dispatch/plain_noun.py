@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -125,12 +126,6 @@ def make_plain_routes(
     """
     resource, variable, key = noun.permission.partition(":")[0], noun.variable, noun.key
 
-    async def list_rows(call: Call) -> Response:
-        return await call.list_rows(noun)
-
-    async def get_row(call: Call) -> Response:
-        return call.show_details(noun)
-
     async def create(call: Call) -> Response:
         row: Any = await call.decode_body(noun.row)
         _refuse_problems(row)
@@ -164,18 +159,16 @@ def make_plain_routes(
     ) -> Route[Call]:
         """Set the handler's module and docstring, which the OpenAPI document and the clients are generated from."""
         handler.__module__, handler.__doc__ = f"api.routes.{noun.plural}", text
-        access = Access.VIEW if verb == "read" else changes
-        return Route(method=method, access=access, permission=f"{resource}:{verb}", handler=handler, **more)
+        return Route(method=method, access=changes, permission=f"{resource}:{verb}", handler=handler, **more)
 
-    list_rows.__name__, get_row.__name__ = f"list_{noun.listing.key}", f"get_{variable.removesuffix(f'_{key}')}"
-    all_of_them: dict[str, Any] = {"path": noun.path}
-    one: dict[str, Any] = {"path": noun.path_of_one, "subject": Subject(noun.table, variable)}
+    subject, getter = Subject(noun.table, variable), f"get_{variable.removesuffix(f'_{key}')}"
+    one: dict[str, Any] = {"path": noun.path_of_one, "subject": subject}
     return (
-        route("GET", "read", list_rows, f"List the {noun.many}.", listing=noun.listing, **all_of_them),
+        make_list_route(noun, noun.path, f"{noun.plural}.list_{noun.listing.key}", f"List the {noun.many}."),
         route(
-            "POST", "create", create, f"Create {noun.one}.", body=noun.row, answer=Message, status=201, **all_of_them
+            "POST", "create", create, f"Create {noun.one}.", path=noun.path, body=noun.row, answer=Message, status=201
         ),
-        route("GET", "read", get_row, f"Get {noun.one}.", answer=noun.detail_type, **one),
+        make_detail_route(noun, noun.path_of_one, subject, f"{noun.plural}.{getter}", f"Get {noun.one}."),
         route("PUT", "update", update, f"Replace {noun.one}.", body=noun.replacement, answer=Message, **one),
         route("DELETE", "delete", delete, f"Delete {noun.one}.", answer=Message, **one),
     )

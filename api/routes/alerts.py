@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from api.auth.access import Access
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
@@ -69,16 +70,6 @@ ALERT = Noun(
 )
 
 
-async def list_alerts(call: Call) -> Response:
-    """List the alerts whose cause persists."""
-    return await call.list_rows(ALERT)
-
-
-async def get_alert(call: Call) -> Response:
-    """Get an alert."""
-    return call.show_details(ALERT)
-
-
 async def acknowledge(call: Call) -> Response:
     """Mark an alert as seen. The alert itself ends when its cause does."""
     alert_id = call.path["id"]
@@ -89,23 +80,8 @@ async def acknowledge(call: Call) -> Response:
 _ALERT = Subject("alerts", "id")
 
 ROUTES = (
-    Route(
-        method="GET",
-        path="/alerts",
-        access=Access.VIEW,
-        permission="alerts:read",
-        handler=list_alerts,
-        listing=ALERT.listing,
-    ),
-    Route(
-        method="GET",
-        path="/alerts/{id}",
-        access=Access.VIEW,
-        permission="alerts:read",
-        handler=get_alert,
-        answer=AlertItem,
-        subject=_ALERT,
-    ),
+    make_list_route(ALERT, "/alerts", "alerts.list_alerts", "List the alerts whose cause persists."),
+    make_detail_route(ALERT, "/alerts/{id}", _ALERT, "alerts.get_alert", "Get an alert."),
     Route(
         method="POST",
         path="/alerts/{id}/acknowledge",

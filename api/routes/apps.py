@@ -12,6 +12,7 @@ from api.admission.host_access.quota import refuse_replica_volumes
 from api.auth.access import SEE_ENV, Access, Need
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InternalError, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -146,16 +147,6 @@ async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: b
     return Response(DryRunAnswer(spec.name, planned.placements, preempted, message, digest, warnings))
 
 
-async def list_apps(call: Call) -> Response:
-    """List the apps."""
-    return await call.list_rows(APP)
-
-
-async def get_app(call: Call) -> Response:
-    """Get an app with its settings and containers."""
-    return call.show_details(APP)
-
-
 async def scale(call: Call) -> Response:
     """Change the number of replicas of an app."""
     body = await call.decode_body(ScaleBody)
@@ -199,24 +190,9 @@ ROUTES = (
         status=201,
         other_answers=((200, DryRunAnswer),),
     ),
-    Route(
-        method="GET",
-        path="/apps",
-        access=Access.VIEW,
-        permission="apps:read",
-        handler=list_apps,
-        listing=APP.listing,
-        of_state=True,
-    ),
-    Route(
-        method="GET",
-        path="/apps/{app_name}",
-        access=Access.VIEW,
-        permission="apps:read",
-        handler=get_app,
-        answer=AppDetail,
-        subject=_APP,
-        of_state=True,
+    make_list_route(APP, "/apps", "apps.list_apps", "List the apps.", of_state=True),
+    make_detail_route(
+        APP, "/apps/{app_name}", _APP, "apps.get_app", "Get an app with its settings and containers.", of_state=True
     ),
     Route(
         method="DELETE",

@@ -5,11 +5,9 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.auth.access import Access
-from api.dispatch.call import Call
-from api.http.responses import Response
+from api.dispatch.noun_routes import make_list_route
 from api.resources.listing import Listing
 from api.resources.noun import Noun
-from api.resources.route import Route
 from consensus.encoding.timestamp import format_utc
 from consensus.model.audit import AuditRecord
 from consensus.model.quantity import is_count
@@ -65,19 +63,5 @@ AUDIT_RECORD = Noun(
 )
 
 
-async def list_records(call: Call) -> Response:
-    """List the audit log."""
-    return await call.list_rows(AUDIT_RECORD)
-
-
-ROUTES = (
-    Route(
-        method="GET",
-        path="/audit",
-        access=Access.ADMIN,
-        permission="audit:read",
-        handler=list_records,
-        listing=AUDIT_RECORD.listing,
-    ),
-)
+ROUTES = (make_list_route(AUDIT_RECORD, "/audit", "audit.list_records", "List the audit log."),)
 NOUNS = (AUDIT_RECORD,)

@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 from api.auth import api_keys, grants, tokens
 from api.auth.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_list_route
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.http.responses import Message, Response
 from api.http.times import parse_time
@@ -168,11 +169,6 @@ def may_see_key(context: ReadContext, key: ApiKey) -> bool:
     return not outlasts and all(each.id != key.id for each in identity.keys) and identity.has_all_rights_of_user
 
 
-async def list_keys(call: Call) -> Response:
-    """List your API keys, or all for an admin. A restricted key sees only itself and the keys that it created."""
-    return await call.list_rows(API_KEY)
-
-
 async def create_key(call: Call) -> Response:
     """Create an API key. Only this response contains the secret."""
     body, identity = await call.decode_body(KeyBody), call.identity
@@ -297,12 +293,11 @@ ROUTES = (
         batchable=False,
     ),
     Route(method="POST", path="/auth/logout", access=Access.SELF, handler=logout, answer=Message),
-    Route(
-        method="GET",
-        path="/auth/api-keys",
-        access=Access.SELF,
-        handler=list_keys,
-        listing=API_KEY.listing,
+    make_list_route(
+        API_KEY,
+        "/auth/api-keys",
+        "auth.list_keys",
+        "List your API keys, or all for an admin. A restricted key sees only itself and the keys that it created.",
     ),
     Route(
         method="POST",

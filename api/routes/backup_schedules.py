@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InternalError, InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response
@@ -130,16 +131,6 @@ BACKUP_SCHEDULE = Noun(
 )
 
 
-async def list_schedules(call: Call) -> Response:
-    """List the backup schedules."""
-    return await call.list_rows(BACKUP_SCHEDULE)
-
-
-async def get_schedule(call: Call) -> Response:
-    """Get a backup schedule with its spec and its last backup."""
-    return call.show_details(BACKUP_SCHEDULE)
-
-
 async def create(call: Call) -> Response:
     """Create a backup schedule of a volume."""
     body = await call.decode_body(ScheduleBody)
@@ -192,14 +183,7 @@ def _stored_item(backup: StoredBackup) -> StoredItem:
 _SCHEDULE = Subject("backup_schedules", "name")
 _PATH = "/backup-schedules"
 ROUTES = (
-    Route(
-        method="GET",
-        path=_PATH,
-        access=Access.VIEW,
-        permission="volumes:read",
-        handler=list_schedules,
-        listing=BACKUP_SCHEDULE.listing,
-    ),
+    make_list_route(BACKUP_SCHEDULE, _PATH, "backup_schedules.list_schedules", "List the backup schedules."),
     Route(
         method="POST",
         path=_PATH,
@@ -210,14 +194,12 @@ ROUTES = (
         answer=Message,
         status=201,
     ),
-    Route(
-        method="GET",
-        path=_PATH + "/{name}",
-        access=Access.VIEW,
-        permission="volumes:read",
-        handler=get_schedule,
-        answer=BackupScheduleDetail,
-        subject=_SCHEDULE,
+    make_detail_route(
+        BACKUP_SCHEDULE,
+        _PATH + "/{name}",
+        _SCHEDULE,
+        "backup_schedules.get_schedule",
+        "Get a backup schedule with its spec and its last backup.",
     ),
     Route(
         method="PUT",

@@ -9,6 +9,7 @@ from msgspec import Meta, Struct
 from api.auth.access import Access, Need
 from api.deps import CertificateRefused
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, PermissionDenied
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -55,16 +56,6 @@ CERTIFICATE = Noun(
     listing=Listing("certificates", CertificateItem),
     type=CertificateDetail,
 )
-
-
-async def list_certificates(call: Call) -> Response:
-    """List the certificates of domains."""
-    return await call.list_rows(CERTIFICATE)
-
-
-async def get_certificate(call: Call) -> Response:
-    """Get a certificate, without its private key."""
-    return call.show_details(CERTIFICATE)
 
 
 async def create(call: Call) -> Response:
@@ -123,14 +114,7 @@ async def delete(call: Call) -> Response:
 _CERTIFICATE = Subject("certificates", "certificate_name")
 _PATH = "/certificates"
 ROUTES = (
-    Route(
-        method="GET",
-        path=_PATH,
-        access=Access.VIEW,
-        permission="certificates:read",
-        handler=list_certificates,
-        listing=CERTIFICATE.listing,
-    ),
+    make_list_route(CERTIFICATE, _PATH, "certificates.list_certificates", "List the certificates of domains."),
     Route(
         method="POST",
         path=_PATH,
@@ -141,14 +125,12 @@ ROUTES = (
         answer=Message,
         status=201,
     ),
-    Route(
-        method="GET",
-        path=_PATH + "/{certificate_name}",
-        access=Access.VIEW,
-        permission="certificates:read",
-        handler=get_certificate,
-        answer=CertificateDetail,
-        subject=_CERTIFICATE,
+    make_detail_route(
+        CERTIFICATE,
+        _PATH + "/{certificate_name}",
+        _CERTIFICATE,
+        "certificates.get_certificate",
+        "Get a certificate, without its private key.",
     ),
     Route(
         method="PUT",

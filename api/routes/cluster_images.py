@@ -11,6 +11,7 @@ from api.admission.host_access.admission import authorise_values
 from api.admission.host_access.programs import Author
 from api.auth.access import Access, Need
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_list_route
 from api.http.body import explain
 from api.http.byte_body import LongBody
 from api.http.errors import InvalidRequest
@@ -86,11 +87,6 @@ IMAGE = Noun(
 )
 
 
-async def list_images(call: Call) -> Response:
-    """List the images that the cluster holds."""
-    return await call.list_rows(IMAGE)
-
-
 class RemoveImageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The name of an image, with its tag."""
 
@@ -152,14 +148,7 @@ def _line(event: BuildEvent) -> bytes:
 
 
 ROUTES = (
-    Route(
-        method="GET",
-        path="/images/held",
-        access=Access.VIEW,
-        permission="apps:read",
-        handler=list_images,
-        listing=IMAGE.listing,
-    ),
+    make_list_route(IMAGE, "/images/held", "cluster_images.list_images", "List the images that the cluster holds."),
     Route(
         method="POST",
         path="/images/remove",

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from api.auth.access import Access
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_list_route
 from api.http.errors import InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -62,11 +63,6 @@ SETTING = Noun(
 )
 
 
-async def list_settings(call: Call) -> Response:
-    """List the settings of the cluster."""
-    return await call.list_rows(SETTING)
-
-
 async def get_setting(call: Call) -> Response:
     """Get a setting of the cluster."""
     return Response(setting_item(call.state, _kind(call)))
@@ -113,14 +109,7 @@ def _kind(call: Call) -> SettingKind:
 
 
 ROUTES = (
-    Route(
-        method="GET",
-        path="/config",
-        access=Access.VIEW,
-        permission="cluster:read",
-        handler=list_settings,
-        listing=SETTING.listing,
-    ),
+    make_list_route(SETTING, "/config", "config.list_settings", "List the settings of the cluster."),
     Route(
         method="GET",
         path="/config/{key}",

@@ -6,6 +6,7 @@ from msgspec import Struct, field
 
 from api.auth.access import Access
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -100,16 +101,6 @@ def _file(call: Call) -> ConfigFile:
     return call.require_row(call.state.config_files, "config_file_name", "config file")
 
 
-async def list_config_files(call: Call) -> Response:
-    """List the config files."""
-    return await call.list_rows(CONFIG_FILE)
-
-
-async def get_config_file(call: Call) -> Response:
-    """Get a config file and its users, without its contents."""
-    return call.show_details(CONFIG_FILE)
-
-
 async def get_config_file_content(call: Call) -> Response:
     """Get the contents of a config file."""
     return Response(content_of(call.state, _file(call), call.query.integer("version", least=1)))
@@ -166,14 +157,7 @@ async def list_config_versions(call: Call) -> Response:
 _FILE = Subject("config_files", "config_file_name")
 _PATH = "/config-files"
 ROUTES = (
-    Route(
-        method="GET",
-        path=_PATH,
-        access=Access.VIEW,
-        permission="config-files:read",
-        handler=list_config_files,
-        listing=CONFIG_FILE.listing,
-    ),
+    make_list_route(CONFIG_FILE, _PATH, "config_files.list_config_files", "List the config files."),
     Route(
         method="POST",
         path=_PATH,
@@ -184,14 +168,12 @@ ROUTES = (
         answer=Message,
         status=201,
     ),
-    Route(
-        method="GET",
-        path=_PATH + "/{config_file_name}",
-        access=Access.VIEW,
-        permission="config-files:read",
-        handler=get_config_file,
-        answer=ConfigFileDetail,
-        subject=_FILE,
+    make_detail_route(
+        CONFIG_FILE,
+        _PATH + "/{config_file_name}",
+        _FILE,
+        "config_files.get_config_file",
+        "Get a config file and its users, without its contents.",
     ),
     Route(
         method="PUT",

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from api.auth.access import SEE_ENV, Access
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, NotFound
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -140,11 +141,6 @@ DEPLOYMENT = Noun(
 )
 
 
-async def list_deployments(call: Call) -> Response:
-    """List the deployments, newest first."""
-    return await call.list_rows(DEPLOYMENT)
-
-
 async def create(call: Call) -> Response:
     """Create a deployment of an app without starting it. Fields that are left out stay as the app has them."""
     body = await call.decode_body(DeploymentBody)
@@ -170,11 +166,6 @@ async def create(call: Call) -> Response:
     warnings = list_update_warnings(call, recorded, pins)
     answer = DeploymentAnswer(recorded.deployment_id, short(recorded.app), "Deployment created successfully", warnings)
     return Response(answer, status=201)
-
-
-async def get_deployment(call: Call) -> Response:
-    """Get a deployment with its strategy, hooks and failed replicas."""
-    return call.show_details(DEPLOYMENT)
 
 
 async def get_status(call: Call) -> Response:
@@ -285,14 +276,7 @@ def _action(name: str, handler: Any, body: Any = None) -> Route[Call]:
 
 
 ROUTES = (
-    Route(
-        method="GET",
-        path="/deployments",
-        access=Access.VIEW,
-        permission="deployments:read",
-        handler=list_deployments,
-        listing=DEPLOYMENT.listing,
-    ),
+    make_list_route(DEPLOYMENT, "/deployments", "deployments.list_deployments", "List the deployments, newest first."),
     Route(
         method="POST",
         path="/deployments",
@@ -303,14 +287,12 @@ ROUTES = (
         answer=DeploymentAnswer,
         status=201,
     ),
-    Route(
-        method="GET",
-        path="/deployments/{id}",
-        access=Access.VIEW,
-        permission="deployments:read",
-        handler=get_deployment,
-        answer=DeploymentDetail,
-        subject=_DEPLOYMENT,
+    make_detail_route(
+        DEPLOYMENT,
+        "/deployments/{id}",
+        _DEPLOYMENT,
+        "deployments.get_deployment",
+        "Get a deployment with its strategy, hooks and failed replicas.",
     ),
     Route(
         method="GET",

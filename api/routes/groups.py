@@ -9,6 +9,7 @@ from msgspec import Meta, Struct, field
 from api.auth import grants
 from api.auth.access import Access
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -67,16 +68,6 @@ GROUP = Noun(
 )
 
 
-async def list_groups(call: Call) -> Response:
-    """List the groups."""
-    return await call.list_rows(GROUP)
-
-
-async def get_group(call: Call) -> Response:
-    """Get a group."""
-    return call.show_details(GROUP)
-
-
 async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
     """Checks that the client may give the group's roles, and adds the field to a refusal.
 
@@ -126,14 +117,7 @@ async def delete_group(call: Call) -> Response:
 
 _GROUP = Subject("groups", "group_name")
 ROUTES = (
-    Route(
-        method="GET",
-        path="/groups",
-        access=Access.ADMIN,
-        permission="groups:read",
-        handler=list_groups,
-        listing=GROUP.listing,
-    ),
+    make_list_route(GROUP, "/groups", "groups.list_groups", "List the groups."),
     Route(
         method="POST",
         path="/groups",
@@ -144,15 +128,7 @@ ROUTES = (
         answer=Message,
         status=201,
     ),
-    Route(
-        method="GET",
-        path="/groups/{group_name}",
-        access=Access.ADMIN,
-        permission="groups:read",
-        handler=get_group,
-        answer=GroupItem,
-        subject=_GROUP,
-    ),
+    make_detail_route(GROUP, "/groups/{group_name}", _GROUP, "groups.get_group", "Get a group."),
     Route(
         method="PUT",
         path="/groups/{group_name}",

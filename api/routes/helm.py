@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from api.auth.access import SEE_ENV, Access
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_list_route
 from api.formats.apply.deploying import DeployedObject
 from api.formats.apply.wanted import OWNER
 from api.formats.helm import hiding
@@ -231,11 +232,6 @@ HELM_RELEASE = Noun(
     visible=_is_visible,
     listing=Listing("releases", HelmReleaseItem),
 )
-
-
-async def list_releases(call: Call) -> Response:
-    """List the Helm releases that you may see."""
-    return await call.list_rows(HELM_RELEASE)
 
 
 def _require_release(call: Call) -> Secret:
@@ -494,7 +490,7 @@ def _make_route(
 
 
 ROUTES = (
-    Route(method="GET", path="/helm/releases", access=Access.SELF, handler=list_releases, listing=HELM_RELEASE.listing),
+    make_list_route(HELM_RELEASE, "/helm/releases", "helm.list_releases", "List the Helm releases that you may see."),
     Route(
         method="POST",
         path="/helm/releases",

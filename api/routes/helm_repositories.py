@@ -7,6 +7,7 @@ from msgspec import Struct
 from api.auth.access import Access
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_list_route
 from api.formats.helm.charts.model import ChartRepository
 from api.formats.helm.repositories import find_repository_secret, list_repository_names, plan_repository_write
 from api.formats.helm.secrets import plan_deletion
@@ -63,11 +64,6 @@ HELM_REPOSITORY = Noun(
 )
 
 
-async def list_repositories(call: Call) -> Response:
-    """List the Helm repositories."""
-    return await call.list_rows(HELM_REPOSITORY)
-
-
 async def add_repository(call: Call) -> Response:
     """Add a Helm repository, or change its login. The login is stored as a secret in namespace `default`."""
     body = await call.decode_body(HelmRepositoryBody)
@@ -92,12 +88,8 @@ async def remove_repository(call: Call) -> Response:
 
 
 ROUTES = (
-    Route(
-        method="GET",
-        path="/helm/repositories",
-        access=Access.SELF,
-        handler=list_repositories,
-        listing=HELM_REPOSITORY.listing,
+    make_list_route(
+        HELM_REPOSITORY, "/helm/repositories", "helm_repositories.list_repositories", "List the Helm repositories."
     ),
     Route(
         method="POST",

@@ -9,6 +9,7 @@ from msgspec import Struct
 from api.auth.access import Access, Need
 from api.containers.app_logs import make_run_source
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InternalError, NotFound
 from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
@@ -88,11 +89,6 @@ RUN = Noun(
 )
 
 
-async def list_jobs(call: Call) -> Response:
-    """List the jobs."""
-    return await call.list_rows(JOB)
-
-
 async def create(call: Call) -> Response:
     """Create a job. Without a schedule it runs once, now."""
     spec = await call.place_new_row(await call.decode_body(JobSpec))
@@ -102,11 +98,6 @@ async def create(call: Call) -> Response:
     outcome = await call.propose(CreateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
     return Response(_answer(spec.name, outcome, "Job created successfully", warnings), status=201)
-
-
-async def get_job(call: Call) -> Response:
-    """Get a job with its spec."""
-    return call.show_details(JOB)
 
 
 async def update(call: Call) -> Response:
@@ -196,14 +187,7 @@ _RUN = Subject("runs", "run_id")
 
 
 ROUTES = (
-    Route(
-        method="GET",
-        path="/jobs",
-        access=Access.VIEW,
-        permission="jobs:read",
-        handler=list_jobs,
-        listing=JOB.listing,
-    ),
+    make_list_route(JOB, "/jobs", "jobs.list_jobs", "List the jobs."),
     Route(
         method="POST",
         path="/jobs",
@@ -214,15 +198,7 @@ ROUTES = (
         answer=JobAnswer,
         status=201,
     ),
-    Route(
-        method="GET",
-        path="/jobs/{name}",
-        access=Access.VIEW,
-        permission="jobs:read",
-        handler=get_job,
-        answer=JobDetail,
-        subject=_JOB,
-    ),
+    make_detail_route(JOB, "/jobs/{name}", _JOB, "jobs.get_job", "Get a job with its spec."),
     Route(
         method="PUT",
         path="/jobs/{name}",

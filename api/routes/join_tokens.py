@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 
 from api.auth.access import Access
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_list_route
 from api.http.errors import Conflict, InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -126,11 +127,6 @@ def plan_rotation(call: Call) -> RotateJoinSecret:
     return RotateJoinSecret(_hash(secret), call.deps.seal(secret.encode()))
 
 
-async def list_join_tokens(call: Call) -> Response:
-    """List the join tokens that expire or are for a few nodes."""
-    return await call.list_rows(JOIN_TOKEN)
-
-
 async def create_join_token(call: Call) -> Response:
     """Create a join token that expires, or is for a few nodes. Only this response contains it."""
     body = await call.decode_body(JoinTokenBody)
@@ -188,13 +184,11 @@ ROUTES = (
         handler=rotate_join_token,
         answer=RotatedJoinToken,
     ),
-    Route(
-        method="GET",
-        path="/cluster/join-tokens",
-        access=Access.ADMIN,
-        permission="cluster:create",
-        handler=list_join_tokens,
-        listing=JOIN_TOKEN.listing,
+    make_list_route(
+        JOIN_TOKEN,
+        "/cluster/join-tokens",
+        "join_tokens.list_join_tokens",
+        "List the join tokens that expire or are for a few nodes.",
     ),
     Route(
         method="POST",

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from api.auth.access import Access
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.byte_body import Archive
 from api.http.errors import Conflict
 from api.http.responses import Message, Response, Stream
@@ -48,16 +49,6 @@ def _find(call: Call) -> KeptCopy:
     return call.require_row(call.state.kept_copies, "copy_id", "kept copy")
 
 
-async def list_kept_copies(call: Call) -> Response:
-    """List the kept copies of volumes, oldest first."""
-    return await call.list_rows(KEPT_COPY)
-
-
-async def get_kept_copy(call: Call) -> Response:
-    """Get a kept copy."""
-    return call.show_details(KEPT_COPY)
-
-
 async def backup(call: Call) -> Stream:
     """Read a kept copy as a compressed tar archive."""
     copy, compression = _find(call), read_compression(call)
@@ -90,23 +81,10 @@ async def delete(call: Call) -> Response:
 
 _COPY = Subject("kept_copies", "copy_id")
 ROUTES = (
-    Route(
-        method="GET",
-        path="/kept-copies",
-        access=Access.VIEW,
-        permission="volumes:read",
-        handler=list_kept_copies,
-        listing=KEPT_COPY.listing,
+    make_list_route(
+        KEPT_COPY, "/kept-copies", "kept_copies.list_kept_copies", "List the kept copies of volumes, oldest first."
     ),
-    Route(
-        method="GET",
-        path="/kept-copies/{copy_id}",
-        access=Access.VIEW,
-        permission="volumes:read",
-        handler=get_kept_copy,
-        answer=KeptCopyItem,
-        subject=_COPY,
-    ),
+    make_detail_route(KEPT_COPY, "/kept-copies/{copy_id}", _COPY, "kept_copies.get_kept_copy", "Get a kept copy."),
     Route(
         method="GET",
         path="/kept-copies/{copy_id}/backup",

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from api.auth.access import Access
-from api.dispatch.call import Call
-from api.http.responses import Response
+from api.dispatch.noun_routes import make_list_route
 from api.resources.listing import Listing
 from api.resources.noun import Noun
-from api.resources.route import Route
 from api.views.namespace import NamespaceItem, rows_by_namespace
 
 NAMESPACE = Noun(
@@ -23,18 +21,12 @@ NAMESPACE = Noun(
 )
 
 
-async def list_namespaces(call: Call) -> Response:
-    """List the namespaces that you may see, with the numbers of their objects."""
-    return await call.list_rows(NAMESPACE)
-
-
 ROUTES = (
-    Route(
-        method="GET",
-        path="/namespaces",
-        access=Access.SELF,
-        handler=list_namespaces,
-        listing=NAMESPACE.listing,
+    make_list_route(
+        NAMESPACE,
+        "/namespaces",
+        "namespaces.list_namespaces",
+        "List the namespaces that you may see, with the numbers of their objects.",
     ),
 )
 NOUNS = (NAMESPACE,)

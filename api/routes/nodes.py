@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from api.auth.access import Access, Need
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -81,16 +82,6 @@ NODE = Noun(
     type=NodeDetail,
     hidden=frozenset({"containers"}),
 )
-
-
-async def list_nodes(call: Call) -> Response:
-    """List the nodes."""
-    return await call.list_rows(NODE)
-
-
-async def get_node(call: Call) -> Response:
-    """Get a node with its containers, taints and network."""
-    return call.show_details(NODE)
 
 
 async def set_maintenance(call: Call) -> Response:
@@ -174,22 +165,9 @@ async def leave(call: Call) -> Response:
 
 _NODE = Subject("nodes", "node_id")
 ROUTES = (
-    Route(
-        method="GET",
-        path="/nodes",
-        access=Access.VIEW,
-        permission="nodes:read",
-        handler=list_nodes,
-        listing=NODE.listing,
-    ),
-    Route(
-        method="GET",
-        path="/nodes/{node_id}",
-        access=Access.VIEW,
-        permission="nodes:read",
-        handler=get_node,
-        answer=NodeDetail,
-        subject=_NODE,
+    make_list_route(NODE, "/nodes", "nodes.list_nodes", "List the nodes."),
+    make_detail_route(
+        NODE, "/nodes/{node_id}", _NODE, "nodes.get_node", "Get a node with its containers, taints and network."
     ),
     Route(
         method="DELETE",

@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 
 from api.auth.access import SEE_ENV, Access
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.formats import push_hooks
 from api.http.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, translate_refusal
 from api.http.parameter import Kind, Parameter
@@ -168,11 +169,6 @@ def _run(call: Call) -> PipelineRun:
     return run
 
 
-async def list_pipelines(call: Call) -> Response:
-    """List the pipelines."""
-    return await call.list_rows(PIPELINE)
-
-
 def _spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
     """Raises InvalidRequest, PermissionDenied."""
     refuse_problems(body.problems())
@@ -197,11 +193,6 @@ async def create(call: Call) -> Response:
     )
     warnings = [reason] if (reason := obstacle(call.state, body.namespace)) else []
     return Response(PipelineAnswer(body.name, body.name, "Pipeline created successfully", warnings), status=201)
-
-
-async def get_pipeline(call: Call) -> Response:
-    """Get a pipeline with its settings."""
-    return call.show_details(PIPELINE)
 
 
 async def update(call: Call) -> Response:
@@ -327,14 +318,7 @@ _PIPELINE = Subject("pipelines", "id")
 _PATH = "/cicd/pipelines"
 _RUN = _PATH + "/{id}/runs/{run_id}"
 ROUTES = (
-    Route(
-        method="GET",
-        path=_PATH,
-        access=Access.VIEW,
-        permission="apps:read",
-        handler=list_pipelines,
-        listing=PIPELINE.listing,
-    ),
+    make_list_route(PIPELINE, _PATH, "pipelines.list_pipelines", "List the pipelines."),
     Route(
         method="POST",
         path=_PATH,
@@ -345,14 +329,8 @@ ROUTES = (
         answer=PipelineAnswer,
         status=201,
     ),
-    Route(
-        method="GET",
-        path=_PATH + "/{id}",
-        access=Access.VIEW,
-        permission="apps:read",
-        handler=get_pipeline,
-        answer=PipelineDetail,
-        subject=_PIPELINE,
+    make_detail_route(
+        PIPELINE, _PATH + "/{id}", _PIPELINE, "pipelines.get_pipeline", "Get a pipeline with its settings."
     ),
     Route(
         method="PUT",

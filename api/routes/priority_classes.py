@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from api.auth.access import Access
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
@@ -49,11 +50,6 @@ PRIORITY_CLASS = Noun(
 )
 
 
-async def list_classes(call: Call) -> Response:
-    """List the priority classes, highest value first."""
-    return await call.list_rows(PRIORITY_CLASS)
-
-
 async def create(call: Call) -> Response:
     """Create a priority class."""
     body = await call.decode_body(PriorityClass)
@@ -69,13 +65,11 @@ async def delete(call: Call) -> Response:
 
 
 ROUTES = (
-    Route(
-        method="GET",
-        path="/priority-classes",
-        access=Access.VIEW,
-        permission="cluster:read",
-        handler=list_classes,
-        listing=PRIORITY_CLASS.listing,
+    make_list_route(
+        PRIORITY_CLASS,
+        "/priority-classes",
+        "priority_classes.list_classes",
+        "List the priority classes, highest value first.",
     ),
     Route(
         method="POST",

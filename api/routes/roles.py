@@ -10,6 +10,7 @@ from api.admission.host_access.programs import explain_engines
 from api.auth import grants
 from api.auth.access import RESOURCES, VERBS, Access
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
@@ -96,16 +97,6 @@ ROLE = Noun(
 )
 
 
-async def list_roles(call: Call) -> Response:
-    """List the roles, built-in ones included."""
-    return await call.list_rows(ROLE)
-
-
-async def get_role(call: Call) -> Response:
-    """Get a role."""
-    return call.show_details(ROLE)
-
-
 def _note(call: Call, role: OwnRole) -> str:
     """What the process engine means for a role that may write in single namespaces; it continues a message."""
     scopes = (resolve_scope(call.state, each.scope) for each in role.permissions if each.verb != "read")
@@ -144,14 +135,7 @@ async def delete_role(call: Call) -> Response:
 
 _ROLE = Subject("roles", "role_name")
 ROUTES = (
-    Route(
-        method="GET",
-        path="/roles",
-        access=Access.ADMIN,
-        permission="roles:read",
-        handler=list_roles,
-        listing=ROLE.listing,
-    ),
+    make_list_route(ROLE, "/roles", "roles.list_roles", "List the roles, built-in ones included."),
     Route(
         method="POST",
         path="/roles",
@@ -162,15 +146,7 @@ ROUTES = (
         answer=Message,
         status=201,
     ),
-    Route(
-        method="GET",
-        path="/roles/{role_name}",
-        access=Access.ADMIN,
-        permission="roles:read",
-        handler=get_role,
-        answer=RoleItem,
-        subject=_ROLE,
-    ),
+    make_detail_route(ROLE, "/roles/{role_name}", _ROLE, "roles.get_role", "Get a role."),
     Route(
         method="PUT",
         path="/roles/{role_name}",

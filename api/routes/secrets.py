@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from api.auth.access import Access
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -92,16 +93,6 @@ SECRET = Noun(
     listing=Listing("secrets", SecretItem),
     type=SecretDetail,
 )
-
-
-async def list_secrets(call: Call) -> Response:
-    """List the secrets, without their values."""
-    return await call.list_rows(SECRET)
-
-
-async def get_secret(call: Call) -> Response:
-    """Get a secret and its users, without its value."""
-    return call.show_details(SECRET)
 
 
 async def create(call: Call) -> Response:
@@ -197,14 +188,7 @@ async def list_secret_versions(call: Call) -> Response:
 _SECRET = Subject("secrets", "secret_name")
 _PATH = "/security/secrets"
 ROUTES = (
-    Route(
-        method="GET",
-        path=_PATH,
-        access=Access.VIEW,
-        permission="secrets:read",
-        handler=list_secrets,
-        listing=SECRET.listing,
-    ),
+    make_list_route(SECRET, _PATH, "secrets.list_secrets", "List the secrets, without their values."),
     Route(
         method="POST",
         path=_PATH + "/create",
@@ -215,14 +199,12 @@ ROUTES = (
         answer=Message,
         status=201,
     ),
-    Route(
-        method="GET",
-        path=_PATH + "/{secret_name}",
-        access=Access.VIEW,
-        permission="secrets:read",
-        handler=get_secret,
-        answer=SecretDetail,
-        subject=_SECRET,
+    make_detail_route(
+        SECRET,
+        _PATH + "/{secret_name}",
+        _SECRET,
+        "secrets.get_secret",
+        "Get a secret and its users, without its value.",
     ),
     Route(
         method="PUT",

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -43,16 +44,6 @@ SERVICE = Noun(
     type=ServiceDetail,
     hidden=frozenset({"apps"}),
 )
-
-
-async def list_services(call: Call) -> Response:
-    """List the services."""
-    return await call.list_rows(SERVICE)
-
-
-async def get_service(call: Call) -> Response:
-    """Get a service with its endpoints and settings."""
-    return call.show_details(SERVICE)
 
 
 async def create_service(call: Call) -> Response:
@@ -120,14 +111,7 @@ def _check_problems(check: ServiceCheck) -> list[tuple[str, str]]:
 
 _SERVICE = Subject("services", "service_name")
 ROUTES = (
-    Route(
-        method="GET",
-        path="/services",
-        access=Access.VIEW,
-        permission="services:read",
-        handler=list_services,
-        listing=SERVICE.listing,
-    ),
+    make_list_route(SERVICE, "/services", "services.list_services", "List the services."),
     Route(
         method="POST",
         path="/services",
@@ -138,14 +122,12 @@ ROUTES = (
         answer=Message,
         status=201,
     ),
-    Route(
-        method="GET",
-        path="/services/{service_name}",
-        access=Access.VIEW,
-        permission="services:read",
-        handler=get_service,
-        answer=ServiceDetail,
-        subject=_SERVICE,
+    make_detail_route(
+        SERVICE,
+        "/services/{service_name}",
+        _SERVICE,
+        "services.get_service",
+        "Get a service with its endpoints and settings.",
     ),
     Route(
         method="PUT",

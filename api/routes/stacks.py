@@ -14,6 +14,7 @@ from api.auth.access import SEE_ENV, Access, Need
 from api.containers.app_logs import LogSource
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_list_route
 from api.formats.apply.deploying import DeployedObject, deploy, refuse_other_users
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose import traefik_static
@@ -85,11 +86,6 @@ STACK = Noun(
     listing=Listing("stacks", StackItem),
     type=StackDetail,
 )
-
-
-async def list_stacks(call: Call) -> Response:
-    """List the stacks that you may see."""
-    return await call.list_rows(STACK)
 
 
 async def get_stack(call: Call) -> Response:
@@ -213,7 +209,7 @@ async def get_stack_logs(call: Call) -> Response | Raw | Stream:
 
 
 ROUTES = (
-    Route(method="GET", path="/stacks", access=Access.SELF, handler=list_stacks, listing=STACK.listing),
+    make_list_route(STACK, "/stacks", "stacks.list_stacks", "List the stacks that you may see."),
     Route(method="GET", path="/stacks/{stack_name}", access=Access.SELF, handler=get_stack, answer=StackDetail),
     Route(
         method="PUT",

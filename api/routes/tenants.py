@@ -12,6 +12,7 @@ from api.auth import grants
 from api.auth.access import Access, Need
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_list_route
 from api.http.errors import Conflict, NotFound, PermissionDenied
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -140,11 +141,6 @@ def _authorise_taking(call: Call, namespaces: Iterable[str]) -> None:
     """Raises PermissionDenied if a tenant would get a namespace in use, in which the client lacks rights."""
     used = [name for name in namespaces if call.state.find_tenant(name) is not None or _is_in_use(call.state, name)]
     delegation.require_rights(call, grants.of_namespaces(Role.ADMIN, used), what="the tenant's owner")
-
-
-async def list_tenants(call: Call) -> Response:
-    """List the tenants that you may see."""
-    return await call.list_rows(TENANT)
 
 
 async def get_tenant(call: Call) -> Response:
@@ -320,7 +316,7 @@ def _route(method: str, path: str, handler: Any, **more: Any) -> Route[Call]:
 
 _ADMIN_UPDATES = {"access": Access.ADMIN, "permission": "tenants:update"}
 ROUTES = (
-    _route("GET", "/tenants", list_tenants, access=Access.SELF, listing=TENANT.listing),
+    make_list_route(TENANT, "/tenants", "tenants.list_tenants", "List the tenants that you may see."),
     _route(
         "POST",
         "/tenants",

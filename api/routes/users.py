@@ -11,6 +11,7 @@ from api.auth import grants
 from api.auth.access import Access, Need
 from api.auth.weak_passwords import find_weakness
 from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import AuthenticationFailed, InvalidRequest, PermissionDenied
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -87,16 +88,6 @@ USER = Noun(
     listing=Listing("users", UserItem),
     access=Access.ADMIN,
 )
-
-
-async def list_users(call: Call) -> Response:
-    """List the users."""
-    return await call.list_rows(USER)
-
-
-async def get_user(call: Call) -> Response:
-    """Get a user."""
-    return call.show_details(USER)
 
 
 async def _hash_password(call: Call, username: str, password: str) -> str:
@@ -184,14 +175,7 @@ async def set_role(call: Call) -> Response:
 
 _USER = Subject("users", "user_id")
 ROUTES = (
-    Route(
-        method="GET",
-        path="/users",
-        access=Access.ADMIN,
-        permission="users:read",
-        handler=list_users,
-        listing=USER.listing,
-    ),
+    make_list_route(USER, "/users", "users.list_users", "List the users."),
     Route(
         method="POST",
         path="/users",
@@ -202,15 +186,7 @@ ROUTES = (
         answer=Message,
         status=201,
     ),
-    Route(
-        method="GET",
-        path="/users/{user_id}",
-        access=Access.ADMIN,
-        permission="users:read",
-        handler=get_user,
-        answer=UserItem,
-        subject=_USER,
-    ),
+    make_detail_route(USER, "/users/{user_id}", _USER, "users.get_user", "Get a user."),
     Route(
         method="DELETE",
         path="/users/{user_id}",

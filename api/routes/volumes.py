@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -57,16 +58,6 @@ VOLUME = Noun(
     item=lambda context, key: volume_item(context.state, context.state.volumes[key], context.volume_users.get(key, [])),
     listing=Listing("volumes", VolumeItem),
 )
-
-
-async def list_volumes(call: Call) -> Response:
-    """List the volumes."""
-    return await call.list_rows(VOLUME)
-
-
-async def get_volume(call: Call) -> Response:
-    """Get a volume."""
-    return call.show_details(VOLUME)
 
 
 async def create(call: Call) -> Response:
@@ -121,23 +112,8 @@ async def _delete(call: Call, name: str, *, force: bool) -> Response:
 
 _VOLUME = Subject("volumes", "volume_name")
 ROUTES = (
-    Route(
-        method="GET",
-        path="/volumes",
-        access=Access.VIEW,
-        permission="volumes:read",
-        handler=list_volumes,
-        listing=VOLUME.listing,
-    ),
-    Route(
-        method="GET",
-        path="/volumes/{volume_name}",
-        access=Access.VIEW,
-        permission="volumes:read",
-        handler=get_volume,
-        answer=VolumeItem,
-        subject=_VOLUME,
-    ),
+    make_list_route(VOLUME, "/volumes", "volumes.list_volumes", "List the volumes."),
+    make_detail_route(VOLUME, "/volumes/{volume_name}", _VOLUME, "volumes.get_volume", "Get a volume."),
     Route(
         method="DELETE",
         path="/volumes/{volume_name}",
