@@ -43,7 +43,6 @@ from consensus.encoding.timestamp import format_utc
 from consensus.queries.namespaces import NAMED_TABLES
 from consensus.store.state import State
 
-LIST_ARGUMENTS = ("limit", "offset", "sort", "order")
 _STATS = {
     "cpu_usage": "cpu_percent",
     "memory_usage": "memory_bytes",

@@ -17,8 +17,6 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-import structlog
-
 from ..durable import sync_directory
 from .commit_mark import read_commit_mark, write_commit_mark
 from .errors import StorageDamaged, StorageMisused
@@ -30,8 +28,6 @@ from .snapshot import Snapshot, base_entry, read_snapshot
 from .snapshot_store import SnapshotStore
 from .voter_set import Identity, VoterHistory, VoterSet, decode_change, load_identity, save_identity
 from .votes import Votes, load_votes, save_votes
-
-_log = structlog.get_logger()
 
 
 class Storage:

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from msgspec import Struct
 
 from hivemind.certificates.public_names import is_address
-from runtime.request_errors import REQUEST_ERRORS
+from runtime.request_errors import REQUEST_ERRORS, parse_retry_after_s
 
 _ERROR = "urn:ietf:params:acme:error:"
 _NONCE_ATTEMPTS = 20
@@ -234,7 +234,7 @@ class AcmeClient:
                 if found.status not in unsettled:  # type: ignore[attr-defined]
                     return found
                 pause_s = min(_LONGEST_POLL_S, 2 * pause_s)
-                await trio.sleep(min(_LONGEST_POLL_S, max(pause_s, _retry_after_s(answer))))
+                await trio.sleep(min(_LONGEST_POLL_S, max(pause_s, parse_retry_after_s(answer))))
         raise AcmeAway(f"{self.host}: it has not decided within {timeout_s:g} s")
 
     def answer_to(self, token: str) -> str:
@@ -297,10 +297,12 @@ class AcmeClient:
             if pause_s is None:
                 break
             await trio.sleep(pause_s)
-        raise AcmeUnreachable(f"{self.host}: {reason}", retry_after_s=0.0 if answer is None else _retry_after_s(answer))
+        raise AcmeUnreachable(
+            f"{self.host}: {reason}", retry_after_s=0.0 if answer is None else parse_retry_after_s(answer)
+        )
 
     def _error(self, answer: httpx2.Response) -> AcmeError:
-        return AcmeError(f"{self.host}: {_reason(answer)}", _problem(answer).kind, _retry_after_s(answer))
+        return AcmeError(f"{self.host}: {_reason(answer)}", _problem(answer).kind, parse_retry_after_s(answer))
 
     def _location(self, answer: httpx2.Response) -> str:
         if "location" not in answer.headers:
@@ -368,8 +370,3 @@ def _contact(email: str) -> list[str]:
 
 def _text(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
-
-
-def _retry_after_s(answer: httpx2.Response) -> float:
-    header = answer.headers.get("retry-after", "").strip()
-    return float(header) if header.isdecimal() else 0.0

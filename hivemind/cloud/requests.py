@@ -12,7 +12,7 @@ import trio
 
 from api.interfaces.cloud_instance import CloudAway, CloudError, CloudMissing, CloudRefusal
 from runtime.backoff import Backoff
-from runtime.request_errors import REQUEST_ERRORS
+from runtime.request_errors import REQUEST_ERRORS, parse_retry_after_s
 
 TIMEOUT_S = 30.0
 PATIENCE_S = 20.0
@@ -146,7 +146,7 @@ class Api:
         # Proxies answer with pages.
         is_text = fault.message.strip() and not fault.message.lstrip().startswith("<")
         words = f"{self._name}: {fault.message[:_WORDS] if is_text else f'answers {answer.status_code}'}"
-        pause_s = min(_LONGEST_PAUSE_S, _retry_after_s(answer) or fault.pause_s)
+        pause_s = min(_LONGEST_PAUSE_S, parse_retry_after_s(answer) or fault.pause_s)
         if fault.throttled or answer.status_code == 429:
             self._quiet_until = max(self._quiet_until, trio.current_time() + pause_s)
             return CloudAway(words, retry_after_s=pause_s, refused=True)
@@ -155,11 +155,6 @@ class Api:
         if (answer.status_code >= 500 or answer.status_code == 408) and not fault.refused:
             return CloudAway(words, retry_after_s=pause_s)
         return CloudRefusal(words)
-
-
-def _retry_after_s(answer: httpx2.Response) -> float:
-    after = answer.headers.get("retry-after", "").strip()
-    return float(after) if after.isdecimal() else 0.0
 
 
 def _reason(error: Exception) -> str:

@@ -13,13 +13,14 @@ import trio
 
 from hivemind.exports import protobuf
 from hivemind.exports.delivery import Refused, RequestTooLarge, TargetAway, TargetRefuses
-from runtime.request_errors import REQUEST_ERRORS
+from runtime.request_errors import REQUEST_ERRORS, parse_retry_after_s
 
 TIMEOUT = httpx2.Timeout(60.0, connect=10.0)
 """Busy targets take long for a batch, and would get it again after a timeout."""
 _FINAL = frozenset({400, 415, 422})
 """The codes for items that no repetition improves. Others, such as 401 and 404, end when the target or the settings are
 corrected."""
+_LONGEST_PAUSE_S = 60.0
 _REASON_LENGTH = 300
 PROTOBUF = "application/x-protobuf"
 
@@ -74,7 +75,7 @@ async def taken(name: str, request: Awaitable[httpx2.Response]) -> httpx2.Respon
         raise RequestTooLarge(reason)
     if answer.status_code in _FINAL:
         raise TargetRefuses(reason)
-    raise TargetAway(reason, retry_after_s(answer.headers.get("retry-after", "")))
+    raise TargetAway(reason, min(_LONGEST_PAUSE_S, parse_retry_after_s(answer)))
 
 
 def refused_by(answer: httpx2.Response) -> Refused:
@@ -99,11 +100,6 @@ def authorization(login: bytes) -> str:
         # The HTTP client's own error would show the secret.
         raise TargetAway("the secret with the login cannot be sent: a token or a header must be one line of ASCII")
     return text if is_header else f"Bearer {text}"
-
-
-def retry_after_s(header: str) -> float:
-    """The pause in a Retry-After header, at most a minute; 0 if it has none in seconds."""
-    return min(60.0, float(header)) if header.strip().isdecimal() else 0.0
 
 
 def _first_line(text: str) -> str:

@@ -6,7 +6,6 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-import structlog
 import trio
 
 from hivemind.peer.config import PeerConfig
@@ -21,8 +20,6 @@ from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, tune
 from hivemind.peer.tls_stream import TlsStream
 from hivemind.peer.trust import Trust
 from runtime.peers.errors import CertificateInvalid, PeerRefusal, PeerTimeout, PeerUnreachable, PeerUntrusted
-
-log = structlog.get_logger()
 
 Resolver = Callable[[str], tuple[str, int] | None]
 

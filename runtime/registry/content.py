@@ -8,7 +8,6 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-import structlog
 import trio
 from msgspec import Struct
 
@@ -29,8 +28,6 @@ from runtime.registry.holders import BlobHolders
 from runtime.registry.incoming import WRITE_SERVICE, IncomingBlob, write_all
 from runtime.registry.manifests import MAX_BYTES, Descriptor, Manifest, ManifestInvalid, image_config, parsed
 from runtime.registry.reading import BlobUnavailable, LocalFile, OpenBlob, RemoteBlob
-
-log = structlog.get_logger()
 
 HOLD_TIMEOUT_S = 3600.0
 PARALLEL_FETCHES = 3

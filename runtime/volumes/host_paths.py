@@ -35,7 +35,6 @@ class HostPaths:
     def __init__(self, fsm: StateMachine, engine: Engine, *, local: bool) -> None:
         self._fsm = fsm
         self._engine = engine
-        self._local = local
         self._sees_files: bool | None = None if local else False
         self.found: Mapping[str, bool] = {}
 

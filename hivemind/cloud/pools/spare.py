@@ -81,7 +81,6 @@ class Remainder:
 
     def __init__(self, state: State, cpu_use: Mapping[str, float], now_s: float) -> None:
         self._state = state
-        self._cpu_use = cpu_use
         self._now_s = now_s
         self._cache = ReservedCache()
         self._used_cores = sum(_cores(state, node_id) * use for node_id, use in cpu_use.items())

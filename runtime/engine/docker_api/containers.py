@@ -97,14 +97,6 @@ class DockerContainer:
         """Send a signal. POST /containers/{id}/kill"""
         await self._connection.request("POST", f"{self._path}/kill", params={"signal": signal})
 
-    async def pause(self) -> None:
-        """Freeze all processes. POST /containers/{id}/pause"""
-        await self._connection.request("POST", f"{self._path}/pause")
-
-    async def unpause(self) -> None:
-        """Resume all processes. POST /containers/{id}/unpause"""
-        await self._connection.request("POST", f"{self._path}/unpause")
-
     async def wait(self, *, condition: str | None = None) -> dict[str, Any]:
         """Wait for the exit; the result's `StatusCode` is the exit code. POST /containers/{id}/wait"""
         return await self._connection.json(

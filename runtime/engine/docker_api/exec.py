@@ -106,8 +106,3 @@ class Exec:
         """Run the command with its streams attached. POST /exec/{id}/start"""
         body = {"Detach": False, "Tty": self._tty}
         return Stream(lambda: self._connection.upgrade(f"/exec/{self.id}/start", json=body), tty=self._tty)
-
-    async def start_detached(self) -> None:
-        """Run the command without its streams. POST /exec/{id}/start"""
-        body = {"Detach": True, "Tty": self._tty}
-        await self._connection.request("POST", f"/exec/{self.id}/start", json=body)
