@@ -51,6 +51,7 @@ def _notify(listeners: Iterable[Callable[..., None]], *arguments: Any) -> None:
         try:
             listener(*arguments)
         except Exception as error:
+            # Listeners belong to other parts, whose errors are unknown here. The other listeners must still be called.
             log.error("state_listener_failed", listener=getattr(listener, "__qualname__", "?"), exc_info=error)
 
 
@@ -176,6 +177,7 @@ class StateMachine:
         try:
             outcome, written = yield from self._apply_once(index, item)
         except Exception:
+            # Whatever the error, the entry counts as applied, as it does in the log. `apply_in_steps` handles it.
             self.index = index
             raise
         self.index = index

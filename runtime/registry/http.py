@@ -249,6 +249,7 @@ async def _handled(handler: Handler, request: RegistryRequest) -> RegistryAnswer
     try:
         return await handler(request)
     except Exception:
+        # Any error fails only this request, and the client gets a status instead of a closed connection.
         log.exception("registry_failed", method=request.method, path=request.path)
         return refusal(500, "UNKNOWN", "the registry failed; the daemon's log has the reason")
 
@@ -263,6 +264,7 @@ async def _reply(connection: _Connection, answer: RegistryAnswer, is_head: bool)
             try:
                 pieces = await stack.enter_async_context(answer.body)
             except Exception as error:
+                # The body comes from a disk or another node, each with its own errors. No status has been sent yet.
                 log.warning("registry_body_unavailable", reason=str(error))
                 await _reply(connection, refusal(503, "UNAVAILABLE", str(error)), is_head)
                 return

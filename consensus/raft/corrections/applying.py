@@ -73,6 +73,7 @@ class Applying(Library):
         try:
             callback(result, reason)
         except Exception:
+            # A callback may raise anything, and that must not keep the entries after this one from being applied.
             _log.exception("raft_callback_raised", node_id=self.node_id)
 
     def _apply(self, entry: Entry) -> Generator[None, None, Any]:
