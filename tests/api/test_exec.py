@@ -8,9 +8,13 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
+import trio
+import trio.testing
 from quart.testing.connections import WebsocketResponseError
 
+from api.containers import exec_socket
 from api.containers.exec_socket import parse_command
+from api.http.closing import Closing
 from api.http.errors import InvalidRequest
 from tests.api.websocket_end import WebsocketDisconnectError
 
@@ -110,6 +114,54 @@ async def test_an_exec_that_cannot_start_gets_an_http_error(
         with pytest.raises(WebsocketResponseError) as refused:
             await socket.receive()
     assert refused.value.response.status_code == status
+
+
+class SilentClient:
+    """A WebSocket whose client sends nothing, not even its Close."""
+
+    def __init__(self) -> None:
+        self.close_code: int | None = None
+
+    async def send(self, data: str | bytes) -> None:
+        await trio.lowlevel.checkpoint()
+
+    async def receive(self) -> bytes:
+        return await trio.sleep_forever()
+
+    async def close(self, code: int, reason: str = "") -> None:
+        self.close_code = code
+
+
+class EndedCommand:
+    async def receive(self) -> tuple[str, bytes]:
+        return "stdout", b""
+
+    async def exit_code(self) -> int:
+        return 0
+
+
+@pytest.mark.parametrize("ended_by", ["timeout", "shutdown"])
+async def test_the_connection_stays_open_after_the_close_frame(ended_by: str, mock_clock: Any) -> None:
+    """The server closes the connection when `run` returns. Late input then reset it, and the exit code was lost."""
+    socket, closing, returned = SilentClient(), Closing(), trio.Event()
+
+    async def serve() -> None:
+        await exec_socket.run(socket, EndedCommand(), closing, check_s=60.0, still_allowed=lambda: True)
+        returned.set()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(serve)
+        await trio.testing.wait_all_tasks_blocked()
+        assert (socket.close_code, returned.is_set()) == (1000, False)
+        mock_clock.jump(exec_socket.LINGER_S / 2)
+        await trio.testing.wait_all_tasks_blocked()
+        assert not returned.is_set()
+        if ended_by == "timeout":
+            mock_clock.jump(exec_socket.LINGER_S)
+        else:
+            closing.close()
+        await trio.testing.wait_all_tasks_blocked()
+        assert returned.is_set()
 
 
 def test_commands() -> None:
