@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable
-from typing import Protocol
 
 import msgspec
 import trio
 from msgspec import Struct
 
-from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason
+from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason, Socket
 from api.http.closing import Closing
 from api.http.errors import InvalidRequest
 from api.http.responses import encode
@@ -29,14 +28,6 @@ FAILED = 1011
 UNREADABLE = 1003
 LINGER_S = 5.0
 """How long the connection stays open after the Close frame, unless the client answers that."""
-
-
-class Socket(Protocol):
-    """An accepted WebSocket."""
-
-    async def send(self, data: str | bytes) -> None: ...
-    async def receive(self) -> str | bytes: ...
-    async def close(self, code: int, reason: str = ...) -> None: ...
 
 
 class _Control(Struct, frozen=True):

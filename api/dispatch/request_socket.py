@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import codecs
 from collections.abc import Mapping, Sequence
-from typing import Any, Protocol
+from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import msgspec
@@ -27,7 +27,7 @@ from msgspec import Struct, field
 from api.auth.identity import Identity
 from api.dispatch.dispatcher import INDEX, Caller, Dispatcher
 from api.dispatch.sockets import SocketRoute
-from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason
+from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason, Socket
 from api.http.cors import list_member_origins
 from api.http.errors import ApiError, InvalidRequest, NotFound, RateLimited, translate
 from api.http.request import Request
@@ -36,14 +36,6 @@ from api.http.responses import JSON, Reply, encode, make_error_reply
 MAX_REQUESTS = 100
 _UNREADABLE = 1003
 _PASSED_ON = ("if-none-match", "if-match", "idempotency-key", "accept")
-
-
-class Socket(Protocol):
-    """An accepted WebSocket."""
-
-    async def send(self, data: str) -> None: ...
-    async def receive(self) -> str | bytes: ...
-    async def close(self, code: int, reason: str = ...) -> None: ...
 
 
 class Greeting(Struct, frozen=True, kw_only=True):

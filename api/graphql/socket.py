@@ -6,7 +6,7 @@ https://github.com/enisdenjo/graphql-ws/blob/master/PROTOCOL.md
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Protocol, cast
+from typing import Any, cast
 
 import msgspec
 import trio
@@ -17,7 +17,7 @@ from msgspec import Struct
 from api.auth.identity import Identity
 from api.deps import Deps
 from api.events.feed import GAP, Feed, Filter
-from api.events.websocket import GOING_AWAY, TOO_SLOW, UNAUTHENTICATED, CloseReason
+from api.events.websocket import GOING_AWAY, TOO_SLOW, UNAUTHENTICATED, CloseReason, Socket
 from api.graphql.execution import Prepared, Rejected, Request, execute, execute_event, prepare
 from api.graphql.schema import schema
 from api.graphql.singletons import SEE_EVENTS
@@ -28,14 +28,6 @@ from api.http.responses import encode
 PROTOCOL = "graphql-transport-ws"
 INIT_TIMEOUT_S = 10.0
 MAX_OPERATIONS = 100
-
-
-class Socket(Protocol):
-    """An accepted WebSocket."""
-
-    async def send(self, data: str) -> None: ...
-    async def receive(self) -> str | bytes: ...
-    async def close(self, code: int, reason: str = ...) -> None: ...
 
 
 class _Message(Struct, frozen=True, omit_defaults=True):

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 import click
 
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE
 from hivemind.cli.specs.container_options import CONTAINER_OPTIONS, CORES
 from hivemind.cli.specs.env_options import ENV_OPTIONS
@@ -110,8 +108,5 @@ _OPTIONS = (
 )
 
 
-def add_spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the flags. `app_spec.deploy_body` turns them into a request body."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+add_spec_options = combine_options(_OPTIONS)
+"""Adds the flags. `app_spec.deploy_body` turns them into a request body."""

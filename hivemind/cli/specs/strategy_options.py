@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import click
+
+from hivemind.cli.inputs.option_groups import combine_options
 
 TYPES = ("simple", "rolling-update", "blue-green", "canary", "ab-testing")
 _FIELDS = (
@@ -68,11 +70,8 @@ _OPTIONS = (
 )
 
 
-def add_strategy_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the flags. `make_strategy_body` removes them from the command's options again."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+add_strategy_options = combine_options(_OPTIONS)
+"""Adds the flags. `make_strategy_body` removes them from the command's options again."""
 
 
 def make_strategy_body(options: dict[str, Any], base: Mapping[str, Any] | None = None) -> dict[str, Any] | None:

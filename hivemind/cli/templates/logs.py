@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from consensus.model.quantity import duration_s
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.output.terminal_text import ByteOutput
 from hivemind.client.address import path_part
 
@@ -83,10 +84,7 @@ def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
             session = replace(session, namespace=os.environ.get("HIVEMIND_NAMESPACE"), namespace_by_flag=False)
         return command(session, tail=tail, **rest)
 
-    decorated = pass_session(with_lines)
-    for option in reversed(_OPTIONS):
-        decorated = option(decorated)
-    return decorated
+    return combine_options(_OPTIONS)(pass_session(with_lines))
 
 
 def _compute_left_s(until: Scalar) -> float:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import OUTPUTS, TEMPLATES, Outputs, Session, pass_session
 from hivemind.cli.exits import print_remark
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.output.printing import format_cell, get_field, show
 from hivemind.cli.output.table import escape_controls
 from hivemind.cli.output.terminal_text import get_unfiltered
@@ -347,10 +348,7 @@ def list_options(
             else:
                 write(read(own, **options))
 
-        command = pass_session(ls, outputs=_OUTPUTS)
-        for option in reversed((*_OPTIONS, *_HABITS)):
-            command = option(command)
-        return command
+        return combine_options((*_OPTIONS, *_HABITS))(pass_session(ls, outputs=_OUTPUTS))
 
     return decorate
 

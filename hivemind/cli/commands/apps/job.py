@@ -12,6 +12,7 @@ import click
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.output.printing import print_warnings, show
 from hivemind.cli.specs.app_spec import add_settings, apply_options, get_mapping, merge
@@ -138,10 +139,7 @@ _SPEC_OPTIONS = (
 )
 
 
-def _add_spec_options(command: Any) -> Any:
-    for option in reversed(_SPEC_OPTIONS):
-        command = option(command)
-    return command
+_add_spec_options = combine_options(_SPEC_OPTIONS)
 
 
 @job.command(cls=WithContainerArgs)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +9,7 @@ import click
 
 from hivemind.cli.commands.cluster.cloud import parse_pairs
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import add_list, add_request
@@ -45,10 +45,7 @@ _FIELDS = (
 )
 
 
-def _add_field_options(command: Callable[..., None]) -> Callable[..., None]:
-    for option in reversed(_FIELDS):
-        command = option(command)
-    return command
+_add_field_options = combine_options(_FIELDS)
 
 
 def _collect_fields(file: Path | None, options: dict[str, Any]) -> dict[str, Any]:

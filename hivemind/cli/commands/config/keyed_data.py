@@ -16,6 +16,7 @@ import click
 from consensus.model.namespace import NAME_PATTERN
 from hivemind.cli.connection.session import Session
 from hivemind.cli.inputs.data_source import read_file
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.output.printing import show
 from hivemind.cli.specs.short_forms import parse_pair
 
@@ -48,11 +49,8 @@ _OPTIONS = (
 )
 
 
-def add_keyed_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the flags, which are the parameters of `read_keyed_values`."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+add_keyed_options = combine_options(_OPTIONS)
+"""Adds the flags, which are the parameters of `read_keyed_values`."""
 
 
 def read_keyed_values(

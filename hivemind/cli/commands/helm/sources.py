@@ -14,6 +14,7 @@ from api.formats.helm.charts.model import ChartError, overlay_values
 from api.formats.text_files import decode_file
 from hivemind.cli.commands.helm.flags import F
 from hivemind.cli.connection.session import Session
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import URLS, download, read
 
 _SETS: tuple[tuple[str, Kind, str], ...] = (
@@ -32,20 +33,19 @@ def send(session: Session, method: str, path: str, body: dict[str, Any] | None =
 
 
 def add_source_options(command: F) -> F:
-    """Return where the chart is."""
-    for option in reversed((
+    """Add the flags that say where the chart is."""
+    options = [
         click.option("--version", default="", help="Version or constraint such as ^1.2 (default: the newest)."),
         click.option("--devel", is_flag=True, help="Also use pre-releases."),
         click.option("--repo", metavar="URL", help="Repository of CHART, if it has not been added."),
         click.option("--username", help="User of --repo."),
         click.option("--password", help="Password of --repo."),
-    )):  # fmt: skip
-        command = option(command)
-    return command
+    ]
+    return combine_options(options)(command)
 
 
 def add_values_options(command: F) -> F:
-    """Return the chart's values."""
+    """Add the flags for the chart's values."""
     options = [
         click.option(
             "--values", "-f", "files", multiple=True, metavar="FILE", help="File or URL with values (repeatable)."
@@ -58,9 +58,7 @@ def add_values_options(command: F) -> F:
         ),
         click.option("--skip-schema-validation", is_flag=True, help="Do not check the values by the chart's schema."),
     ]
-    for option in reversed(options):
-        command = option(command)
-    return command
+    return combine_options(options)(command)
 
 
 def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row
@@ -58,10 +58,7 @@ _OPTIONS = (
 )
 
 
-def _add_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+_add_options = combine_options(_OPTIONS)
 
 
 @click.group()

@@ -14,6 +14,7 @@ from hivemind.cli.commands.stacks.run import run
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.inputs.compose_files import find_default_files, resolve_stack
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.inputs.spec_file import read
 from hivemind.cli.output.printing import show, warn
@@ -65,10 +66,7 @@ _OPTIONS = (
 )
 
 
-def _add_project_options(command: Any) -> Any:
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+_add_project_options = combine_options(_OPTIONS)
 
 
 @stack.command()

@@ -11,6 +11,7 @@ from hivemind.cli.commands.volumes.requests import announce_restore, copy_data
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.output.printing import show
 from hivemind.cli.specs.app_spec import merge, pick_given
@@ -60,10 +61,7 @@ _OPTIONS = (
 )
 
 
-def _add_options(command: Any) -> Any:
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+_add_options = combine_options(_OPTIONS)
 
 
 def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
