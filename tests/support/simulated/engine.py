@@ -15,8 +15,8 @@ from functools import partial
 import trio
 from msgspec.structs import replace
 
-from consensus.model.container_access import LogLine, LogLines, LogStreamName
 from consensus.model.engine_support import WHOAMI_IMAGE
+from runtime.container_access import LogLine, LogLines, LogStreamName
 from runtime.engine.base import HOLDER_IMAGE, ContainerSpec, EngineInfo
 from runtime.engine.errors import InvalidSpec
 from tests.runtime.fake_engine import FakeEngine
