@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from heapq import nsmallest
 
 from msgspec.structs import replace
@@ -94,20 +95,20 @@ def _conflicts(draft: Draft, spec: AppSpec) -> Refusal | None:
 
 def dependency_cycle(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Refuse circular dependencies. An app may depend on one that does not exist yet."""
-    path = {dependency.app: [spec.name, dependency.app] for dependency in spec.depends_on}
-    for _ in range(len(draft.state.apps) + 1):
-        if spec.name in path:
-            return invalid(f"depends_on: {' waits for '.join(path[spec.name])}")
-        further: dict[str, list[str]] = {}
-        for name, way in path.items():
-            app = draft.state.apps.get(name)
-            for dependency in () if app is None else app.spec.depends_on:
-                if dependency.app not in way or dependency.app == spec.name:
-                    further.setdefault(dependency.app, [*way, dependency.app])
-        path = further
-        if not path:
-            return None
-    return None
+    waiters = {dependency.app: spec.name for dependency in spec.depends_on}
+    queue = deque(waiters)
+    while queue and spec.name not in waiters:
+        app = draft.state.apps.get(name := queue.popleft())
+        for dependency in () if app is None else app.spec.depends_on:
+            if dependency.app not in waiters:
+                waiters[dependency.app] = name
+                queue.append(dependency.app)
+    if spec.name not in waiters:
+        return None
+    cycle = [spec.name, waiters[spec.name]]
+    while cycle[-1] != spec.name:
+        cycle.append(waiters[cycle[-1]])
+    return invalid(f"depends_on: {' waits for '.join(reversed(cycle))}")
 
 
 def unknown_priority(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
