@@ -66,7 +66,7 @@ async def _let_end(world: World) -> None:
         await trio.sleep(5)
 
 
-@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(4, 80))])
+@pytest.mark.parametrize("seed", [*range(10), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(10, 80))])
 async def test_an_app_always_serves(seed: int, autojump_clock: Any) -> None:
     print(f"seed {seed}")
     rng = random.Random(seed)

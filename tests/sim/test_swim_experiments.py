@@ -17,7 +17,7 @@ from tests.sim.swim.world import Simulation
 
 ROOT = Path(__file__).parents[2]
 SEEDS = pytest.mark.parametrize(
-    "seeds", [range(1, 4), pytest.param(range(1, 16), marks=pytest.mark.soak)], ids=["3", "15"]
+    "seeds", [range(1, 6), pytest.param(range(1, 16), marks=pytest.mark.soak)], ids=["5", "15"]
 )
 
 

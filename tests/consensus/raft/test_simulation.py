@@ -18,7 +18,7 @@ _ROOT = Path(__file__).resolve().parents[3]
 
 
 def test_safety_and_progress_over_some_seeds():
-    argv = [sys.executable, "-m", "tests.consensus.raft.simulation.world", "--seeds", "12"]
+    argv = [sys.executable, "-m", "tests.consensus.raft.simulation.world", "--seeds", "25"]
     done = subprocess.run(argv, cwd=_ROOT, capture_output=True, text=True, timeout=250)
     assert done.returncode == 0, done.stdout + done.stderr
 

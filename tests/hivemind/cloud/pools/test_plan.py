@@ -266,7 +266,7 @@ def test_a_deleted_pool_deletes_its_machines() -> None:
     assert not world.plan().creations
 
 
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=60, deadline=None)
 @given(
     least=st.integers(0, 3),
     more=st.integers(0, 4),

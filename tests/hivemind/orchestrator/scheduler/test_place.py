@@ -200,7 +200,7 @@ def problems(draw: st.DrawFn) -> tuple[Snapshot, list[PendingTask]]:
 
 
 @given(problems())
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=400, deadline=None)
 def test_decisions_equal_those_of_the_simple_scheduler(problem: tuple[Snapshot, list[PendingTask]]) -> None:
     check(*problem)
 
