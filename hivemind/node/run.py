@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import resource
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from importlib.metadata import version
 from ipaddress import ip_address
@@ -68,8 +69,15 @@ def run_daemon(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> 
     _protect_from_oom_killer()
     heap.tune_malloc()
     lag = LoopLag()
-    try:
+    with convert_startup_errors():
         trio.run(_main, config, lag, reload, instruments=[lag], strict_exception_groups=True)
+
+
+@contextmanager
+def convert_startup_errors() -> Iterator[None]:
+    """Raise the errors that the user can mend as StartupError, also from exception groups. Others pass unchanged."""
+    try:
+        yield
     except _STARTUP_ERRORS as error:
         raise StartupError(str(error)) from error
     except BaseExceptionGroup as group:

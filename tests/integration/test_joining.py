@@ -1,13 +1,11 @@
-"""Joining a cluster: refused nodes report the reason, others wait until a seed answers."""
+"""Joining a cluster as a real process: its exit status, a signal while it waits, and both families of addresses."""
 
 from __future__ import annotations
 
 import random
 import re
 import secrets
-import shutil
 import socket
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,12 +13,8 @@ from pathlib import Path
 import httpx2
 import pytest
 
-from hivemind.peer.ca import ClusterCA, make_csr, make_key
-from hivemind.peer.identity import Identity
-from hivemind.peer.token import parse_token
-from tests.support import forked
 from tests.support.addresses import free_addresses
-from tests.support.cluster import API_PORT, PEER_PORT, PROGRAM, Cluster, Node, clean_environment
+from tests.support.cluster import API_PORT, PEER_PORT, PROGRAM, Cluster, Node
 from tests.support.processes import end_processes_of
 from tests.support.waiting import wait_until
 
@@ -44,30 +38,17 @@ def newcomers(tmp_path: Path) -> Iterator[list[Node]]:
     end_processes_of(tmp_path)
 
 
-def newcomer(cluster: Cluster, folder: Path, started: list[Node], *options: str, name: str | None = None) -> Node:
+def newcomer(cluster: Cluster, folder: Path, started: list[Node], *options: str) -> Node:
     """A daemon with its own address that is not a member, and not started yet."""
     address = free_addresses(1, (API_PORT, PEER_PORT))[0]
     argv = [*PROGRAM, "daemon", "--runtime", "process", "--rate-limit", "off", *options]
-    node = Node(9, name or f"new-{secrets.token_hex(3)}", address, folder, argv)
+    node = Node(9, f"new-{secrets.token_hex(3)}", address, folder, argv)
     started.append(node)
     return node
 
 
 def seed(cluster: Cluster) -> str:
     return f"{cluster.node(1).address}:{PEER_PORT}"
-
-
-def status_of(cluster: Cluster, node: Node) -> str:
-    with cluster.client(1) as client:
-        return str(client.get(f"/api/nodes/{node.name}").json()["data"]["status"])
-
-
-def members_state(cluster: Cluster) -> tuple[object, ...]:
-    """The part of the State that must not change when a node is refused."""
-    with cluster.client(1) as client:
-        nodes = client.get("/api/nodes").json()["data"]["nodes"]
-        status = client.get("/api/cluster").json()["data"]
-    return [(node["id"], node["address"], node["status"]) for node in nodes], status["voters"], status["nodes"]
 
 
 def refused(node: Node) -> str:
@@ -80,10 +61,6 @@ def refused(node: Node) -> str:
     return last
 
 
-def join(cluster: Cluster, folder: Path, started: list[Node], token: str, *, name: str | None = None) -> Node:
-    return newcomer(cluster, folder, started, "--join", seed(cluster), "--token", token, name=name)
-
-
 def logged(node: Node, pattern: str) -> str:
     """Waits for a line of a daemon's log that matches `pattern`, and returns it."""
 
@@ -94,258 +71,18 @@ def logged(node: Node, pattern: str) -> str:
     return wait_until(find, STARTUP_S, f"{pattern!r} in the log of {node.name}")  # type: ignore[return-value]
 
 
-def test_tokens_for_one_node_and_revoked_ones(member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-    def run(*arguments: str) -> str:
-        done = member.cli(1, "cluster", "token", *arguments)
-        assert done.returncode == 0, done.stderr
-        return str(done.stdout).strip()
-
-    once, revoked, own = run("create", "--uses", "1", "--ttl", "1h"), run("create", "--description", "ci"), run()
-    first = join(member, tmp_path, newcomers, once)
-    first.start()
-    wait_until(lambda: first.name in run("ls"), STARTUP_S, "the token's use")
-    assert "the join token was used already" in refused(join(member, tmp_path, newcomers, once))
-    token_id = run("ls", "-q", "--filter", "description=ci")
-    run("rm", token_id)
-    assert run("ls", "-q") != ""
-    assert run("rotate") == run() != own
-    for token in (revoked, own):
-        assert "the token was revoked" in refused(join(member, tmp_path, newcomers, token))
-    # Otherwise it would count as lost in the middle of a later test.
-    first.stop()
-    forget(member, first)
+def test_a_refused_node_exits_with_the_reason(member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
+    token = member.join_token().rpartition(".")[0] + f".{secrets.token_hex(20)}"
+    node = newcomer(member, tmp_path, newcomers, "--join", seed(member), "--token", token)
+    assert "the join token's secret is wrong" in refused(node)
 
 
-class TestRefused:
-    def test_a_wrong_secret(self, member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-        before, token = members_state(member), parse_token(member.join_token())
-        node = join(member, tmp_path, newcomers, f"hm1.{token.fingerprint}.{secrets.token_hex(20)}")
-        assert "the join token's secret is wrong, or the token was revoked" in refused(node)
-        assert "wrong join secret" in logged(member.node(1), f"join_denied.*{node.name}")
-        assert members_state(member) == before
-
-    def test_a_token_of_another_cluster(self, member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-        before, token = members_state(member), parse_token(member.join_token())
-        other = ClusterCA.make("other", now_s=time.time())
-        node = join(member, tmp_path, newcomers, f"hm1.{other.fingerprint}.{token.secret}")
-        assert "its CA does not have the token's fingerprint: it is another cluster's" in refused(node)
-        logged(member.node(1), "another cluster's")
-        assert token.secret not in member.node(1).log.read_text()
-        assert members_state(member) == before
-
-    @pytest.mark.parametrize("length", [3, 30, 70])
-    def test_a_cut_off_token(self, member: Cluster, tmp_path: Path, newcomers: list[Node], length: int) -> None:
-        token = member.join_token()
-        node = join(member, tmp_path, newcomers, token[:length])
-        assert "join token" in refused(node)
-
-    def test_an_id_that_is_taken(self, member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-        before = members_state(member)
-        node = join(member, tmp_path, newcomers, member.join_token(), name=member.node(1).name)
-        text = refused(node)
-        assert member.node(1).name in text
-        assert "refused this node" in text
-        logged(member.node(1), "join_denied")
-        assert members_state(member) == before
-
-    def test_no_token(self, member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-        node = newcomer(member, tmp_path, newcomers, "--join", seed(member))
-        assert "`hivemind cluster token` prints it" in refused(node)
-
-    def test_an_expired_certificate(self, member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-        """After a long absence, a node reports how to renew its certificate, and can renew it."""
-        node = join(member, tmp_path, newcomers, member.join_token())
-        node.start()
-        wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
-        node.kill9()
-        wait_until(lambda: status_of(member, node) == "lost", 60, "it is lost")
-        certify(node, member, lifetime_s=1, ago_s=10)
-        command = list(node.argv)
-        del node.argv[node.argv.index("--join") : node.argv.index("--token") + 2]
-        assert "has expired: start it with --join and --token to renew it" in refused(node)
-        node.argv = command
-        node.start()
-        wait_until(lambda: node.name in member.ready_nodes(1), 60, f"it is back: {node.log_tail()}")
-        logged(node, "certificate_expired")
-        assert not Identity.load(node.data_dir).expired(time.time())
-        node.stop()
-        forget(member, node)
-
-    def test_a_certificate_of_a_foreign_ca(self, member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-        """A node that has all secrets, but no certificate of the cluster's CA, is accepted by no member."""
-        node = join(member, tmp_path, newcomers, member.join_token())
-        node.start()
-        wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
-        assert node.sigterm() == 0
-        before = members_state(member)
-        certify(node, member, ca=ClusterCA.make(Identity.load(node.data_dir).cluster_id, now_s=time.time()))
-        size = member.node(1).log.stat().st_size
-        node.start()
-        logged(node, "link_.*(certificate|trust|unknown ca|refused|denied|TLS)")
-        wait_until(
-            lambda: re.search("certificate|trust|unknown ca|TLS", member.node(1).log.read_text()[size:]),
-            STARTUP_S,
-            "the member says why",
-        )
-        assert status_of(member, node) != "ready"
-        assert members_state(member)[1:] == before[1:]
-        node.kill9()
-        forget(member, node)
-
-
-def certify(
-    node: Node, cluster: Cluster, *, ca: ClusterCA | None = None, lifetime_s: float = 3600.0, ago_s: float = 0.0
-) -> None:
-    """Gives a stopped node another certificate, by default signed by the cluster's own CA."""
-    identity = Identity.load(node.data_dir)
-    key_pem = make_key()
-    authority = ca or cluster_ca(cluster)
-    now_s = time.time() - ago_s
-    certificate = authority.sign(make_csr(key_pem, node.name), node.name, now_s=now_s, lifetime_s=lifetime_s)
-    changed = Identity(
-        node_id=identity.node_id,
-        cluster_id=identity.cluster_id,
-        key_pem=key_pem,
-        certificate_pem=certificate,
-        ca_pems=identity.ca_pems,
-        member_key=identity.member_key,
-        keyring=identity.keyring,
-    )
-    changed.save(node.data_dir)
-
-
-def cluster_ca(cluster: Cluster) -> ClusterCA:
-    """The cluster's CA, decrypted from the founding command in the founder's log, as any member can."""
-    founder = Identity.load(cluster.node(1).data_dir)
-    for path in sorted((cluster.node(1).data_dir / "raft").rglob("*")):
-        data = path.read_bytes() if path.is_file() else b""
-        for match in re.finditer(rb"ca_key_sealed", data):
-            for start in range(match.end(), match.end() + 4):
-                # The value is encoded as bin 8 or bin 16 of msgpack: a length, then the bytes.
-                size = int.from_bytes(data[start + 1 : start + (2 if data[start] == 0xC4 else 3)])
-                begin = start + (2 if data[start] == 0xC4 else 3)
-                if data[start] in (0xC4, 0xC5):
-                    sealed = data[begin : begin + size]
-                    return ClusterCA.unseal(founder.ca_pems[0], sealed, founder.member_key)
-    raise AssertionError("no sealed CA key in the founder's log")
-
-
-def forget(cluster: Cluster, node: Node) -> None:
-    with cluster.client(1, timeout_s=30) as client:
-        answer = client.delete(f"/api/nodes/{node.name}", params={"force": "true"})
-        assert answer.status_code == 200, answer.text
-
-
-class TestAdmitted:
-    def test_a_node_retries_until_its_seed_is_up(self, member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-        node = join(member, tmp_path, newcomers, member.join_token())
-        assert member.node(1).sigterm() == 0
-        node.start()
-        logged(node, "join_failed.*reason")
-        logged(node, "join_retry.*after_s=0.5")
-        logged(node, "joining.*attempt=3")
-        member.node(1).start()
-        wait_until(lambda: node.name in member.ready_nodes(1), 60, "the newcomer is ready", errors=(Exception,))
-
-        # An init system uses the same command for a restart. The node is a member now, and ignores the seed.
-        assert node.sigterm() == 0
-        joins = node.log.read_text().count("joining")
-        node.start()
-        wait_until(lambda: node.log.read_text().count("node_ready") == 2, 60, "it is back")
-        assert node.log.read_text().count("joining") == joins
-        node.stop()
-        forget(member, node)
-
-    def test_the_second_seed_is_used_if_the_first_is_no_node(
-        self, member: Cluster, tmp_path: Path, newcomers: list[Node]
-    ) -> None:
-        unused = free_addresses(1, (PEER_PORT,))[0]
-        options = ("--join", f"{unused}:{PEER_PORT}", "--join", seed(member), "--token", member.join_token())
-        node = newcomer(member, tmp_path, newcomers, *options)
-        node.start()
-        wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
-        assert unused in logged(node, "join_failed")
-        assert seed(member) in logged(node, "joined ")
-        node.stop()
-        forget(member, node)
-
-    def test_stopping_while_it_waits_for_a_seed_is_clean(
-        self, member: Cluster, tmp_path: Path, newcomers: list[Node]
-    ) -> None:
-        unused = free_addresses(1, (PEER_PORT,))[0]
-        node = newcomer(member, tmp_path, newcomers, "--join", unused, "--token", member.join_token())
-        node.start()
-        logged(node, "join_retry")
-        assert node.sigterm() == 0
-
-
-class TestWithAState:
-    """Starts with the options of a joining node on a data-dir that has an identity already."""
-
-    def test_a_node_of_another_cluster_can_join_only_after_leaving(
-        self, member: Cluster, tmp_path: Path, newcomers: list[Node]
-    ) -> None:
-        """The node was started without a seed before, and founded a cluster of its own."""
-        node = newcomer(member, tmp_path, newcomers, "--admin-password", member.admin_password)
-        alone = list(node.argv)
-        node.start()
-        logged(node, "node_ready")
-        assert node.sigterm() == 0
-        place = alone.index("--admin-password")
-        node.argv[place : place + 2] = ["--join", seed(member), "--token", member.join_token()]
-        asked = list(node.argv)
-        text = refused(node)
-        for word in (seed(member), Identity.load(member.node(1).data_dir).cluster_id, str(node.data_dir), "leave"):
-            assert word in text
-
-        node.argv = alone
-        node.start()
-        health = f"{node.url}/api/health"
-        errors = (httpx2.TransportError,)
-        wait_until(lambda: httpx2.get(health, trust_env=False).is_success, 60, "it goes on", errors=errors)
-        environment = {"HIVEMIND_SERVER": node.url, "HIVEMIND_USERNAME": "admin"}
-        environment |= {"HIVEMIND_PASSWORD": member.admin_password, "HOME": str(tmp_path)}
-        left = forked.run_text([*PROGRAM, "leave", "--yes"], {**clean_environment(), **environment}, timeout_s=60)
-        assert left.returncode == 0, left.stderr
-        assert node.wait(60) == 0, node.log_tail()
-        node.argv = asked
-        node.start()
-        wait_until(lambda: node.name in member.ready_nodes(1), 60, f"it has joined: {node.log_tail()}")
-        node.stop()
-        forget(member, node)
-
-    def test_a_copy_of_a_member_is_detected(self, member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-        """After cloning a virtual machine, two nodes have the same name. Without a check, each would run a cluster of
-        its own."""
-        node = join(member, tmp_path, newcomers, member.join_token(), name=member.node(1).name)
-        shutil.copytree(member.node(1).data_dir / "identity", node.data_dir / "identity")
-        text = refused(node)
-        assert f"{seed(member)} is node {node.name!r}, and {node.data_dir} is a copy" in text
-
-    def test_the_same_settings_stay_in_place(self, member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-        """The token's file is missing, the seed is down, and the list of seeds contains the node's own address."""
-        token = tmp_path / "token"
-        token.write_text(member.join_token())
-        node = newcomer(member, tmp_path, newcomers, "--join", seed(member), "--token-file", str(token))
-        node.argv += ["--join", node.address]
-        node.start()
-        wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
-        assert node.sigterm() == 0
-        token.unlink()
-        assert member.node(1).sigterm() == 0
-        node.start()
-        assert "join, token_file" in logged(node, "settings_ignored")
-        member.node(1).start()
-        wait_until(lambda: node.log.read_text().count("node_ready") == 2, 60, "it is back")
-        member.wait_ready([1])
-        node.stop()
-        forget(member, node)
-
-
-def test_the_port_of_the_api_is_recognised(member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-    address = f"{member.node(1).address}:{API_PORT}"
-    node = newcomer(member, tmp_path, newcomers, "--join", address, "--token", member.join_token())
-    assert f"{address} was not joined: HTTP answers there" in refused(node)
+def test_stopping_while_it_waits_for_a_seed_is_clean(member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
+    unused = free_addresses(1, (PEER_PORT,))[0]
+    node = newcomer(member, tmp_path, newcomers, "--join", unused, "--token", member.join_token())
+    node.start()
+    logged(node, "join_retry")
+    assert node.sigterm() == 0
 
 
 def test_a_node_that_listens_on_all_addresses_of_both_families(
@@ -360,8 +97,6 @@ def test_a_node_that_listens_on_all_addresses_of_both_families(
     wait_until(lambda: node.name in member.ready_nodes(1), 60, f"it is ready: {node.log_tail()}")
     for host in ("127.0.0.1", "[::1]"):
         assert httpx2.get(f"http://{host}:{api_port}/api/health", trust_env=False).status_code == 200
-    node.stop()
-    forget(member, node)
 
 
 def free_ports(count: int) -> list[int]:

@@ -9,12 +9,12 @@ from typing import Any
 import httpx2
 import pytest
 
-from tests.integration.test_rollouts import ENDED, HOST_PORT, NOT_YET
 from tests.support.apps import containers, delete, deploy
 from tests.support.cluster import Cluster
 from tests.support.constant_requests import Requests
 from tests.support.engine_api import EngineApi
 from tests.support.images import BUSYBOX_IMAGE, busybox_archive
+from tests.support.rollouts import ENDED, HOST_PORT, NOT_YET
 from tests.support.waiting import wait_until
 
 SERVER = 'mkdir -p w; cd w; (sleep $READY_AFTER_S; echo ok > index.html) & exec busybox httpd -f -p "${PORT:-80}"'

@@ -1,4 +1,4 @@
-"""A hivemind with a fault in its state machine: `python -m tests.support.poisoned_daemon …`.
+"""A fault for a daemon's state machine, to be used in place of the function for DeployApp.
 
 Applying the deploy of the app `poison` raises an error, whose text has the app's variables.
 """
@@ -12,7 +12,6 @@ from consensus.apply.draft import Draft
 from consensus.commands import DeployApp
 from consensus.model.namespace import short
 from consensus.outcomes import AnyOutcome
-from hivemind.cli.main import main
 
 POISON = "poison"
 _deploy = apply._APPLY[DeployApp]
@@ -22,8 +21,3 @@ def deploy_or_raise(draft: Draft, command: Any) -> AnyOutcome:
     if short(command.spec.name).startswith(POISON):
         raise KeyError(str(command.spec.env))
     return _deploy(draft, command)
-
-
-if __name__ == "__main__":
-    apply._APPLY[DeployApp] = deploy_or_raise
-    main()

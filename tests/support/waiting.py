@@ -10,6 +10,10 @@ import trio
 
 T = TypeVar("T")
 
+PAUSE_SHARE = 0.0
+"""The least pause of `wait_until`, as a share of the time that it has waited. Simulations raise it, because a request
+costs them more than a pause does."""
+
 
 class WaitTimeout(AssertionError):
     """The deadline has passed. The message contains the last value or error."""
@@ -29,7 +33,8 @@ def wait_until(
     Exceptions in `errors` count as "not yet", such as a refused connection while a daemon starts; others are raised.
     Raises WaitTimeout after `timeout_s`.
     """
-    deadline_s = time.monotonic() + timeout_s
+    began_s = time.monotonic()
+    deadline_s = began_s + timeout_s
     while True:
         # Read first: the process may stand still between the two, and the condition be met meanwhile.
         is_over = time.monotonic() >= deadline_s
@@ -44,7 +49,7 @@ def wait_until(
         if is_over:
             text = what if isinstance(what, str) else what()
             raise WaitTimeout(f"timed out after {timeout_s} s waiting for {text}; last: {last!r}")
-        time.sleep(poll_s)
+        time.sleep(max(poll_s, PAUSE_SHARE * (time.monotonic() - began_s)))
 
 
 async def wait_until_async(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -33,3 +33,13 @@ def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimulatedCluster
     with SimulatedCluster(data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
         wait_all_voting(cluster)
         yield cluster
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Add the daemons' logs to the report of a test that failed on a shared cluster."""
+    report = yield
+    for fixture in getattr(item, "funcargs", {}).values() if report.failed else ():
+        if isinstance(fixture, SimulatedCluster):
+            report.sections.append(("logs of the daemons", fixture.log_tails()))
+    return report

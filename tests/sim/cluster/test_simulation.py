@@ -11,6 +11,7 @@ import trio
 
 from tests.support.apps import deploy, wait_running
 from tests.support.leaders import followers, leader, wait_all_voting
+from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.loop import open_loop
 
 
@@ -20,9 +21,15 @@ def test_time_passes_only_while_the_test_waits():
         threading.Event().wait(0.05)
         assert (time.time(), time.monotonic()) == (began, 0)
         time.sleep(3600)
-        assert (time.time(), time.monotonic()) == (began + 3600, 3600)
-        assert loop.call(trio.current_time) == 3600
+        assert (time.time() - began, time.monotonic()) == pytest.approx((3600, 3600))
+        assert loop.call(trio.current_time) == pytest.approx(3600, abs=1e-6)
     assert time.time() < began + 3600
+
+
+def test_a_timer_ends_after_its_deadline():
+    with open_loop(()) as loop:
+        loop.run(trio.sleep_until, 0.5)
+        assert time.monotonic() > 0.5
 
 
 def test_no_timeout_passes_while_a_thread_works():
@@ -33,7 +40,7 @@ def test_no_timeout_passes_while_a_thread_works():
 
     with open_loop(()) as loop:
         loop.run(work)
-        assert time.monotonic() == 0.0005
+        assert time.monotonic() == pytest.approx(0.0005, abs=1e-6)
 
 
 def test_an_error_of_a_task_fails_the_test():
@@ -67,3 +74,22 @@ def test_containers_outlive_their_daemon(simulate):
     wait_running(cluster, first.number, "web", 3)
     assert cluster.list_running() == before
     assert len(before) == 3
+
+
+def test_a_paused_daemon_answers_only_after_it_continues(simulate):
+    cluster = simulate(nodes=1)
+    app = Sleeper(cluster, "web")
+    deploy(cluster, 1, app.body(1))
+    cluster.node(1).sigstop()
+    with cluster.client(1, timeout_s=60) as client:
+        with pytest.raises(httpx2.ReadTimeout):
+            client.get("/api/health")
+        assert len(app.processes()) == 1
+        cluster.node(1).sigcont()
+        assert client.get("/api/apps/web").status_code == 200
+
+
+def test_the_event_loop_of_a_command_runs_under_the_simulated_clock():
+    with open_loop(()):
+        trio.run(trio.sleep, 3600)
+        assert time.monotonic() == pytest.approx(3600, abs=1e-6)

@@ -5,5 +5,7 @@
 | `cluster` | `SimulatedCluster`, which tests use in the same way as a `Cluster` of real daemons |
 | `loop` | the event loop of all its daemons, and the rules by which its clock moves |
 | `wall_clock` | a `time.time` that follows this clock |
-| `engine` | containers whose programs are Python functions |
+| `engine` | the containers, logs and volumes of one node |
+| `programs` | the Python functions that run in containers |
+| `apps` | an app whose programs can be counted |
 """

@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextvars
 import math
 import os
+import secrets
 import signal
 import subprocess
 import traceback
@@ -28,29 +29,37 @@ import structlog
 import trio
 from click.testing import CliRunner
 
+from consensus import apply
 from consensus.raft import durability
 from consensus.raft.journal import Flush
 from hivemind.cli.commands.admin.daemon import daemon
 from hivemind.cli.main import cli
-from hivemind.config import load
+from hivemind.config import ConfigError, load
+from hivemind.lifecycle.errors import StartupError
 from hivemind.node import engine as engine_choice
 from hivemind.node import heap, run
+from hivemind.node.lockfile import locked
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.tls_stream import TlsStream
 from runtime.data_mounts import memory_folder
-from tests.support.cluster import Cluster, Node, clean_environment
-from tests.support.simulated.engine import PROGRAMS, Process, Program, SimulatedEngine
+from tests.support import waiting
+from tests.support.addresses import free_addresses
+from tests.support.cluster import PROGRAM, Cluster, Node, clean_environment
+from tests.support.simulated.engine import SimulatedEngine
 from tests.support.simulated.loop import SimulatedLoop, open_loop
+from tests.support.simulated.programs import PROGRAMS, Process, Program
 
 LAG_S = 0.005
 
-_current_node = contextvars.ContextVar["SimulatedNode"]("current_node")
+current_node = contextvars.ContextVar["SimulatedNode"]("current_node")
+"""The node whose daemon runs the calling code. With it, a test's patch can affect one node only."""
 
 
 class SimulatedNode(Node):
     """One daemon as a task. `lag_s` is the delay of the messages from its peers, apart from gossip.
 
     `kill9` cancels the task. Unlike the signal, this runs `finally` blocks, so it shows nothing about durability.
+    `sigstop` holds all tasks of the daemon, while its sockets stay open and its containers go on.
     """
 
     engine: SimulatedEngine
@@ -63,6 +72,7 @@ class SimulatedNode(Node):
         """What has ended the last daemon, if neither a signal nor leaving did."""
         self._scope, self._stop, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
         self._ended.set()
+        self._resume: Callable[[], None] | None = None
 
     def is_running(self) -> bool:
         return not self._ended.is_set()
@@ -77,6 +87,14 @@ class SimulatedNode(Node):
         actions: dict[int, Callable[[], None]] = {signal.SIGTERM: self._stop.set, signal.SIGKILL: self._scope.cancel}
         self.loop.call(actions[number])
 
+    def sigstop(self) -> None:
+        self._resume = self._resume or self.loop.hold_tasks(lambda task: task.context.get(current_node) is self)
+
+    def sigcont(self) -> None:
+        if self._resume is not None:
+            self._resume()
+            self._resume = None
+
     def wait(self, timeout_s: float = 30.0) -> int:
         async def wait() -> None:
             with trio.fail_after(timeout_s):
@@ -90,17 +108,18 @@ class SimulatedNode(Node):
             log.write(line + "\n")
 
     async def _run(self) -> None:
-        _current_node.set(self)
+        current_node.set(self)
         try:
             flags = daemon.make_context("daemon", self.argv[self.argv.index("daemon") + 1 :]).params
             path = flags.pop("config")
             config = load(flags, clean_environment(), path)
             config.data_dir.mkdir(mode=0o700, exist_ok=True)
-            with self._scope:
+            with run.convert_startup_errors(), locked(config.data_dir), self._scope:
                 await run.run_node(config, LoopLag(), self._stop)
         except Exception as error:
             self.error = error
-            self.write_log(traceback.format_exc())
+            is_expected = isinstance(error, ConfigError | StartupError)
+            self.write_log(f"hivemind: {error}" if is_expected else traceback.format_exc())
         finally:
             self._ended.set()
 
@@ -117,6 +136,7 @@ class SimulatedCluster(Cluster):
         super().__init__(**settings)
         self.programs = {**PROGRAMS, **(programs or {})}
         self._stack = ExitStack()
+        self._addresses: set[str] = set()
 
     def make_node(self, number: int, address: str, argv: Sequence[str]) -> Node:
         return SimulatedNode(number, f"node-{number}-{self.name}", address, self.data_dir, argv)
@@ -126,32 +146,60 @@ class SimulatedCluster(Cluster):
         assert isinstance(node, SimulatedNode)
         return node
 
+    def make_newcomer(self, *options: str, name: str | None = None) -> SimulatedNode:
+        """Return a daemon with an address of its own, which is neither started nor one of `nodes`."""
+        (address,) = free_addresses(1)
+        argv = [*PROGRAM, "daemon", "--runtime", "process", "--rate-limit", "off", *options]
+        folder = self.data_dir / f"newcomer-{secrets.token_hex(3)}"
+        folder.mkdir()
+        node = SimulatedNode(0, name or folder.name, address, folder, argv)
+        self._attach(node)
+        return node
+
+    def replace_apply(self, command: type, function: Callable[..., Any]) -> None:
+        """Let all nodes apply commands of this type by `function`, until the cluster is stopped."""
+        self._stack.callback(apply.apply_function.cache_clear)
+        self._stack.enter_context(pytest.MonkeyPatch.context()).setitem(apply._APPLY, command, function)
+        apply.apply_function.cache_clear()
+
     def list_running(self) -> list[Process]:
         """Return the programs that run on all nodes."""
         return [process for node in self.nodes for process in self.node(node.number).engine.list_running()]
 
     def start(self) -> None:
+        self.open()
+        self.form()
+
+    def open(self) -> None:
+        """Begin the simulation, without starting a node."""
         _replace_machine(self._stack.enter_context(pytest.MonkeyPatch.context()), self.data_dir)
         self._stack.callback(structlog.configure, **structlog.get_config())
         structlog.configure(processors=[structlog.processors.format_exc_info, _log_at_node])
-        self.loop = self._stack.enter_context(open_loop({node.address for node in self.nodes}))
-        for node in map(self.node, range(1, len(self.nodes) + 1)):
-            node.loop, node.engine = self.loop, SimulatedEngine(node.address, self.programs, self.loop.nursery)
-        self.form()
+        self.loop = self._stack.enter_context(open_loop(self._addresses))
+        for node in self.nodes:
+            self._attach(self.node(node.number))
+
+    def _attach(self, node: SimulatedNode) -> None:
+        self._addresses.add(node.address)
+        node.loop = self.loop
+        node.engine = SimulatedEngine(node.address, self.programs, self.loop.nursery, node.log.with_suffix(".engine"))
+        self._stack.callback(self.loop.call, node.engine.kill_all)
+        self._stack.callback(node.sigcont)
 
     def stop(self) -> None:
         self._stack.close()
 
     def cli(self, number: int, *arguments: str, timeout_s: float = math.inf) -> subprocess.CompletedProcess[str]:
-        """Run `hivemind …` in this process. Commands with an event loop of their own, such as `exec`, cannot run."""
+        """Run `hivemind …` in this process. Commands that need a terminal or signals, such as `exec`, cannot run."""
         done = CliRunner().invoke(cli, arguments, env=self.login_variables(number), catch_exceptions=False)
         return subprocess.CompletedProcess(arguments, done.exit_code, done.stdout, done.stderr)
 
 
 def _log_at_node(_: object, method: str, event: structlog.typing.EventDict) -> str:
-    node = _current_node.get(None)
+    node = current_node.get(None)
     if node is not None and method != "debug":
-        node.write_log(f"{node.loop.elapsed_s():8.3f} {method} " + " ".join(f"{k}={v}" for k, v in event.items()))
+        name, fields = event.pop("event"), " ".join(f"{key}={value}" for key, value in event.items())
+        node.write_log(f"{node.loop.elapsed_s():8.3f} {method} {name} {fields}")
     raise structlog.DropEvent
 
 
@@ -177,19 +225,20 @@ def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
     read = TlsStream._read
 
     async def open_engine(*_: object, **__: object) -> SimulatedEngine:
-        return _current_node.get().engine
+        return current_node.get().engine
 
     async def read_late(stream: TlsStream, expected_bytes: int = 0) -> bytes:
         await trio.lowlevel.wait_readable(stream.transport_stream.socket)
-        await trio.sleep(_current_node.get().lag_s)
+        await trio.sleep(current_node.get().lag_s)
         return await read(stream)
 
     patch.setattr(engine_choice, "select_engine", open_engine)
     patch.setattr(engine_choice, "open_engine", open_engine)
+    patch.setattr(waiting, "PAUSE_SHARE", 0.25)
     patch.setattr(TlsStream, "_read", read_late)
     patch.setattr(durability, "FlushThread", _InstantFlushes)
     patch.setattr(memory_folder, "usual_path", lambda name: folder / "run" / name)
-    patch.setattr(run, "_announce", lambda text: _current_node.get().write_log(text))
+    patch.setattr(run, "_announce", lambda text: current_node.get().write_log(text))
     for name in ("fsync", "fdatasync"):
         patch.setattr(os, name, lambda descriptor: None)
     for name in ("exclude_objects", "tune_garbage_collector"):

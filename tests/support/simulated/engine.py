@@ -1,114 +1,56 @@
 """A container engine whose programs are async functions, which run under the simulated clock.
 
-A container runs the program that its command names, or else its image. `PROGRAMS` has the usual ones, and a test adds
-its own to `SimulatedCluster.programs`.
+A container runs the program that its command names, or else `whoami`. The module `programs` has the usual ones, and a
+test adds its own to `SimulatedCluster.programs`.
 """
 
 from __future__ import annotations
 
+import contextvars
 import itertools
+import shutil
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
-from functools import partial
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from pathlib import Path
 
 import trio
 from msgspec.structs import replace
 
-from consensus.model.engine_support import WHOAMI_IMAGE
-from runtime.container_access import LogLine, LogLines, LogStreamName
-from runtime.engine.base import HOLDER_IMAGE, ContainerSpec, EngineInfo
-from runtime.engine.errors import InvalidSpec
+from runtime.container_access import LogLines
+from runtime.engine.base import (
+    CpuTime,
+    EngineInfo,
+    ExecResult,
+    LogFiles,
+    VolumeState,
+)
+from runtime.engine.errors import ContainerNotRunning, InvalidSpec
+from runtime.engine.process.logs import record_of
 from tests.runtime.fake_engine import FakeEngine
-
-
-class Process:
-    """What a program sees of its container."""
-
-    def __init__(self, spec: ContainerSpec, address: str, port_map: Mapping[int, int]) -> None:
-        self.spec = spec
-        self.argv = (*(spec.command or ()), *(spec.args or ()))
-        self.env = spec.env
-        self.address = address
-        self.port_map = port_map
-        """Container port → the port to listen on at `address`, as with the process engine."""
-        self.lines: list[LogLine] = []
-        self.changed = trio.Event()
-        self.scope = trio.CancelScope()
-        self.ended = trio.Event()
-
-    def print(self, text: str, stream: LogStreamName = "stdout") -> None:
-        self.lines.append(LogLine(stream, time.time(), text.encode()))
-        self.notify()
-
-    def notify(self) -> None:
-        self.changed.set()
-        self.changed = trio.Event()
-
-    async def serve(self, respond: Callable[[str], tuple[int, str]] = lambda path: (200, "ok\n")) -> int:
-        """Answer HTTP at all ports of the container until it is stopped. `respond` maps a path to status and body."""
-
-        async def answer(stream: trio.SocketStream) -> None:
-            with suppress(trio.BrokenResourceError):
-                if request := await stream.receive_some():
-                    status, body = respond(request.split(b" ")[1].decode())
-                    head = f"HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {len(body.encode())}\r\n\r\n"
-                    await stream.send_all((head + body).encode())
-
-        async with trio.open_nursery() as nursery:
-            for port in self.port_map.values():
-                await nursery.start(partial(trio.serve_tcp, answer, port, host=self.address))
-            await trio.sleep_forever()
-        return 0
-
-
-Program = Callable[[Process], Awaitable[int]]
-"""Returns the exit code. Stopping the container cancels it."""
-
-
-async def _sleep(process: Process) -> int:
-    await trio.sleep(float(process.argv[1]))
-    return 0
-
-
-async def _echo(process: Process) -> int:
-    process.print(" ".join(process.argv[1:]))
-    return 0
-
-
-async def _exit(process: Process) -> int:
-    return int(process.argv[0] == "false")
-
-
-async def _whoami(process: Process) -> int:
-    process.print(f"listening on {process.address}")
-    return await process.serve(lambda path: (200, "ok\n" if path == "/health" else f"name: {process.spec.name}\n"))
-
-
-PROGRAMS: Mapping[str, Program] = {
-    "sleep": _sleep,
-    "echo": _echo,
-    "true": _exit,
-    "false": _exit,
-    WHOAMI_IMAGE: _whoami,
-    HOLDER_IMAGE: Process.serve,
-}
+from tests.support.simulated.programs import Process, Program
 
 
 class SimulatedEngine(FakeEngine):
     """The engine of one node. Its programs run in `nursery`, so they outlive the daemon.
 
-    `processes` has the latest run of each container.
+    `processes` has the latest run of each container. Volumes and the files of logs are in `folder`.
     """
 
-    def __init__(self, address: str, programs: Mapping[str, Program], nursery: trio.Nursery) -> None:
+    def __init__(self, address: str, programs: Mapping[str, Program], nursery: trio.Nursery, folder: Path) -> None:
         super().__init__()
         self.processes: dict[str, Process] = {}
         self._address = address
         self._programs = programs
         self._nursery = nursery
+        self._folder = folder
         # Below the ports that the kernel gives to connections.
         self._ports = itertools.count(20_000)
+
+    def kill_all(self) -> None:
+        for engine_id, process in self.processes.items():
+            if not process.ended.is_set():
+                self.die(engine_id, 137)
 
     def now_s(self) -> float:
         return time.time()
@@ -123,16 +65,67 @@ class SimulatedEngine(FakeEngine):
         if self._get(engine_id).status == "running":
             return
         spec = self.specs[engine_id]
-        name = next(iter((*(spec.command or ()), *(spec.args or ()))), spec.image.split(":")[0])
-        if name not in self._programs:
-            raise InvalidSpec(f"{spec.name}: there is no program {name!r}")
+        process = Process(
+            spec,
+            self._programs,
+            address=self._address,
+            port_map={port.container_port: next(self._ports) for port in spec.ports},
+            volumes={mount.target: self._find_volume(mount.source) for mount in spec.mounts if mount.kind == "volume"},
+        )
+        if process.argv[0] not in self._programs:
+            raise InvalidSpec(f"{spec.name}: there is no program {process.argv[0]!r}")
         await super().start(engine_id)
-        process = Process(spec, self._address, {port.container_port: next(self._ports) for port in spec.ports})
         if (earlier := self.processes.get(engine_id)) is not None:
             process.lines = earlier.lines
         self.processes[engine_id] = process
         self._set(engine_id, address=process.address, port_map=process.port_map)
-        self._nursery.start_soon(self._run, engine_id, self._programs[name], process)
+        # Without the daemon's context, the program goes on while the daemon is paused.
+        contextvars.Context().run(self._nursery.start_soon, self._run, engine_id, process)
+
+    async def stop(self, engine_id: str, *, grace_s: float | None = None, signal: str | None = None) -> None:
+        await self._call("stop", engine_id)
+        if self._get(engine_id).status != "running":
+            return
+        process = self.processes[engine_id]
+        process.scope.cancel()
+        with trio.move_on_after(process.spec.stop_grace_s if grace_s is None else grace_s):
+            await process.ended.wait()
+        if not process.ended.is_set():
+            self.die(engine_id, 137)
+
+    async def exec(
+        self, engine_id: str, command: Sequence[str], *, timeout_s: float, env: Mapping[str, str] | None = None
+    ) -> ExecResult:
+        main = await self._get_running("exec", engine_id)
+        spec = replace(main.spec, env={**main.env, **(env or {})})
+        process = Process(spec, self._programs, address=main.address, port_map=main.port_map, volumes=main.volumes)
+        with trio.move_on_after(timeout_s):
+            exit_code = await process.execute(command)
+            return ExecResult(exit_code, b"".join(line.text + b"\n" for line in process.lines))
+        raise TimeoutError
+
+    async def cpu_time(self, engine_id: str) -> CpuTime:
+        return CpuTime(self.now_s(), (await self._get_running("cpu_time", engine_id)).read_cpu_s())
+
+    async def create_volume(
+        self, name: str, *, labels: Mapping[str, str], driver: str = "local", options: Mapping[str, str] | None = None
+    ) -> VolumeState:
+        volume = await super().create_volume(name, labels=labels, driver=driver, options=options)
+        self._find_volume(name).mkdir(parents=True, exist_ok=True)
+        self.volumes[name] = replace(volume, path=str(self._find_volume(name)))
+        return self.volumes[name]
+
+    async def remove_volume(self, name: str, *, force: bool = False) -> None:
+        await super().remove_volume(name, force=force)
+        shutil.rmtree(self._find_volume(name))
+
+    def log_files(self, engine_id: str) -> LogFiles:
+        if (process := self.processes.get(engine_id)) is None:
+            return LogFiles([], "records")
+        self._folder.mkdir(exist_ok=True)
+        path = self._folder / f"{engine_id}.log"
+        path.write_bytes(b"".join(map(record_of, process.lines)))
+        return LogFiles([path], "records")
 
     async def remove(self, engine_id: str, *, force: bool = False, volumes: bool = False) -> None:
         await super().remove(engine_id, force=force, volumes=volumes)
@@ -167,11 +160,21 @@ class SimulatedEngine(FakeEngine):
 
         return open_log()
 
-    async def _run(self, engine_id: str, program: Program, process: Process) -> None:
+    def _find_volume(self, name: str) -> Path:
+        return self._folder / "volumes" / name
+
+    async def _get_running(self, method: str, engine_id: str) -> Process:
+        await self._call(method, engine_id)
+        if self._get(engine_id).status != "running":
+            raise ContainerNotRunning(engine_id)
+        return self.processes[engine_id]
+
+    async def _run(self, engine_id: str, process: Process) -> None:
+        exit_code = 143
         with process.scope:
-            exit_code = await program(process)
-            if not process.ended.is_set():
-                self.die(engine_id, exit_code)
+            exit_code = await process.execute(process.argv)
+        if not process.ended.is_set():
+            self.die(engine_id, exit_code)
 
     def _end(self, engine_id: str, exit_code: int) -> None:
         if (process := self.processes.get(engine_id)) is not None:

@@ -1,8 +1,8 @@
 """An event loop beside a synchronous test, with a clock that only moves while everything waits.
 
 The clock stands still while the test computes and while a worker thread or a child process of the loop works. The test
-waits in `time.sleep`, in `SimulatedLoop.run`, or for data from one of the loop's addresses. The clock then jumps to the
-next deadline, so neither a timeout nor an assertion depends on the speed of the machine.
+waits in `time.sleep`, in `SimulatedLoop.run`, in `trio.run`, or for data from one of the loop's addresses. The clock
+then jumps to the next deadline, so neither a timeout nor an assertion depends on the speed of the machine.
 
 Only the test's own thread is simulated. Servers in other threads and processes keep real time.
 """
@@ -15,15 +15,15 @@ import select
 import socket
 import threading
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
-from functools import partial
+from contextlib import contextmanager, suppress
+from functools import partial, wraps
 from typing import Any, TypeVar
 
 import pytest
 import trio
-from trio.testing import MockClock
+from trio.testing import MockClock, wait_all_tasks_blocked
 
 from tests.support.simulated import wall_clock
 
@@ -31,6 +31,8 @@ T = TypeVar("T")
 
 _BLOCKED_WORK_S = 2.0
 """Work that has taken this much real time may be waiting for a task that sleeps, so the clock takes one step."""
+_LATE_S = 1e-9
+"""Timers end a little late, as real ones do. Code that sleeps until `now > deadline` would otherwise spin for good."""
 
 
 class SimulatedLoop:
@@ -41,6 +43,8 @@ class SimulatedLoop:
 
     def __init__(self) -> None:
         self._clock = MockClock()
+        jump = self._clock.jump
+        self._clock.jump = lambda seconds: jump(seconds + _LATE_S)  # type: ignore[method-assign]
         self._test_waits = False
         self._working = 0
 
@@ -64,6 +68,43 @@ class SimulatedLoop:
     def call(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a synchronous function in the loop. No time passes."""
         return trio.from_thread.run_sync(function, *arguments, trio_token=self._token)
+
+    @contextmanager
+    def repeat(self, functions: Iterable[Callable[[], Awaitable[object]]], *, pause_s: float) -> Iterator[None]:
+        """Call each function again and again in a task of its own. The end of the context waits for running calls."""
+        stop, ended = trio.Event(), trio.Event()
+
+        async def call_until_stop(function: Callable[[], Awaitable[object]]) -> None:
+            while not stop.is_set():
+                await function()
+                await trio.sleep(pause_s)
+
+        async def call_all() -> None:
+            async with trio.open_nursery() as nursery:
+                for function in functions:
+                    nursery.start_soon(call_until_stop, function)
+            ended.set()
+
+        self.call(self.nursery.start_soon, call_all)
+        try:
+            yield
+        finally:
+            self.call(stop.set)
+            self.run(ended.wait)
+
+    def hold_tasks(self, is_held: Callable[[trio.lowlevel.Task], bool]) -> Callable[[], None]:
+        """Run no step of the tasks for which `is_held` is true, until the returned function is called."""
+        holder = _Holder(is_held)
+
+        async def begin() -> None:
+            # The work of a held task would never end, and so stop the clock.
+            await wait_all_tasks_blocked()
+            while self._working:
+                await wait_all_tasks_blocked(cushion=0.001)
+            holder.begin()
+
+        self.run(begin)
+        return partial(self.call, holder.end)
 
     def _adjust_clock(self) -> None:
         busy_s = _BLOCKED_WORK_S if self._working else 0.0
@@ -118,9 +159,9 @@ class SimulatedLoop:
         patch.setattr(trio.from_thread, "run", call_back)
 
     def _simulate_waits(self, patch: pytest.MonkeyPatch, addresses: Collection[str]) -> None:
-        """Put the calling thread's sleeps, its monotonic clock and its socket timeouts under the simulated clock."""
+        """Simulate the calling thread's sleeps, monotonic clock and socket timeouts. Its `trio.run` uses this loop."""
         test = threading.current_thread()
-        sleep, monotonic, receive = time.sleep, time.monotonic, socket.socket.recv
+        sleep, monotonic, receive, run = time.sleep, time.monotonic, socket.socket.recv, trio.run
 
         def is_test() -> bool:
             return threading.current_thread() is test
@@ -140,12 +181,46 @@ class SimulatedLoop:
         patch.setattr(time, "sleep", lambda wait_s: self.run(trio.sleep, wait_s) if is_test() else sleep(wait_s))
         patch.setattr(time, "monotonic", lambda: self.elapsed_s() if is_test() else monotonic())
         patch.setattr(socket.socket, "recv", wait_and_receive)
+        patch.setattr(
+            trio, "run", lambda *arguments, **options: (self.run if is_test() else run)(*arguments, **options)
+        )
+
+
+class _Holder(trio.abc.Instrument):
+    """Takes tasks out of trio's queue of runnable tasks, for which trio has no public interface."""
+
+    def __init__(self, is_held: Callable[[trio.lowlevel.Task], bool]) -> None:
+        self._is_held = is_held
+        self._held: list[trio.lowlevel.Task] = []
+
+    def begin(self) -> None:
+        self._queue = trio._core._run.GLOBAL_RUN_CONTEXT.runner.runq
+        trio.lowlevel.add_instrument(self)
+
+    def task_scheduled(self, task: trio.lowlevel.Task) -> None:
+        if self._is_held(task):
+            self._queue.remove(task)
+            self._held.append(task)
+
+    def end(self) -> None:
+        trio.lowlevel.remove_instrument(self)
+        self._queue.extend(self._held)
 
 
 def _is_readable(connection: socket.socket) -> bool:
     poll = select.poll()
     poll.register(connection, select.POLLIN)
     return bool(poll.poll(0))
+
+
+def in_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    """Run an async test in the loop of its fixture's cluster. It must not call synchronous clients."""
+
+    @wraps(test)
+    def run(*arguments: Any, **fixtures: Any) -> None:
+        trio.run(partial(test, *arguments, **fixtures))
+
+    return run
 
 
 @contextmanager
@@ -170,6 +245,7 @@ def open_loop(addresses: Collection[str]) -> Iterator[SimulatedLoop]:
         try:
             yield loop
         finally:
-            if not ended.done():
+            # A task's error may have ended the loop already.
+            with suppress(trio.RunFinishedError):
                 loop.call(loop._end)
             ended.result()

@@ -14,7 +14,7 @@ import httpx2
 import pytest
 
 from tests.support.cli import command_line
-from tests.support.cluster import Cluster
+from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
 PORT = 18097
@@ -96,7 +96,7 @@ def repository(tmp_path: Path) -> Iterator[str]:
         thread.join()
 
 
-def test_the_life_of_a_release(three: Cluster, repository: str, tmp_path: Path) -> None:
+def test_the_life_of_a_release(three: SimulatedCluster, repository: str, tmp_path: Path) -> None:
     def run(*arguments: str, exit_code: int = 0) -> str:
         done = command_line(three, 2)("helm", *arguments)
         assert done.exit_code == exit_code, done.output
@@ -108,7 +108,12 @@ def test_the_life_of_a_release(three: Cluster, repository: str, tmp_path: Path) 
     assert "greeting: hello" in run("show", "values", str(tmp_path / "hello"))
     assert "Version 1.0.0 says hello." in run("install", "web", "local/hello", "--version", "~1.0")
     url = f"http://{three.node(1).address}:{PORT}"
-    wait_until(lambda: httpx2.get(url, trust_env=False).is_success, 60, "an answer", errors=(httpx2.TransportError,))
+    wait_until(
+        lambda: httpx2.get(url, trust_env=False, verify=False).is_success,
+        60,
+        "an answer",
+        errors=(httpx2.TransportError,),
+    )
     assert "Version 1.1.0 says 0755." in run("upgrade", "web", "local/hello", "--set-string", "greeting=0755")
     with three.client(2) as client:
         assert client.get("/api/apps/web").json()["data"]["env"] == {"GREETING": "0755"}

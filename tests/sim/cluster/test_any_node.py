@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
+import itertools
 from functools import partial
 from typing import Any
 
@@ -12,12 +11,20 @@ import pytest
 import trio
 
 from tests.support.apps import containers, deploy, wait_running
-from tests.support.cluster import API_PORT, Cluster
+from tests.support.cluster import API_PORT
 from tests.support.event_clients import basic
 from tests.support.leaders import catch_up, followers, leader, wait_all_voting
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.loop import in_loop
+from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
 
-CHATTY = ["sh", "-c", "i=0; while :; do i=$((i+1)); echo line $i; sleep 0.2; done"]
+
+async def chat(process: Process) -> int:
+    for number in itertools.count(1):
+        process.print(f"line {number}")
+        await trio.sleep(0.2)
+    return 0
 
 
 def data(answer: httpx2.Response, status: int = 200) -> Any:
@@ -25,7 +32,7 @@ def data(answer: httpx2.Response, status: int = 200) -> Any:
     return answer.json()["data"]
 
 
-def test_a_node_returns_the_writes_that_it_accepted(three: Cluster) -> None:
+def test_a_node_returns_the_writes_that_it_accepted(three: SimulatedCluster) -> None:
     for node in followers(three):
         with three.client(node.number, timeout_s=30) as client:
             for number in range(30):
@@ -40,11 +47,10 @@ def test_a_node_returns_the_writes_that_it_accepted(three: Cluster) -> None:
             def names_the_leader(client: httpx2.Client = client) -> bool:
                 return client.get("/api/volumes").headers["X-Hivemind-Leader"] == leader(three).name
 
-            # On a busy machine, there can be an election at any time.
             wait_until(names_the_leader, 30, "the header with the leader")
 
 
-def test_a_consistent_read_returns_writes_of_other_nodes(three: Cluster) -> None:
+def test_a_consistent_read_returns_writes_of_other_nodes(three: SimulatedCluster) -> None:
     with three.client(1) as one, three.client(2) as two, three.client(3) as three_:
         for number in range(20):
             name = f"elsewhere-{number}"
@@ -53,7 +59,7 @@ def test_a_consistent_read_returns_writes_of_other_nodes(three: Cluster) -> None
                 assert client.get(f"/api/volumes/{name}", params={"consistent": "true"}).status_code == 200
 
 
-def test_every_node_returns_the_same_errors_and_health(three: Cluster) -> None:
+def test_every_node_returns_the_same_errors_and_health(three: SimulatedCluster) -> None:
     for node in three.nodes:
         with httpx2.Client(base_url=node.url, timeout=30, trust_env=False, verify=False) as anybody:
 
@@ -73,7 +79,7 @@ def test_every_node_returns_the_same_errors_and_health(three: Cluster) -> None:
 
 
 class TestCredentials:
-    def test_all_credentials_are_valid_at_every_node_and_a_logout_applies_to_all(self, three: Cluster) -> None:
+    def test_all_credentials_are_valid_at_every_node_and_a_logout_applies_to_all(self, three: SimulatedCluster) -> None:
         with three.client(1) as admin:
             body = {"username": "admin", "password": three.admin_password}
             token = data(admin.post("/api/auth/login", json=body))["token"]
@@ -97,15 +103,16 @@ class TestCredentials:
 
 
 @pytest.fixture(scope="module")
-def chatty(three: Cluster) -> dict[str, Any]:
+def chatty(three: SimulatedCluster) -> dict[str, Any]:
     """A container on node 3 that writes logs. The tests request them from node 1."""
-    body = {"name": "chatty", "image": "sh", "command": CHATTY, "replicas": 3}
+    three.programs["chat"] = chat
+    body = {"name": "chatty", "image": "chat", "command": ["chat"], "replicas": 3}
     deploy(three, 1, body)
     return next(item for item in containers(three, 1, "chatty") if item["node_id"] == three.node(3).name)
 
 
 class TestContainers:
-    def test_logs_from_another_node(self, three: Cluster, chatty: dict[str, Any]) -> None:
+    def test_logs_from_another_node(self, three: SimulatedCluster, chatty: dict[str, Any]) -> None:
         path = f"/api/containers/{chatty['id']}/logs"
         with three.client(1) as client:
 
@@ -115,7 +122,7 @@ class TestContainers:
             def times() -> list[str]:
                 return [line.partition(" ")[0] for line in lines(timestamps=True)]
 
-            wait_until(lambda: len(set(times())) >= 10, 60, "ten lines at different times")
+            wait_until(lambda: len(set(times())) >= 10, 60, "ten lines at different times", poll_s=1)
             everything = lines()
             assert [line.rpartition("line ")[2] for line in everything[:3]] == ["1", "2", "3"]
             assert len(lines(tail=4)) == 4
@@ -127,7 +134,8 @@ class TestContainers:
             assert 1 < int(since[0].rpartition(" ")[2]) <= len(until) + 1
             assert client.get(path, params={"tail": "many"}).status_code == 400
 
-    async def test_following_logs_from_another_node(self, three: Cluster, chatty: dict[str, Any]) -> None:
+    @in_loop
+    async def test_following_logs_from_another_node(self, three: SimulatedCluster, chatty: dict[str, Any]) -> None:
         path = f"/api/containers/{chatty['id']}/logs"
         got = b""
         async with await trio.open_tcp_stream(three.node(2).address, API_PORT) as stream:
@@ -141,7 +149,7 @@ class TestContainers:
         numbers = [int(part.split()[0]) for part in got.split(b"line ")[1:] if part.endswith(b"\n")]
         assert numbers == list(range(numbers[0], numbers[0] + len(numbers)))
 
-    def test_stats_and_health_from_another_node(self, three: Cluster, chatty: dict[str, Any]) -> None:
+    def test_stats_and_health_from_another_node(self, three: SimulatedCluster, chatty: dict[str, Any]) -> None:
         for number in (1, 2, 3):
             with three.client(number) as client:
                 stats = data(client.get(f"/api/containers/{chatty['id']}/stats"))
@@ -150,11 +158,14 @@ class TestContainers:
                 assert data(client.get(f"/api/health/container/{chatty['id']}"))["status"] == "healthy"
                 path = f"/api/health/node/{three.node(3).name}"
                 wait_until(
-                    lambda client=client, path=path: data(client.get(path))["cpu_usage"] is not None, 30, "the CPU use"
+                    lambda client=client, path=path: data(client.get(path))["cpu_usage"] is not None,
+                    30,
+                    "the CPU use",
+                    poll_s=1,
                 )
 
 
-def test_a_published_port_is_served_by_every_node(three: Cluster) -> None:
+def test_a_published_port_is_served_by_every_node(three: SimulatedCluster) -> None:
     """With a single replica, the two other nodes forward connections to it."""
     port = 24480
     ports = [{"container_port": 80, "host_port": port}]
@@ -171,7 +182,7 @@ def test_a_published_port_is_served_by_every_node(three: Cluster) -> None:
         assert data(client.delete("/api/apps/one-web"))
 
 
-def test_a_volume_is_created_at_its_first_use(three: Cluster) -> None:
+def test_a_volume_is_created_at_its_first_use(three: SimulatedCluster) -> None:
     mounts = [{"name": "fresh", "mount_path": "/data"}]
     body = {"name": "user", "image": "sh", "command": ["sleep", "1000"], "replicas": 1, "volumes": mounts}
     ids = deploy(three, 3, body)
@@ -181,7 +192,7 @@ def test_a_volume_is_created_at_its_first_use(three: Cluster) -> None:
         assert client.delete("/api/volumes/fresh").status_code == 409
 
 
-def test_without_a_leader_reads_are_answered_and_writes_refused(three: Cluster, figure: Callable[[str], None]) -> None:
+def test_without_a_leader_reads_are_answered_and_writes_refused(three: SimulatedCluster) -> None:
     """Kills two of three nodes. The last one answers from its State. This test runs last, because it damages the
     cluster."""
     deploy(three, 1, {"name": "stays", "image": "sh", "command": ["sleep", "1000"], "replicas": 3})
@@ -191,10 +202,10 @@ def test_without_a_leader_reads_are_answered_and_writes_refused(three: Cluster, 
         if node is not left:
             node.kill9()
     with three.client(left.number, timeout_s=30) as client:
-        wait_until(lambda: client.get("/api/apps").headers["X-Hivemind-Leader"] == "", 30, "it knows no leader")
-        start_s = time.monotonic()
+        wait_until(
+            lambda: client.get("/api/apps").headers["X-Hivemind-Leader"] == "", 30, "it knows no leader", poll_s=0.5
+        )
         refused = client.post("/api/volumes/create", json={"name": "never"})
-        figure(f"a write without a leader: refused after {time.monotonic() - start_s:.1f} s")
         assert refused.status_code == 503
         assert refused.json()["error"]["code"] == "unavailable"
         assert int(refused.headers["Retry-After"]) >= 1

@@ -3,37 +3,37 @@ are scaled or deleted meanwhile."""
 
 from __future__ import annotations
 
-import os
-import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-import pytest
-
-from tests.integration.test_rollout_walk import Walk
-from tests.support.apps import Sleeper, containers, delete
-from tests.support.cluster import Cluster
-from tests.support.repeating import repeating
+from runtime import labels
+from tests.sim.cluster.test_rollout_walk import Walk
+from tests.support.apps import containers, delete
+from tests.support.simulated.apps import Sleeper
+from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
-
-pytestmark = pytest.mark.soak
 
 
 @contextmanager
 def _counted(walk: Walk) -> Iterator[list[int]]:
-    """Counts the running containers of the app repeatedly."""
+    """Count the app's running programs repeatedly, and the containers that the API shows as running."""
     counts: list[int] = []
+    client = walk.cluster.async_client(1)
 
-    def count() -> None:
-        shown = containers(walk.cluster, 1, walk.name)
+    async def count_programs() -> None:
+        counts.append(sum(process.spec.labels[labels.APP] == walk.name for process in walk.cluster.list_running()))
+
+    async def count_shown() -> None:
+        shown = (await client.get("/api/containers", params={"app": walk.name})).json()["data"]["containers"]
         counts.append(sum(item["status"] == "running" for item in shown))
 
-    with repeating(count, 0.05):
+    with walk.cluster.loop.repeat([count_programs, count_shown], pause_s=0.05):
         yield counts
+    walk.cluster.loop.run(client.aclose)
 
 
-def test_a_single_replica_keeps_running_beside_its_canary(three: Cluster) -> None:
+def test_a_single_replica_keeps_running_beside_its_canary(three: SimulatedCluster) -> None:
     walk = Walk(three, "single", 1)
     deployment_id = walk.begin({"type": "canary", "percentage": 10, "promotion": "manual"}, image="two")
     walk.images({"one": 1, "two": 1})
@@ -45,7 +45,7 @@ def test_a_single_replica_keeps_running_beside_its_canary(three: Cluster) -> Non
     delete(three, 1, "single")
 
 
-def test_an_interval_can_be_ended_manually(three: Cluster) -> None:
+def test_an_interval_can_be_ended_manually(three: SimulatedCluster) -> None:
     walk = Walk(three, "hand", 2)
     deployment_id = walk.begin({"type": "canary", "percentage": 50, "interval": "10m"}, image="two")
     walk.images({"one": 1, "two": 1})
@@ -54,7 +54,7 @@ def test_an_interval_can_be_ended_manually(three: Cluster) -> None:
     delete(three, 1, "hand")
 
 
-def test_without_surge_there_is_never_an_additional_replica(three: Cluster) -> None:
+def test_without_surge_there_is_never_an_additional_replica(three: SimulatedCluster) -> None:
     walk = Walk(three, "tight", 3)
     with _counted(walk) as counts:
         deployment_id = walk.begin({"type": "rolling-update", "max_surge": 0, "monitor": "200ms"}, image="two")
@@ -64,12 +64,12 @@ def test_without_surge_there_is_never_an_additional_replica(three: Cluster) -> N
     delete(three, 1, "tight")
 
 
-def test_a_replica_that_must_not_run_twice_does_not_in_restarts_and_updates(three: Cluster) -> None:
+def test_a_replica_that_must_not_run_twice_does_not_in_restarts_and_updates(three: SimulatedCluster) -> None:
     walk = Walk(three, "once", 1, keep_lost=True)
     (before,) = walk.ids()
     with _counted(walk) as counts:
         walk.ask("POST", "/restart", {"name": "once"})
-        wait_until(lambda: before not in walk.ids() and len(walk.ids()) == 1, 30.0, "it is restarted")
+        wait_until(lambda: before not in walk.ids() and len(walk.ids()) == 1, 30.0, "it is restarted", poll_s=0.4)
         walk.images({"one": 1})
         deployment_id = walk.begin({"type": "rolling-update", "monitor": "200ms"}, image="two")
         walk.until(deployment_id, "completed")
@@ -78,12 +78,14 @@ def test_a_replica_that_must_not_run_twice_does_not_in_restarts_and_updates(thre
     delete(three, 1, "once")
 
 
-def test_a_restarted_replica_does_not_affect_scaling_up(three: Cluster) -> None:
-    sleeper = Sleeper("grown")
-    walk = Walk(three, "grown", 2, command=["sleep", sleeper.seconds])
+def test_a_restarted_replica_does_not_affect_scaling_up(three: SimulatedCluster) -> None:
+    sleeper = Sleeper(three, "grown")
+    walk = Walk(three, "grown", 2, command=sleeper.body(2)["command"])
     victim = next(iter(sleeper.processes()))
-    os.kill(victim, signal.SIGKILL)
-    wait_until(lambda: len(sleeper.processes()) == 2 and victim not in sleeper.processes(), 30.0, "it is restarted")
+    three.loop.call(victim.scope.cancel)
+    wait_until(
+        lambda: len(sleeper.processes()) == 2 and victim not in sleeper.processes(), 30.0, "it is restarted", poll_s=0.4
+    )
     walk.images({"one": 2})
     answer = walk.ask("PUT", "/apps/grown", {**walk.body, "replicas": 4})
     walk.until(answer["deployment_id"], "completed")
@@ -91,7 +93,7 @@ def test_a_restarted_replica_does_not_affect_scaling_up(three: Cluster) -> None:
     delete(three, 1, "grown")
 
 
-def test_scaling_keeps_the_steps_and_a_deletion_ends_the_deployment(three: Cluster) -> None:
+def test_scaling_keeps_the_steps_and_a_deletion_ends_the_deployment(three: SimulatedCluster) -> None:
     walk = Walk(three, "scaled", 4)
     strategy = {"type": "rolling-update", "max_surge": 1, "batch_delay": "1s"}
     deployment_id = walk.begin(strategy, image="two")
@@ -99,7 +101,7 @@ def test_scaling_keeps_the_steps_and_a_deletion_ends_the_deployment(three: Clust
     walk.ask("POST", "/scale", {"name": "scaled", "replicas": 2})
     seen = [walk.status(deployment_id)]
     while seen[-1]["status"] == "in_progress":
-        time.sleep(0.1)
+        time.sleep(0.2)
         seen.append(walk.status(deployment_id))
     steps = [status["current_step"] for status in seen]
     assert seen[-1]["status"] == "completed", seen[-1]
@@ -114,7 +116,7 @@ def test_scaling_keeps_the_steps_and_a_deletion_ends_the_deployment(three: Clust
     assert walk.events(last)[-1] == "failed"
 
 
-def test_on_a_full_cluster_a_rollout_reports_the_reason_or_replaces_an_old_replica(three: Cluster) -> None:
+def test_on_a_full_cluster_a_rollout_reports_the_reason_or_replaces_an_old_replica(three: SimulatedCluster) -> None:
     """Each node has resources for one replica."""
     with three.client(1) as client:
         room = min(node["resources"]["cpu_total"] for node in client.get("/api/nodes").json()["data"]["nodes"])
@@ -130,7 +132,7 @@ def test_on_a_full_cluster_a_rollout_reports_the_reason_or_replaces_an_old_repli
     delete(three, 1, "full")
 
 
-def test_a_drain_postpones_a_replica_that_must_not_run_twice(three: Cluster) -> None:
+def test_a_drain_postpones_a_replica_that_must_not_run_twice(three: SimulatedCluster) -> None:
     walk = Walk(three, "lone", 1, keep_lost=True, min_available=1)
     (before,) = walk.ids()
     node = containers(three, 1, "lone")[0]["node_id"]
@@ -140,7 +142,7 @@ def test_a_drain_postpones_a_replica_that_must_not_run_twice(three: Cluster) -> 
     assert walk.ids() == {before}
     with _counted(walk) as counts:
         walk.ask("POST", "/restart", {"name": "lone"})
-        wait_until(lambda: before not in walk.ids() and len(walk.ids()) == 1, 30.0, "it is moved")
+        wait_until(lambda: before not in walk.ids() and len(walk.ids()) == 1, 30.0, "it is moved", poll_s=0.4)
         walk.images({"one": 1})
     assert max(counts) == 1
     assert containers(three, 1, "lone")[0]["node_id"] != node

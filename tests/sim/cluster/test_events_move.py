@@ -10,17 +10,19 @@ from typing import Any
 import pytest
 import trio
 
-from tests.support.apps import Sleeper, deploy
-from tests.support.cluster import Cluster
+from tests.support.apps import deploy
 from tests.support.event_clients import Event, listed, sse, websocket
 from tests.support.leaders import catch_up
+from tests.support.simulated.apps import Sleeper
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.loop import in_loop
 from tests.support.waiting import wait_until_async
 
 EVENTS = 120
 PER_STAY = 7
 
 
-async def change_things(cluster: Cluster, stop: trio.Event) -> None:
+async def change_things(cluster: SimulatedCluster, stop: trio.Event) -> None:
     """Scales an app up and down through different nodes."""
     for number, replicas in zip(itertools.cycle((1, 2, 3)), itertools.cycle((4, 1, 5, 2)), strict=False):
         if stop.is_set():
@@ -31,7 +33,7 @@ async def change_things(cluster: Cluster, stop: trio.Event) -> None:
         await trio.sleep(0.2)
 
 
-async def follow_around(cluster: Cluster, connect: Callable[..., Any], since: str, start: int) -> list[Event]:
+async def follow_around(cluster: SimulatedCluster, connect: Callable[..., Any], since: str, start: int) -> list[Event]:
     """Reads a few events at each node, then disconnects while the node is still sending."""
     got: list[Event] = []
     for number in itertools.islice(itertools.cycle((1, 2, 3)), start, None):
@@ -46,24 +48,30 @@ async def follow_around(cluster: Cluster, connect: Callable[..., Any], since: st
     raise AssertionError("cycle ends never")
 
 
-async def test_moving_clients_see_every_event_once(three: Cluster) -> None:
-    await trio.to_thread.run_sync(deploy, three, 1, Sleeper("moving").body(1))
-    since = (await listed(three, 1))[-1][0]
+async def follow_changes(cluster: SimulatedCluster, since: str) -> dict[str, list[Event]]:
+    """Return what each kind of client has read while the app was scaled."""
     stop = trio.Event()
     results: dict[str, list[Event]] = {}
 
     async def follow(name: str, connect: Callable[..., Any], start: int) -> None:
         with trio.fail_after(120):
-            results[name] = await follow_around(three, connect, since, start)
+            results[name] = await follow_around(cluster, connect, since, start)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(change_things, three, stop)
+        nursery.start_soon(change_things, cluster, stop)
         async with trio.open_nursery() as clients:
             clients.start_soon(follow, "websocket", websocket, 0)
             clients.start_soon(follow, "sse", sse, 1)
         stop.set()
-    await trio.to_thread.run_sync(catch_up, three)
-    remembered = [(await listed(three, number, since))[:EVENTS] for number in (1, 2, 3)]
+    return results
+
+
+def test_moving_clients_see_every_event_once(three: SimulatedCluster) -> None:
+    deploy(three, 1, Sleeper(three, "moving").body(1))
+    since = three.loop.run(listed, three, 1)[-1][0]
+    results = three.loop.run(follow_changes, three, since)
+    catch_up(three)
+    remembered = [three.loop.run(listed, three, number, since)[:EVENTS] for number in (1, 2, 3)]
     assert remembered[0] == remembered[1] == remembered[2]
     assert results["websocket"] == remembered[0]
     assert results["sse"] == remembered[0]
@@ -72,7 +80,8 @@ async def test_moving_clients_see_every_event_once(three: Cluster) -> None:
     assert len(set(ids)) == EVENTS
 
 
-async def test_a_node_that_is_behind_its_client_sends_no_event_twice(three: Cluster) -> None:
+@in_loop
+async def test_a_node_that_is_behind_its_client_sends_no_event_twice(three: SimulatedCluster) -> None:
     epoch, index, _ = (await listed(three, 1))[-1][0].split(".")
     ahead = f"{epoch}.{int(index) + 1_000_000}.0"
     async with websocket(three, 2, since=ahead) as events, aclosing(events) as stream:
@@ -82,7 +91,8 @@ async def test_a_node_that_is_behind_its_client_sends_no_event_twice(three: Clus
 
 
 @pytest.mark.parametrize("since", ["nonsense", "a.b.c", "a.1", "....", "x.-1.0"])
-async def test_a_bad_since_is_a_400(three: Cluster, since: str) -> None:
+@in_loop
+async def test_a_bad_since_is_a_400(three: SimulatedCluster, since: str) -> None:
     async with three.async_client(3) as client:
         for path in ("/api/events", "/api/stream/events"):
             answer = await client.get(path, params={"since": since})
@@ -98,7 +108,8 @@ async def test_a_bad_since_is_a_400(three: Cluster, since: str) -> None:
         assert answer.status_code == 400
 
 
-async def test_the_list_filters_and_pages(three: Cluster) -> None:
+@in_loop
+async def test_the_list_filters_and_pages(three: SimulatedCluster) -> None:
     async with three.async_client(2, timeout_s=30) as client:
 
         async def get(**params: str) -> Any:

@@ -10,17 +10,16 @@ import pytest
 
 from tests.support.apps import NOT_YET, containers, delete, deploy
 from tests.support.cli import command_line
-from tests.support.cluster import Cluster
+from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.soak
-SCRIPT = '[ -z "$BAD" ] || exit 3; exec sleep 86400'
+SCRIPT = 'test -z "$BAD" || exit 3; exec sleep 86400'
 
 
 class Walk:
     """Controls and inspects one app through different nodes."""
 
-    def __init__(self, cluster: Cluster, name: str, replicas: int = 4, **more: Any) -> None:
+    def __init__(self, cluster: SimulatedCluster, name: str, replicas: int = 4, **more: Any) -> None:
         self.cluster = cluster
         self.name = name
         self.body = {"name": name, "image": "one", "command": ["sh", "-c", SCRIPT], "replicas": replicas, **more}
@@ -52,7 +51,7 @@ class Walk:
             return seen["status"] == status and step in (None, seen["current_step"])
 
         try:
-            wait_until(there, timeout_s, f"{deployment_id} is {status}", errors=NOT_YET, poll_s=0.1)
+            wait_until(there, timeout_s, f"{deployment_id} is {status}", errors=NOT_YET, poll_s=0.4)
         except AssertionError as error:
             raise AssertionError(f"{error}; {seen}") from None
         return seen
@@ -67,7 +66,7 @@ class Walk:
             return running and Counter(item["image"] for item in seen) == Counter(wanted)
 
         try:
-            wait_until(there, 60.0, f"images are {wanted}", errors=NOT_YET, poll_s=0.1)
+            wait_until(there, 60.0, f"images are {wanted}", errors=NOT_YET, poll_s=0.4)
         except AssertionError as error:
             raise AssertionError(f"{error}; {[(i['image'], i['status'], i['message']) for i in seen]}") from None
 
@@ -79,7 +78,7 @@ class Walk:
         return [event["type"].removeprefix("deployment_") for event in self.ask("GET", query)["events"]]
 
 
-def test_a_manual_canary_advances_step_by_step_and_locks_its_app(three: Cluster) -> None:
+def test_a_manual_canary_advances_step_by_step_and_locks_its_app(three: SimulatedCluster) -> None:
     walk = Walk(three, "canary")
     first = walk.begin({"type": "canary", "steps": [25, 50], "promotion": "manual"}, image="two")
     walk.images({"one": 3, "two": 1})
@@ -109,7 +108,7 @@ def test_a_manual_canary_advances_step_by_step_and_locks_its_app(three: Cluster)
     delete(three, 1, "canary")
 
 
-def test_a_canary_advances_or_rolls_back_by_its_failure_ratio(three: Cluster) -> None:
+def test_a_canary_advances_or_rolls_back_by_its_failure_ratio(three: SimulatedCluster) -> None:
     walk = Walk(three, "ratio")
     strategy = {"type": "canary", "percentage": 50, "interval": "300ms", "promotion": "failure-ratio"}
     done = walk.begin({**strategy, "max_failure_ratio": 0.4}, image="two")
@@ -123,7 +122,7 @@ def test_a_canary_advances_or_rolls_back_by_its_failure_ratio(three: Cluster) ->
     delete(three, 1, "ratio")
 
 
-def test_a_paused_deployment_waits_until_it_is_resumed(three: Cluster) -> None:
+def test_a_paused_deployment_waits_until_it_is_resumed(three: SimulatedCluster) -> None:
     walk = Walk(three, "pausing", 2)
     strategy = {"type": "rolling-update", "max_surge": 1, "on_failure": "pause", "monitor": "200ms"}
     back = walk.begin(strategy, image="two", environment={"BAD": "1"})
@@ -144,7 +143,7 @@ def test_a_paused_deployment_waits_until_it_is_resumed(three: Cluster) -> None:
 
 
 @pytest.mark.parametrize("winner", ["health", "manual"])
-def test_an_ab_test_has_one_winner(three: Cluster, winner: str) -> None:
+def test_an_ab_test_has_one_winner(three: SimulatedCluster, winner: str) -> None:
     walk = Walk(three, f"ab-{winner}")
     variants = [{"image": "red", "percentage": 25, "name": "red"}, {"image": "blue", "percentage": 50}]
     duration = "2s" if winner == "health" else "1h"
@@ -159,7 +158,7 @@ def test_an_ab_test_has_one_winner(three: Cluster, winner: str) -> None:
     delete(three, 1, walk.name)
 
 
-def test_a_kept_replica_set_makes_the_rollback_instant(three: Cluster) -> None:
+def test_a_kept_replica_set_makes_the_rollback_instant(three: SimulatedCluster) -> None:
     walk = Walk(three, "bluegreen", 3)
     before = walk.ids()
     done = walk.begin({"type": "blue-green", "keep_old": "60s"}, image="two")
@@ -181,7 +180,7 @@ def test_a_kept_replica_set_makes_the_rollback_instant(three: Cluster) -> None:
     delete(three, 1, "bluegreen")
 
 
-def test_failing_replicas_and_missing_progress_roll_back_to_the_last_good_spec(three: Cluster) -> None:
+def test_failing_replicas_and_missing_progress_roll_back_to_the_last_good_spec(three: SimulatedCluster) -> None:
     walk = Walk(three, "deadline", 2)
     body = {**walk.body, "image": "two", "node_affinity": "zone=nowhere"}
     body["update_strategy"] = {"type": "rolling-update", "progress_deadline": "1s"}
@@ -202,7 +201,7 @@ def test_failing_replicas_and_missing_progress_roll_back_to_the_last_good_spec(t
     delete(three, 1, "deadline")
 
 
-def test_history_diff_and_rollback_on_the_command_line(three: Cluster) -> None:
+def test_history_diff_and_rollback_on_the_command_line(three: SimulatedCluster) -> None:
     walk = Walk(three, "storied", 2)
     hivemind = command_line(three, 3)
     quick = ["--monitor", "100ms", "--timeout", "60"]

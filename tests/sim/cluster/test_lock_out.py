@@ -7,15 +7,17 @@ from pathlib import Path
 
 import httpx2
 import pytest
+import trio
 
 from hivemind.peer.identity import Identity
-from tests.support.cluster import Cluster
 from tests.support.leaders import wait_all_voting
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
 
 
 def test_a_machine_that_is_locked_out_joins_only_with_the_new_token(tmp_path: Path) -> None:
-    with Cluster(data_dir=tmp_path, options=["--preset", "local"]) as cluster:
+    with SimulatedCluster(data_dir=tmp_path, options=["--preset", "local"]) as cluster:
         wait_all_voting(cluster)
         stolen, old_token = cluster.node(3), cluster.join_token()
         with cluster.client(1) as client:
@@ -27,7 +29,10 @@ def test_a_machine_that_is_locked_out_joins_only_with_the_new_token(tmp_path: Pa
         assert done.returncode == 0, done.stdout + done.stderr
 
         headers = {"Authorization": f"Bearer {login.json()['data']['token']}"}
-        assert httpx2.get(f"{cluster.node(1).url}/api/apps", headers=headers, trust_env=False).status_code == 401
+        assert (
+            httpx2.get(f"{cluster.node(1).url}/api/apps", headers=headers, trust_env=False, verify=False).status_code
+            == 401
+        )
         with cluster.client(2) as client:
             (key,) = client.get("/api/cluster/keys").json()["data"]["keys"]
         assert key["fingerprint"] != old_keys[0]["fingerprint"]
@@ -35,7 +40,7 @@ def test_a_machine_that_is_locked_out_joins_only_with_the_new_token(tmp_path: Pa
         stolen.stop()
         shutil.rmtree(stolen.data_dir)
         stolen.start()
-        wait_until(lambda: not stolen.is_running(), 60, "the machine gives up")
+        assert stolen.wait(60) == 1
         assert "the join token's secret is wrong" in stolen.log_tail()
         assert cluster.join_token() != old_token
         (tmp_path / "join-token").write_text(cluster.join_token())
@@ -43,14 +48,23 @@ def test_a_machine_that_is_locked_out_joins_only_with_the_new_token(tmp_path: Pa
         cluster.wait_ready([1, 2, 3])
 
 
-@pytest.mark.parametrize("leads", [False, pytest.param(True, marks=pytest.mark.soak)])
+async def ignore_sigterm(process: Process) -> int:
+    try:
+        await trio.sleep_forever()
+    finally:
+        with trio.CancelScope(shield=True):
+            await process.ended.wait()
+    return 0
+
+
+@pytest.mark.parametrize("leads", [False, True])
 def test_a_machine_that_still_runs_does_not_get_the_new_keys(tmp_path: Path, leads: bool) -> None:
     """It fetched them on a connection from before its removal, while it waited for its containers to stop."""
-    with Cluster(data_dir=tmp_path, options=["--preset", "local"]) as cluster:
+    with SimulatedCluster(data_dir=tmp_path, options=["--preset", "local"]) as cluster:
         wait_all_voting(cluster)
         stolen = cluster.node(3)
-        slow = ["sh", "-c", "trap '' TERM; while :; do sleep 1; done"]
-        app = {"name": "slow", "image": "busybox", "command": slow, "mode": "global", "stop_grace_period": "3s"}
+        cluster.programs["slow"] = ignore_sigterm
+        app = {"name": "slow", "image": "slow", "command": ["slow"], "mode": "global", "stop_grace_period": "3s"}
         with cluster.client(3) as client:
             client.post("/api/deploy", json=app).raise_for_status()
             wait_until(lambda: client.get("/api/apps/slow").json()["data"]["running_replicas"] == 3, 60)

@@ -1,41 +1,40 @@
-"""A daemon is paused with SIGSTOP and continues later. The cluster must recover without help."""
+"""A daemon is paused, as by SIGSTOP, and continues later. The cluster must recover without help."""
 
 from __future__ import annotations
 
-import math
 import time
 from typing import Any
 
 import pytest
 
-from tests.support.apps import Sleeper, containers, delete, deploy, wait_running
-from tests.support.cluster import Cluster, Node
-from tests.support.leaders import NOT_YET, followers, leader, wait_all_voting
+from tests.support.apps import containers, delete, deploy, wait_running
+from tests.support.cluster import Node
+from tests.support.leaders import followers, leader, wait_all_voting
+from tests.support.simulated.apps import Sleeper
+from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
 REPLICAS = 6
-SHORT_S = 1.5
-"""A pause that no failure detector takes for a loss."""
 SETTLED_S = 3.0
 
 
-def status_of(cluster: Cluster, asked: int, node: Node) -> str:
+def status_of(cluster: SimulatedCluster, asked: int, node: Node) -> str:
     with cluster.client(asked) as client:
         item: dict[str, Any] = client.get(f"/api/nodes/{node.name}").json()["data"]
         return str(item["status"])
 
 
-def where(cluster: Cluster, asked: int, app: Sleeper) -> dict[str, str]:
+def where(cluster: SimulatedCluster, asked: int, app: Sleeper) -> dict[str, str]:
     """The node of each container, by container id."""
     return {item["id"]: item["node_id"] for item in containers(cluster, asked, app.name)}
 
 
-def assert_no_double(cluster: Cluster, app: Sleeper) -> None:
+def assert_no_double(cluster: SimulatedCluster, app: Sleeper) -> None:
     """Checks for some time that there is one process per replica, and that all nodes list each slot once."""
     wait_until(lambda: len(app.processes()) == REPLICAS, 30, f"{REPLICAS} processes of {app.name}")
-    pids, end_s = app.processes(), time.monotonic() + SETTLED_S
-    while time.monotonic() < end_s:
-        assert app.processes() == pids
+    processes = app.processes()
+    time.sleep(SETTLED_S)
+    assert app.processes() == processes
     lists = [containers(cluster, node.number, app.name) for node in cluster.nodes]
     ids = [[(item["id"], item["node_id"], item["engine_id"]) for item in items] for items in lists]
     assert ids[0] == ids[1] == ids[2]
@@ -43,21 +42,21 @@ def assert_no_double(cluster: Cluster, app: Sleeper) -> None:
 
 
 @pytest.mark.parametrize("who", ["follower", "leader"])
-def test_a_paused_nodes_tasks_are_moved_and_run_once_afterwards(three: Cluster, who: str) -> None:
+def test_a_paused_nodes_tasks_are_moved_and_run_once_afterwards(three: SimulatedCluster, who: str) -> None:
     chief = leader(three)
     stopped = chief if who == "leader" else followers(three)[0]
     asked = next(node for node in three.nodes if node is not stopped)
-    app = Sleeper(f"stopped-{who}")
+    app = Sleeper(three, f"stopped-{who}")
     deploy(three, asked.number, app.body(REPLICAS))
     assert any(item["node_id"] == stopped.name for item in containers(three, asked.number, app.name))
-    kept = Sleeper(f"kept-{who}")
+    kept = Sleeper(three, f"kept-{who}")
     deploy(three, asked.number, kept.body(len(three.nodes), keep_lost=True))
-    places, pids = where(three, asked.number, kept), kept.processes()
+    places, processes = where(three, asked.number, kept), kept.processes()
     assert stopped.name in places.values()
 
     stopped.sigstop()
     try:
-        wait_until(lambda: status_of(three, asked.number, stopped) == "lost", 60, "the node is lost", errors=NOT_YET)
+        wait_until(lambda: status_of(three, asked.number, stopped) == "lost", 60, "the node is lost", poll_s=1)
         wait_running(three, asked.number, app.name, REPLICAS)
         assert all(item["node_id"] != stopped.name for item in containers(three, asked.number, app.name))
         if who == "leader":
@@ -67,25 +66,22 @@ def test_a_paused_nodes_tasks_are_moved_and_run_once_afterwards(three: Cluster, 
         stopped.sigcont()
     wait_all_voting(three)
     assert_no_double(three, app)
-    assert (where(three, stopped.number, kept), kept.processes()) == (places, pids)
+    assert (where(three, stopped.number, kept), kept.processes()) == (places, processes)
     for name in (app.name, kept.name):
         delete(three, stopped.number, name)
     wait_until(lambda: not app.processes() and not kept.processes(), 30, "the apps are gone")
 
 
-def test_a_short_pause_moves_no_tasks(three: Cluster) -> None:
+def test_a_short_pause_moves_no_tasks(three: SimulatedCluster) -> None:
     stopped = followers(three)[0]
     asked = next(node for node in three.nodes if node is not stopped)
-    app = Sleeper("short-stop")
+    app = Sleeper(three, "short-stop")
     deploy(three, asked.number, app.body(REPLICAS))
-    took_s = math.inf
-    while took_s > SHORT_S:  # A busy machine may wake this process too late.
-        pids, began_s = app.processes(), time.monotonic()
-        stopped.sigstop()
-        time.sleep(1.0)
-        stopped.sigcont()
-        took_s = time.monotonic() - began_s
-        wait_all_voting(three)
-        assert_no_double(three, app)
-    assert app.processes() == pids
+    processes = app.processes()
+    stopped.sigstop()
+    time.sleep(1.0)
+    stopped.sigcont()
+    wait_all_voting(three)
+    assert_no_double(three, app)
+    assert app.processes() == processes
     delete(three, asked.number, app.name)

@@ -6,15 +6,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.support.apps import NOT_YET, Sleeper, containers, delete, deploy, wait_running
-from tests.support.cluster import Cluster
+from tests.support.apps import NOT_YET, containers, delete, deploy, wait_running
 from tests.support.leaders import catch_up
+from tests.support.simulated.apps import Sleeper
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
 
-SERVER = "exec python3 -m http.server $PORT --bind $HIVEMIND_ADDRESS"
 
-
-def _get(cluster: Cluster, path: str, number: int = 1) -> Any:
+def _get(cluster: SimulatedCluster, path: str, number: int = 1) -> Any:
     with cluster.client(number, timeout_s=30) as client:
         answer = client.get(f"/api{path}")
         assert answer.status_code == 200, answer.text
@@ -22,21 +22,27 @@ def _get(cluster: Cluster, path: str, number: int = 1) -> Any:
 
 
 def _until(what: str, check: Callable[[], bool], timeout_s: float = 60.0) -> None:
-    wait_until(check, timeout_s, what, errors=NOT_YET, poll_s=0.1)
+    wait_until(check, timeout_s, what, errors=NOT_YET, poll_s=0.3)
 
 
-def _alerts(cluster: Cluster) -> dict[str, str]:
+def _alerts(cluster: SimulatedCluster) -> dict[str, str]:
     return {alert["id"]: alert["severity"] for alert in _get(cluster, "/alerts")["alerts"]}
 
 
-def test_an_unhealthy_replica_is_restarted_and_its_history_has_the_reason(three: Cluster, tmp_path: Path) -> None:
-    """The test deletes the file for the health check. A restart creates it again."""
-    file = tmp_path / "ok"
+def test_an_unhealthy_replica_is_restarted_and_its_history_has_the_reason(three: SimulatedCluster) -> None:
+    """The test deletes the page for the health check. A restart creates it again."""
+    pages: set[str] = set()
+
+    async def serve(process: Process) -> int:
+        pages.add("/ok")
+        return await process.serve(lambda path: (200 if path in pages else 404, ""))
+
+    three.programs["serve"] = serve
     body = {
         "name": "sick",
         "image": "x",
         "replicas": 1,
-        "command": ["sh", "-c", f"touch {file}; cd {tmp_path}; {SERVER}"],
+        "command": ["serve"],
         "ports": [{"container_port": 80}],
         "health_check": {
             "http": {"path": "/ok"},
@@ -59,7 +65,7 @@ def test_an_unhealthy_replica_is_restarted_and_its_history_has_the_reason(three:
         return bool(health["restart_count"] >= restarts and health["status"] == "healthy")
 
     _until("it is healthy", lambda: is_healthy(0))
-    file.unlink()
+    pages.clear()
     _until("it is restarted and healthy again", lambda: is_healthy(1))
     seen = [(entry["status"], entry["message"]) for entry in reversed(health["health_history"])]
     words = [word for word, _ in seen]
@@ -73,7 +79,7 @@ def test_an_unhealthy_replica_is_restarted_and_its_history_has_the_reason(three:
     delete(three, 1, "sick")
 
 
-def test_a_replica_that_fails_too_often_is_given_up_with_an_alert(three: Cluster) -> None:
+def test_a_replica_that_fails_too_often_is_given_up_with_an_alert(three: SimulatedCluster) -> None:
     restart = {"policy": "on-failure", "max_attempts": 2, "backoff": "100ms"}
     done = {"name": "done", "image": "x", "replicas": 1, "command": ["true"], "restart": restart}
     deploy(three, 2, done, running=False)
@@ -95,7 +101,7 @@ def test_a_replica_that_fails_too_often_is_given_up_with_an_alert(three: Cluster
     _until("the alert is resolved", lambda: not _alerts(three))
 
 
-def test_a_services_health_check_removes_and_adds_endpoints(three: Cluster) -> None:
+def test_a_services_health_check_removes_and_adds_endpoints(three: SimulatedCluster) -> None:
     body = {"name": "probed", "image": "hivemind/whoami", "replicas": 2, "ports": [{"container_port": 80}]}
     deploy(three, 1, body)
 
@@ -120,14 +126,14 @@ def test_a_services_health_check_removes_and_adds_endpoints(three: Cluster) -> N
     delete(three, 1, "probed")
 
 
-def _listed(cluster: Cluster, service: str) -> list[dict[str, Any]]:
+def _listed(cluster: SimulatedCluster, service: str) -> list[dict[str, Any]]:
     services = {item["name"]: item for item in _get(cluster, "/services")["services"]}
     found: list[dict[str, Any]] = services[service]["endpoints"]
     return found
 
 
-def test_an_app_starts_after_its_dependency(three: Cluster, tmp_path: Path) -> None:
-    deploy(three, 1, Sleeper("after").body(1, depends_on=[{"app": "first"}]), running=False)
+def test_an_app_starts_after_its_dependency(three: SimulatedCluster, tmp_path: Path) -> None:
+    deploy(three, 1, Sleeper(three, "after").body(1, depends_on=[{"app": "first"}]), running=False)
     catch_up(three)
 
     def waits(words: str) -> bool:
@@ -137,7 +143,7 @@ def test_an_app_starts_after_its_dependency(three: Cluster, tmp_path: Path) -> N
     _until("it waits", lambda: waits("waits for app first, which does not exist"))
     file = tmp_path / "up"
     slow = {"command": f"test -e {file}", "interval": "300ms", "timeout": "10s", "start_period": "120s"}
-    deploy(three, 1, Sleeper("first").body(1, health_check=slow), running=False)
+    deploy(three, 1, Sleeper(three, "first").body(1, health_check=slow), running=False)
     _until("it says what it waits for", lambda: waits("waits for app first (0 of 1 healthy)"))
     file.touch()
     wait_running(three, 2, "after", 1)
@@ -145,9 +151,9 @@ def test_an_app_starts_after_its_dependency(three: Cluster, tmp_path: Path) -> N
         delete(three, 1, name)
 
 
-def test_a_drain_moves_replicas_and_a_node_with_tasks_cannot_be_removed(three: Cluster) -> None:
+def test_a_drain_moves_replicas_and_a_node_with_tasks_cannot_be_removed(three: SimulatedCluster) -> None:
     _until("the containers of other tests are gone", lambda: not _get(three, "/containers")["containers"])
-    sleeper = Sleeper("moved")
+    sleeper = Sleeper(three, "moved")
     deploy(three, 1, sleeper.body(3))
     node = three.node(3).name
     with three.client(1) as client:
@@ -171,7 +177,7 @@ def test_a_drain_moves_replicas_and_a_node_with_tasks_cannot_be_removed(three: C
     delete(three, 1, "moved")
 
 
-def test_an_error_names_the_invalid_field_of_a_check(three: Cluster) -> None:
+def test_an_error_names_the_invalid_field_of_a_check(three: SimulatedCluster) -> None:
     with three.client(1) as client:
         body = {"name": "bad", "image": "x", "health_check": {"http": {"path": "/"}}}
         answer = client.post("/api/deploy", json=body)

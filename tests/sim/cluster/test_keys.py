@@ -9,33 +9,33 @@ import time
 from pathlib import Path
 from typing import Any
 
-from tests.support.cluster import Cluster
 from tests.support.leaders import NOT_YET, wait_all_voting
+from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
 PROBES_S = 1.5
 """Each node probes another once a second."""
 
 
-def keys(cluster: Cluster, number: int, *arguments: str) -> Any:
+def keys(cluster: SimulatedCluster, number: int, *arguments: str) -> Any:
     done = cluster.cli(number, "cluster", "keys", *arguments, "-o", "json")
     assert done.returncode == 0, done.stdout + done.stderr
     return json.loads(done.stdout)
 
 
-def rejected(cluster: Cluster) -> list[float]:
+def rejected(cluster: SimulatedCluster) -> list[float]:
     """The number of packets that each node could not decrypt."""
     return [metric(cluster, node.number, "gossip_packets_rejected_total") for node in cluster.nodes]
 
 
-def metric(cluster: Cluster, number: int, name: str) -> float:
+def metric(cluster: SimulatedCluster, number: int, name: str) -> float:
     with cluster.client(number) as client:
         found = re.search(rf"^hivemind_{name} (\S+)$", client.get("/api/metrics").text, re.MULTILINE)
     assert found is not None, name
     return float(found[1])
 
 
-def test_keys_are_rotated_without_losing_packets(three: Cluster) -> None:
+def test_keys_are_rotated_without_losing_packets(three: SimulatedCluster) -> None:
     names = sorted(node.name for node in three.nodes)
     before = rejected(three)
     [old] = [key["fingerprint"] for key in keys(three, 1, "ls")]
@@ -57,10 +57,10 @@ def test_keys_are_rotated_without_losing_packets(three: Cluster) -> None:
     assert metric(three, 1, "gossip_rtt_seconds_count") > 0
 
 
-def test_a_node_that_was_down_gets_the_new_key_and_stores_it(three: Cluster) -> None:
+def test_a_node_that_was_down_gets_the_new_key_and_stores_it(three: SimulatedCluster) -> None:
     away = three.node(3)
     away.sigterm()
-    wait_until(lambda: metric(three, 1, 'gossip_members{state="alive"}') == 2, 30, "it is gone", poll_s=0.2)
+    wait_until(lambda: metric(three, 1, 'gossip_members{state="alive"}') == 2, 30, "it is gone", poll_s=1)
     new = keys(three, 1, "rotate")["fingerprint"]
     away.start()
     wait_all_voting(three)
@@ -74,7 +74,9 @@ def test_a_node_that_was_down_gets_the_new_key_and_stores_it(three: Cluster) -> 
     assert rejected(three) == [0.0] * 3
 
 
-def test_secrets_are_readable_after_rotations_and_stored_nowhere_in_plain_form(three: Cluster, tmp_path: Path) -> None:
+def test_secrets_are_readable_after_rotations_and_stored_nowhere_in_plain_form(
+    three: SimulatedCluster, tmp_path: Path
+) -> None:
     """A lost node gets the new key when it returns, and a backup can be read with the keys of any node."""
     value, file, backup = "hunter2 in a test", tmp_path / "value.txt", tmp_path / "backup"
     file.write_text(f"{value}\n")
@@ -92,7 +94,7 @@ def test_secrets_are_readable_after_rotations_and_stored_nowhere_in_plain_form(t
         with three.client(1) as client:
             return bool(client.get(f"/api/nodes/{away.name}").json()["data"]["status"] == "lost")
 
-    wait_until(is_lost, 60, "it is lost", errors=NOT_YET, poll_s=0.2)
+    wait_until(is_lost, 60, "it is lost", errors=NOT_YET, poll_s=1)
     run(1, "cluster", "rotate-secrets-key")
     run(2, "cluster", "rotate-secrets-key")
     away.start()

@@ -2,40 +2,50 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from tests.support.addresses import free_addresses
-from tests.support.apps import Sleeper, deploy, wait_running
-from tests.support.cluster import API_PORT, PEER_PORT, Cluster
-from tests.support.diverging_daemon import DIVERGING_APP
+from consensus import apply
+from consensus.commands import DeployApp
+from tests.support.apps import deploy, wait_running
 from tests.support.leaders import NOT_YET, leader, status, wait_all_voting
-from tests.support.processes import processes_of
+from tests.support.simulated.apps import Sleeper
+from tests.support.simulated.cluster import SimulatedCluster, current_node
 from tests.support.waiting import wait_until
+
+DIVERGING_APP = "odd"
 
 
 @pytest.fixture(scope="module")
-def odd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes, of which the third applies one command differently."""
-    cluster = Cluster(data_dir=tmp_path_factory.mktemp("odd"), options=["--preset", "local"])
-    cluster.node(3).argv[:3] = [sys.executable, "-m", "tests.support.diverging_daemon"]
+def odd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimulatedCluster]:
+    """Three nodes, of which the third applies one command differently, as with a mixed version or bad memory."""
+    cluster = SimulatedCluster(data_dir=tmp_path_factory.mktemp("odd"), options=["--preset", "local"])
+    deploy_correctly = apply.apply_function(DeployApp)
+
+    def deploy_differently(draft, command):
+        outcome = deploy_correctly(draft, command)
+        if command.spec.name == DIVERGING_APP and current_node.get(None) is cluster.node(3):
+            draft.put_app(replace(draft.state.apps[DIVERGING_APP], generation=7))
+        return outcome
+
     with cluster:
+        cluster.replace_apply(DeployApp, deploy_differently)
         wait_all_voting(cluster)
         yield cluster
 
 
-def generation(cluster: Cluster, number: int) -> Any:
+def generation(cluster: SimulatedCluster, number: int) -> Any:
     """The value that differs on the third node; None while the node does not answer."""
     with cluster.client(number) as client:
         answer = client.get(f"/api/apps/{DIVERGING_APP}")
         return answer.json()["data"]["generation"] if answer.status_code == 200 else None
 
 
-def test_a_node_with_a_diverged_state_reports_it_and_gets_that_of_the_others(odd: Cluster) -> None:
+def test_a_node_with_a_diverged_state_reports_it_and_gets_that_of_the_others(odd: SimulatedCluster) -> None:
     with odd.client(1) as client:
         body = {"name": DIVERGING_APP, "image": "hivemind/whoami", "replicas": 0}
         assert client.post("/api/deploy", json=body).status_code == 201
@@ -54,7 +64,7 @@ def test_a_node_with_a_diverged_state_reports_it_and_gets_that_of_the_others(odd
     assert odd.node(3).is_running()
 
 
-def test_leadership_is_transferred_on_request_and_by_maintenance(odd: Cluster) -> None:
+def test_leadership_is_transferred_on_request_and_by_maintenance(odd: SimulatedCluster) -> None:
     before = leader(odd)
     heir = next(node for node in odd.nodes if node is not before)
     asked = next(node for node in odd.nodes if node not in (before, heir))
@@ -69,7 +79,7 @@ def test_leadership_is_transferred_on_request_and_by_maintenance(odd: Cluster) -
         assert client.post(f"/api/nodes/{heir.name}/maintenance", json={"enable": False}).status_code == 200
 
 
-def test_a_backup_of_a_running_cluster_can_start_a_new_one(odd: Cluster, tmp_path: Path) -> None:
+def test_a_backup_of_a_running_cluster_can_start_a_new_one(odd: SimulatedCluster, tmp_path: Path) -> None:
     file = tmp_path / "backup"
     with odd.client(1) as client:
         cluster_id = client.get("/api/cluster").json()["data"]["id"]
@@ -79,39 +89,38 @@ def test_a_backup_of_a_running_cluster_can_start_a_new_one(odd: Cluster, tmp_pat
     assert done.returncode == 0, done.stderr
     assert file.stat().st_mode & 0o777 == 0o600
     assert "apps" in odd.cli(2, "admin", "inspect", str(file)).stdout
-    (address,) = free_addresses(1, (API_PORT, PEER_PORT))
-    restored = Cluster(data_dir=tmp_path, addresses=[address], options=["--preset", "local"])
-    restored.admin_password = odd.admin_password
-    node = restored.node(1)
+    node = odd.make_newcomer("--preset", "local")
     done = odd.cli(1, "admin", "restore", str(file), "--data-dir", str(node.data_dir), "--name", node.name)
     assert done.returncode == 0, done.stderr
     again = odd.cli(1, "admin", "restore", str(file), "--data-dir", str(node.data_dir))
     assert (again.returncode, "already has a node" in again.stderr) == (1, True)
+    odd.nodes.append(node)
     try:
         node.start()
-        restored.wait_ready([1])
-        with restored.client(1) as client:
+        odd.wait_ready([4])
+        with odd.client(4) as client:
             info = client.get("/api/cluster").json()["data"]
             assert (info["voters"], info["id"] == cluster_id) == ([node.name], False)
             app = client.get("/api/apps/kept").json()["data"]
             assert app["env"] == {"WHAT": "kept"}
             assert [item["id"] for item in client.get("/api/nodes").json()["data"]["nodes"]] == [node.name]
-        wait_running(restored, 1, "kept", 1)
-        assert restored.join_token() != odd.join_token()
+        wait_running(odd, 4, "kept", 1)
+        token = odd.cli(4, "cluster", "token")
+        assert (token.returncode, token.stdout.strip() == odd.join_token()) == (0, False)
     finally:
-        restored.stop()
+        odd.nodes.pop().stop()
 
 
 @pytest.mark.parametrize("away", [False, True])
-def test_a_removed_node_removes_its_containers_and_stops(odd: Cluster, away: bool) -> None:
+def test_a_removed_node_removes_its_containers_and_stops(odd: SimulatedCluster, away: bool) -> None:
     """Its replicas were replaced on other nodes, so its own would be duplicates. A node that is down meanwhile learns
     of its removal from the members, which refuse its connections."""
     name = f"moved-{away}".lower()
     there = [node for node in odd.nodes if node.is_running()]
-    gone = next(node for node in there if node is not leader(odd, [each.number for each in there]))
+    gone = next(odd.node(node.number) for node in there if node is not leader(odd, [each.number for each in there]))
     rest = [node.number for node in there if node is not gone]
-    deploy(odd, rest[0], Sleeper(name).body(3))
-    assert processes_of(gone.data_dir)
+    deploy(odd, rest[0], Sleeper(odd, name).body(3))
+    assert gone.engine.list_running()
     if away:
         # Two voters could not go on without one of them.
         wait_until(lambda: len(status(odd, rest[0])["voters"]) != 2, 30, "an odd number of voters")
@@ -122,6 +131,6 @@ def test_a_removed_node_removes_its_containers_and_stops(odd: Cluster, away: boo
         gone.start()
     assert gone.wait(30) != 0
     assert "was removed from the cluster" in gone.log_tail()
-    wait_until(lambda: not processes_of(gone.data_dir), 30, lambda: f"the end of {processes_of(gone.data_dir)}")
+    wait_until(lambda: not gone.engine.list_running(), 30, lambda: f"the end of {gone.engine.list_running()}")
     odd.wait_ready(rest)
     wait_running(odd, rest[0], name, 3)

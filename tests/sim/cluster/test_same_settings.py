@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.addresses import free_addresses
-from tests.support.cluster import API_PORT, PEER_PORT, Cluster
+from tests.support.cluster import API_PORT, PEER_PORT
+from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
 
-class SameSettings(Cluster):
+class SameSettings(SimulatedCluster):
     """Nodes that are started one by one, all with the same file."""
 
     def __init__(self, folder: Path) -> None:
@@ -48,13 +49,14 @@ class SameSettings(Cluster):
             lambda: node.log.exists() and node.log.read_text().count(words) >= times,
             60,
             f"{words!r} in the log of {node.name}",
-            poll_s=0.01,
+            poll_s=0.001,
         )
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[SameSettings]:
     cluster = SameSettings(tmp_path)
+    cluster.open()
     yield cluster
     print(cluster.log_tails())
     cluster.stop()
@@ -100,7 +102,7 @@ def test_a_founder_without_its_data_joins_the_others_again(cluster: SameSettings
     before = cluster.cluster_ids()
     first = cluster.node(1)
     first.kill9()
-    wait_until(lambda: cluster.ready_nodes(2) == {node.name for node in cluster.nodes[1:]}, 30, "it is lost")
+    wait_until(lambda: cluster.ready_nodes(2) == {node.name for node in cluster.nodes[1:]}, 30, "it is lost", poll_s=1)
     first.data_dir.rename(cluster.data_dir / "lost-disk")
     first.start()
     cluster.wait_ready([1, 2, 3])

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import shlex
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -13,12 +12,16 @@ from pathlib import Path
 import httpx2
 import pytest
 
+from consensus.commands import DeployApp
 from consensus.raft import offline
 from hivemind.recovery.offline import replay_entries
 from tests.hivemind.manual.shell import ROOT
-from tests.support.apps import Sleeper, deploy
-from tests.support.cluster import Cluster, Node
+from tests.support.apps import deploy
+from tests.support.cluster import Node
 from tests.support.leaders import catch_up, followers, leader, wait_all_voting
+from tests.support.poisoned_daemon import deploy_or_raise
+from tests.support.simulated.apps import Sleeper
+from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
 PAGE = (ROOT / "hivemind/docs/recovery.md").read_text()
@@ -26,14 +29,14 @@ SECRET = "hunter2-in-a-variable"
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    program = (sys.executable, "-m", "tests.support.poisoned_daemon")
-    with Cluster(data_dir=tmp_path_factory.mktemp("cluster"), program=program) as made:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimulatedCluster]:
+    with SimulatedCluster(data_dir=tmp_path_factory.mktemp("cluster")) as made:
+        made.replace_apply(DeployApp, deploy_or_raise)
         wait_all_voting(made)
         yield made
 
 
-def typed(cluster: Cluster, node: Node, command: str, **words: str) -> subprocess.CompletedProcess[str]:
+def typed(cluster: SimulatedCluster, node: Node, command: str, **words: str) -> subprocess.CompletedProcess[str]:
     """Runs a command of the page for `node`, with `words` in place of its examples."""
     assert command in PAGE
     for example, word in {**words, "/var/lib/hivemind": str(node.data_dir)}.items():
@@ -44,25 +47,25 @@ def typed(cluster: Cluster, node: Node, command: str, **words: str) -> subproces
     return done
 
 
-def stop_all(cluster: Cluster) -> None:
+def stop_all(cluster: SimulatedCluster) -> None:
     assert "systemctl stop hivemind" in PAGE
     for node in cluster.nodes:
         node.stop()
 
 
-def start_all(cluster: Cluster) -> None:
+def start_all(cluster: SimulatedCluster) -> None:
     for node in cluster.nodes:
         node.start()
     wait_all_voting(cluster)
     catch_up(cluster)
 
 
-def apps_at(cluster: Cluster, node: Node) -> set[str]:
+def apps_at(cluster: SimulatedCluster, node: Node) -> set[str]:
     with cluster.client(node.number) as client:
         return {app["name"] for app in client.get("/api/apps").json()["data"]["apps"]}
 
 
-def assert_equal_replicas(cluster: Cluster) -> None:
+def assert_equal_replicas(cluster: SimulatedCluster) -> None:
     """Stops the daemons, compares their states at the newest entry that all know to be committed, and starts them."""
     stop_all(cluster)
     folders = [node.data_dir / "raft" for node in cluster.nodes]
@@ -76,14 +79,14 @@ def assert_equal_replicas(cluster: Cluster) -> None:
     start_all(cluster)
 
 
-def test_an_entry_that_cannot_be_applied_is_skipped(cluster: Cluster, tmp_path: Path) -> None:
+def test_an_entry_that_cannot_be_applied_is_skipped(cluster: SimulatedCluster, tmp_path: Path) -> None:
     """One node is stopped before the entry, so it gets the repaired log from the others."""
-    bystander = Sleeper("bystander")
+    bystander = Sleeper(cluster, "bystander")
     deploy(cluster, 1, bystander.body(3))
     processes, chief, (other, behind) = bystander.processes(), leader(cluster), followers(cluster)
     behind.sigterm()
     with suppress(httpx2.TransportError), cluster.client(chief.number, timeout_s=30) as client:
-        client.post("/api/deploy", json=Sleeper("poison").body(1, env={"PASSWORD": SECRET}))
+        client.post("/api/deploy", json=Sleeper(cluster, "poison").body(1, env={"PASSWORD": SECRET}))
     assert chief.wait(60) == 1
     chief.start()
     assert chief.wait(60) == 1, "it ends at every start"
@@ -101,7 +104,7 @@ def test_an_entry_that_cannot_be_applied_is_skipped(cluster: Cluster, tmp_path: 
         done = typed(cluster, node, "hivemind admin skip-entry 19 --from /var/lib/hivemind", **{" 19": f" {found[1]}"})
         assert done.stdout.startswith("Nothing to do" if node is behind else "Skipped entry"), done.stdout
     start_all(cluster)
-    deploy(cluster, behind.number, Sleeper("later").body(3))
+    deploy(cluster, behind.number, Sleeper(cluster, "later").body(3))
     catch_up(cluster)
     for node in cluster.nodes:
         assert apps_at(cluster, node) == {"bystander", "later"}
@@ -109,13 +112,13 @@ def test_an_entry_that_cannot_be_applied_is_skipped(cluster: Cluster, tmp_path: 
     assert_equal_replicas(cluster)
 
 
-def test_a_row_is_dropped(cluster: Cluster) -> None:
+def test_a_row_is_dropped(cluster: SimulatedCluster) -> None:
     """One node is stopped before the row exists, so it gets the repaired state as a snapshot."""
-    (other, behind), first, report = followers(cluster), leader(cluster), Sleeper("report")
+    (other, behind), first, report = followers(cluster), leader(cluster), Sleeper(cluster, "report")
     before = apps_at(cluster, first)
     behind.sigterm()
     deploy(cluster, first.number, report.body(2))
-    deploy(cluster, first.number, Sleeper("newer").body(1))
+    deploy(cluster, first.number, Sleeper(cluster, "newer").body(1))
     stop_all(cluster)
     first, other = sorted((first, other), key=lambda node: -offline.inspect(node.data_dir / "raft").committed_index)
     done = typed(cluster, first, "hivemind admin drop-row apps report --from /var/lib/hivemind")
@@ -135,9 +138,8 @@ def test_a_row_is_dropped(cluster: Cluster) -> None:
     assert_equal_replicas(cluster)
 
 
-@pytest.mark.soak
-def test_an_app_is_deleted_in_safe_mode(cluster: Cluster) -> None:
-    report = Sleeper("report")
+def test_an_app_is_deleted_in_safe_mode(cluster: SimulatedCluster) -> None:
+    report = Sleeper(cluster, "report")
     deploy(cluster, 1, report.body(3))
     stop_all(cluster)
     assert "systemctl stop hivemind && hivemind daemon --safe-mode" in PAGE

@@ -9,12 +9,19 @@ import httpx2
 import pytest
 
 from tests.support.apps import containers, deploy, wait_running
-from tests.support.cluster import Cluster
 from tests.support.leaders import catch_up
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
 
 NAMESPACES = ("default", "shop", "dev")
-SCRIPT = 'set -eu; echo "$OWNER" >>"$HOME/data/owners"; echo "app of $OWNER, tag $TAG"; exec sleep 600'
+SCRIPT = 'sign; echo "app of $OWNER, tag $TAG"; exec sleep 600'
+
+
+async def sign(process: Process) -> int:
+    with (process.volumes["/data"] / "owners").open("a") as owners:
+        print(process.env["OWNER"], file=owners)
+    return 0
 
 
 def ask(client: httpx2.Client, method: str, path: str, body: Any = None, *, expected: int = 200) -> Any:
@@ -24,8 +31,9 @@ def ask(client: httpx2.Client, method: str, path: str, body: Any = None, *, expe
 
 
 @pytest.fixture(scope="module")
-def client(three: Cluster) -> Iterator[httpx2.Client]:
+def client(three: SimulatedCluster) -> Iterator[httpx2.Client]:
     """An admin's client of a cluster with everything in each namespace."""
+    three.programs["sign"] = sign
     for number, namespace in enumerate(NAMESPACES, 1):
         body = {
             "name": f"{namespace}/db",
@@ -58,15 +66,13 @@ def rows(client: httpx2.Client, namespace: str) -> dict[str, Any]:
     return {**found, "runs": ask(client, "GET", f"/jobs/nightly/runs?namespace={namespace}")["runs"]}
 
 
-def owners(cluster: Cluster, namespace: str) -> set[str]:
+def owners(cluster: SimulatedCluster, namespace: str) -> set[str]:
     """The namespaces of the apps that wrote to the volume `db` of `namespace`, as its app reads them."""
-    container = containers(cluster, 2, f"{namespace}/db")[0]["id"]
-    done = cluster.cli(2, "container", "exec", container, "sh", "-c", 'cat "$HOME/data/owners"')
-    assert done.returncode == 0, done.stderr
-    return set(done.stdout.split())
+    (process,) = (each for each in cluster.list_running() if each.env.get("OWNER") == namespace)
+    return set((process.volumes["/data"] / "owners").read_text().split())
 
 
-def test_logs_data_and_events_are_those_of_the_namespace(three: Cluster, client: httpx2.Client) -> None:
+def test_logs_data_and_events_are_those_of_the_namespace(three: SimulatedCluster, client: httpx2.Client) -> None:
     for namespace in NAMESPACES:
         path = f"/apps/db/logs?namespace={namespace}"
         wait_until(lambda path=path: ask(client, "GET", path)["logs"], 20, "the app wrote")  # type: ignore[misc]
@@ -78,7 +84,7 @@ def test_logs_data_and_events_are_those_of_the_namespace(three: Cluster, client:
         assert [event["data"]["id"] for event in created] == [container["id"]]
 
 
-def test_changes_in_one_namespace_leave_the_others_alone(three: Cluster, client: httpx2.Client) -> None:
+def test_changes_in_one_namespace_leave_the_others_alone(three: SimulatedCluster, client: httpx2.Client) -> None:
     before = {namespace: rows(client, namespace) for namespace in ("default", "dev")}
 
     def logged(text: str) -> bool:
@@ -93,10 +99,10 @@ def test_changes_in_one_namespace_leave_the_others_alone(three: Cluster, client:
     def ended(deployment: str) -> bool:
         return bool(ask(client, "GET", f"/deployments/{deployment}")["status"] == "completed")
 
-    wait_until(lambda: ended(deployment), 60, "the update is complete")
+    wait_until(lambda: ended(deployment), 60, "the update is complete", poll_s=1)
     wait_until(lambda: logged("app of shop, tag new"), 20, "the new containers wrote")
     back = ask(client, "POST", "/apps/db/rollback?namespace=shop", {})["deployment_id"]
-    wait_until(lambda: ended(back), 60, "the rollback is complete")
+    wait_until(lambda: ended(back), 60, "the rollback is complete", poll_s=1)
     assert ask(client, "GET", "/apps/db?namespace=shop")["env"]["TAG"] == "old"
     ask(client, "POST", "/jobs/nightly/trigger?namespace=shop", expected=201)
     runs = "/jobs/nightly/runs?namespace=shop"
@@ -112,7 +118,7 @@ def test_changes_in_one_namespace_leave_the_others_alone(three: Cluster, client:
         assert owners(three, namespace) == {namespace}
 
 
-def test_a_user_of_one_namespace_sees_and_changes_only_that(three: Cluster, client: httpx2.Client) -> None:
+def test_a_user_of_one_namespace_sees_and_changes_only_that(three: SimulatedCluster, client: httpx2.Client) -> None:
     permissions = [{"verb": "*", "resource": "*", "scope": "namespace/dev"}]
     ask(client, "POST", "/roles", {"name": "dev", "permissions": permissions}, expected=201)
     ask(client, "POST", "/users", {"username": "dora", "password": "dora-password", "role": "dev"}, expected=201)
