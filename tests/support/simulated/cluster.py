@@ -221,7 +221,7 @@ class _InstantFlushes:
 
 
 def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
-    """Replace the engine, the disk's pace and the network's pace, and leave the settings of this process alone."""
+    """Replace the engine and the pace of disk and network. Leave this process's settings and the mounts alone."""
     read = TlsStream._read
 
     async def open_engine(*_: object, **__: object) -> SimulatedEngine:
@@ -232,6 +232,11 @@ def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
         await trio.sleep(current_node.get().lag_s)
         return await read(stream)
 
+    def open_without_mount(memory: memory_folder.MemoryFolder) -> Path:
+        memory.path.mkdir(parents=True, exist_ok=True)
+        return memory.path
+
+    patch.setattr(memory_folder.MemoryFolder, "open", open_without_mount)
     patch.setattr(engine_choice, "select_engine", open_engine)
     patch.setattr(engine_choice, "open_engine", open_engine)
     patch.setattr(waiting, "PAUSE_SHARE", 0.25)
