@@ -120,7 +120,7 @@ async def _test(process: Process) -> int:
             return int(text != "")
         case [one, "!=", other]:
             return int(one == other)
-    raise NotImplementedError(process.argv)
+    raise ValueError(f"expected -e PATH, -z TEXT or A != B, got {process.argv}")
 
 
 async def _sleep(process: Process) -> int:
