@@ -110,7 +110,7 @@ from consensus.model.health_check import HealthCheck, HttpProbe, TcpProbe
 from consensus.model.hook import Hook
 from consensus.model.job import JobSpec
 from consensus.model.join_token import JoinToken
-from consensus.model.mounts import VolumeMount
+from consensus.model.mounts import ScratchMount, VolumeMount
 from consensus.model.namespace import Reference
 from consensus.model.network import Network
 from consensus.model.network_policy import NetworkPolicy, Selector
@@ -297,6 +297,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Selector, "expressions"): 3,
     **{(kind, "anonymous_volumes"): 4 for kind in (AppSpec, JobSpec, SideContainer)},
     (AppSpec, "image_volumes"): 4,
+    **{(ScratchMount, name): 4 for name in ("executable", "mode", "uid", "gid")},
     (CreateVolume, "engine_name"): 4,
     (BindVolume, "engine_name"): 4,
     (BindVolume, "moved"): 4,

@@ -56,6 +56,8 @@ def _without_effect_of(container: WorkloadSpec | SideContainer) -> Iterator[str]
     values = {name: getattr(container, name) for name in _WITHOUT_EFFECT}
     yield from (name for name, value in values.items() if value is not None and value is not False)
     yield from (f"binds[{i}].read_only" for i, mount in enumerate(container.binds) if mount.read_only)
+    for i, scratch in enumerate(container.scratch):
+        yield from (f"scratch[{i}].{name}" for name in scratch.list_permission_fields())
     if container.args and not (container.command or container.entrypoint) and is_builtin(container.image):
         yield "args"
 

@@ -85,12 +85,23 @@ class ScratchMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         memory: whether the directory is in memory (a tmpfs), and not on the node's disk. It is emptied when its
             containers stop.
         size: the limit of a directory in memory.
+        executable: whether programs can run from a directory in memory without a name. From all others, they can.
+        mode: the permissions of a directory in memory without a name, as an octal number; by default ``1777``.
+        uid, gid: its owner and its group; by default root.
     """
 
     mount_path: AbsolutePath
     name: Name | None = None
     memory: bool = False
     size: Memory | None = None
+    executable: bool = False
+    mode: Annotated[str, Meta(pattern=r"^0?[0-7]{1,4}$")] | None = None
+    uid: Id | None = None
+    gid: Id | None = None
+
+    def list_permission_fields(self) -> list[str]:
+        """Return which of `mode`, `uid` and `gid` are set."""
+        return [name for name in ("mode", "uid", "gid") if getattr(self, name) is not None]
 
 
 class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -180,6 +191,9 @@ def mount_problems(container: Mounting) -> Iterator[tuple[str, str]]:
             yield from unreadable(f"scratch[{i}].size", memory_bytes, scratch.size)
             if not scratch.memory:
                 yield f"scratch[{i}].size", "expected memory: true, too: a directory on disk has no limit"
+        if not scratch.memory or scratch.name is not None:
+            for name in scratch.list_permission_fields():
+                yield f"scratch[{i}].{name}", "expected memory: true, too, and no name"
 
 
 def _volume_problems(where: str, mount: VolumeMount) -> Iterator[tuple[str, str]]:

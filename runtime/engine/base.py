@@ -39,6 +39,7 @@ class Mount(Struct, frozen=True, kw_only=True):
         name: the user's name of the volume; `source` is the engine's.
         sub_path: the directory or file of the volume that is mounted; "" for the whole volume.
         is_scratch: the volume stays empty: it is not filled with the files that the image has at `target`.
+        executable, mode, uid, gid: whether programs can run from a `tmpfs`, and its permissions and owner.
     """
 
     kind: Literal["volume", "bind", "tmpfs"]
@@ -49,6 +50,10 @@ class Mount(Struct, frozen=True, kw_only=True):
     name: str = ""
     sub_path: str = ""
     is_scratch: bool = False
+    executable: bool = False
+    mode: int = 0o1777
+    uid: int = 0
+    gid: int = 0
 
 
 class ContainerPort(Struct, frozen=True, kw_only=True):

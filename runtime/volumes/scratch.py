@@ -45,7 +45,16 @@ def scratch_mounts(container: Mounting, task_id: str, name: str = "") -> Iterato
     """The engine's mounts. `name` is that of a sidecar or init container; the main container has none."""
     for i, mount in enumerate(container.scratch):
         if _is_tmpfs(mount):
-            yield Mount(kind="tmpfs", source="", target=mount.mount_path, size_bytes=_size_bytes(mount))
+            yield Mount(
+                kind="tmpfs",
+                source="",
+                target=mount.mount_path,
+                size_bytes=_size_bytes(mount),
+                executable=mount.executable,
+                mode=_mode(mount),
+                uid=mount.uid or 0,
+                gid=mount.gid or 0,
+            )
         else:
             source = _engine_name(mount, task_id, name, i)
             yield Mount(kind="volume", source=source, target=mount.mount_path, is_scratch=True)
@@ -67,9 +76,11 @@ def _engine_name(mount: ScratchMount, task_id: str, container: str, index: int) 
 
 
 def _mode(mount: ScratchMount) -> int:
-    """All users may write. In a directory of one container, as in /tmp, they may only delete their own files; programs
-    such as Ruby's `tmpdir` insist on that. Containers that share a directory may replace each other's files, as in
-    Kubernetes."""
+    """By default, all users may write. In a directory of one container, as in /tmp, they may only delete their own
+    files; programs such as Ruby's `tmpdir` insist on that. Containers that share a directory may replace each other's
+    files, as in Kubernetes."""
+    if mount.mode is not None:
+        return int(mount.mode, 8)
     return 0o1777 if mount.name is None else 0o777
 
 

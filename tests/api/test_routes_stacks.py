@@ -352,3 +352,24 @@ async def test_a_volume_keeps_its_settings_and_says_so(admin: Any) -> None:
         status, answer = await put(admin, project(path))
         assert status == 200, answer
         assert [each for each in answer["warnings"] if each.startswith("volume")] == expected
+
+
+async def test_options_of_a_tmpfs_are_kept_or_named(admin: Any) -> None:
+    tmpfs = ["/run:exec,mode=755,uid=1000,gid=2000,size=1m", "/tmp:rw,noexec,mode=1777,nr_inodes=9"]
+    small = {"type": "tmpfs", "target": "/small", "tmpfs": {"mode": 0o700}}
+    status, answer = await put(admin, {"services": {"web": {"image": "x", "tmpfs": tmpfs, "volumes": [small]}}})
+    assert status == 200, answer
+    assert "services.web.tmpfs[1]: the option 'nr_inodes=9' is ignored" in answer["warnings"]
+    assert (await admin.get("/apps/web?namespace=shop"))["scratch"] == [
+        {
+            "mount_path": "/run",
+            "memory": True,
+            "size": "1m",
+            "executable": True,
+            "mode": "755",
+            "uid": 1000,
+            "gid": 2000,
+        },
+        {"mount_path": "/tmp", "memory": True},
+        {"mount_path": "/small", "memory": True, "mode": "700"},
+    ]

@@ -116,7 +116,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         "shared": FREE,
     },
     BindMount: {**_all(CONFINED, "host_path mount_path read_only"), "shared": FREE},
-    ScratchMount: {**_all(CONFINED, "mount_path name"), **_all(FREE, "memory size")},
+    ScratchMount: {**_all(CONFINED, "mount_path name"), **_all(FREE, "memory size executable mode uid gid")},
     DataMount: {**_all(CONFINED, "name version target env mode uid gid on_change signal"), "pinned": FREE},
     Port: _all(CONFINED, "container_port host_port protocol name service service_port host_address"),
     HttpRoute: _all(

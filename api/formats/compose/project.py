@@ -56,6 +56,9 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
     apps = join_shared_networks(services, {app.name: app for app in routes.apps.values()}, notes)
     for name, app in apps.items():
         notes += [Note(f"services.{name}.{path}", text, refused=True) for path, text in app.problems()]
+    if limited := [name for name, app in apps.items() if app.resources.memory_limit and app.memswap_limit is None]:
+        message = "without `memswap_limit`, a service gets no swap beyond its memory limit"
+        notes.append(Note("services", f"{message}: {', '.join(sorted(limited))}"))
     volumes, external = _translate_volumes(project, stack, notes)
     return Wanted(
         apps=apps,

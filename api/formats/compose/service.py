@@ -36,7 +36,7 @@ _RESTART_CONDITIONS = {
 _PULL = {"if_not_present": "missing", "missing": "missing", "always": "always", "never": "never"}
 _CONSTRAINT = re.compile(r"node\.([\w.]+?)(?:\.([\w./-]+))?\s*(==|!=)\s*(\S+)")
 _LAST_PORT = 65535
-_TMPFS_SIZE = re.compile(r"(?:^|,)size=([^,]+)")
+_TMPFS_DEFAULTS = ("rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777")
 
 
 class ServiceMapping:
@@ -110,8 +110,12 @@ class ServiceMapping:
         if service.stdin_open or service.tty:
             # Shells and other interpreters end at once if they have neither.
             fields["stdin_open"] = True
+        if service.tty:
+            self._note("tty", "standard input stays open, but is no terminal")
         if service.memswap_limit not in (None, 0, "0"):
-            if str(service.memswap_limit) == "-1" or fields["resources"].memory_limit is None:
+            if str(service.memswap_limit) == "-1" and fields["resources"].memory_limit is not None:
+                self._note("memswap_limit", "ignored: the service does not swap; give a size for memory and swap")
+            elif fields["resources"].memory_limit is None:
                 self._note("memswap_limit", "ignored: swap is limited only together with `mem_limit`")
             else:
                 fields["memswap_limit"] = service.memswap_limit
@@ -281,8 +285,11 @@ class ServiceMapping:
         return wanted[0].removeprefix("node.labels.") or None if wanted else None
 
     def _map_extra_hosts(self) -> Iterator[tuple[str, str]]:
+        first: dict[str, str] = {}
         for host in self._service.extra_hosts:
             name, _, address = host.partition("=") if "=" in host else host.partition(":")
+            if first.setdefault(name, address) != address:
+                self._note("extra_hosts", f"{name} gets one address, the last: {address}")
             yield name, address
 
     def _map_logging(self) -> LogRotation:
@@ -324,14 +331,17 @@ class ServiceMapping:
 
     def _map_mounts(self) -> dict[str, Any]:
         service = self._service
-        scratch = [_parse_tmpfs(text) for text in service.tmpfs]
+        scratch = [self._map_tmpfs(f"tmpfs[{i}]", text) for i, text in enumerate(service.tmpfs)]
         volumes: list[VolumeMount] = []
         binds: list[BindMount] = []
         anonymous: list[str] = []
         for i, mount in enumerate(service.volumes):
+            if mount.volume.nocopy:
+                self._note(f"volumes[{i}].volume.nocopy", "ignored: an empty volume gets the image's files")
             match mount.type:
                 case "tmpfs":
-                    scratch.append(ScratchMount(mount_path=mount.target, memory=True, size=mount.tmpfs.size))
+                    mode = None if mount.tmpfs.mode in (None, 0, 0o1777) else f"{mount.tmpfs.mode:o}"
+                    scratch.append(ScratchMount(mount_path=mount.target, memory=True, size=mount.tmpfs.size, mode=mode))
                 case "volume" if mount.source is None:
                     anonymous.append(mount.target)
                 case "volume":
@@ -359,6 +369,24 @@ class ServiceMapping:
             "secrets": [self._map_data_mount(f"secrets[{i}]", mount) for i, mount in enumerate(service.secrets)],
             "configs": [self._map_data_mount(f"configs[{i}]", mount) for i, mount in enumerate(service.configs)],
         }
+
+    def _map_tmpfs(self, key: str, text: str) -> ScratchMount:
+        """Map ``/tmp`` or ``/tmp:exec,size=64m,mode=700,uid=1000``."""
+        path, _, options = text.partition(":")
+        given: dict[str, Any] = {}
+        for option in options.split(","):
+            name, _, value = option.partition("=")
+            if option in ("", *_TMPFS_DEFAULTS):
+                continue
+            if option == "exec":
+                given["executable"] = True
+            elif name in ("size", "mode"):
+                given[name] = value
+            elif name in ("uid", "gid"):
+                given[name] = self._read(f"{key}.{name}", value, _parse_whole_number)
+            else:
+                self._note(key, f"the option {option!r} is ignored")
+        return ScratchMount(mount_path=path, memory=True, **given)
 
     def _map_data_mount(self, key: str, mount: ComposeFileMount) -> DataMount:
         name = mount.source.lower()
@@ -406,10 +434,3 @@ def _parse_port_number(value: str | int) -> int:
     if not str(value).isdecimal() or int(value) > _LAST_PORT:
         raise ValueError(f"expected a port, got {value!r}")
     return int(value)
-
-
-def _parse_tmpfs(text: str) -> ScratchMount:
-    """Parse ``/tmp`` or ``/tmp:size=64m,mode=1777``."""
-    path, _, options = text.partition(":")
-    size = _TMPFS_SIZE.search(options)
-    return ScratchMount(mount_path=path, memory=True, size=size[1] if size else None)

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 _VOLUME_FORM = "[NAME:|/HOST/PATH:]PATH[:ro|:shared]"
-_TMPFS_FORM = "PATH[:size=SIZE]"
+_TMPFS_FORM = "PATH[:size=SIZE,mode=MODE,uid=N,gid=N,exec]"
 _DATA_FORM = "NAME[:PATH]|VARIABLE=NAME"
 _MODES: dict[str, dict[str, bool]] = {"": {}, "rw": {}, "ro": {"read_only": True}, "shared": {"shared": True}}
 _ALWAYS_SO = ("rw", "noexec", "nosuid", "nodev", "mode=1777")
@@ -153,6 +153,12 @@ def _parse_tmpfs(where: str, text: str) -> dict[str, Any]:
         name, _, value = option.partition("=")
         if name == "size" and value:
             mount["size"] = value
+        elif option == "exec":
+            mount["executable"] = True
+        elif name == "mode" and option not in _ALWAYS_SO:
+            mount["mode"] = value
+        elif name in ("uid", "gid") and value.isdecimal():
+            mount[name] = int(value)
         elif option not in _ALWAYS_SO:
             raise click.UsageError(f"{where}: expected {_TMPFS_FORM}, got {text!r}")
     return mount

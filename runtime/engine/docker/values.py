@@ -57,7 +57,6 @@ _STATUSES: Mapping[str, ContainerStatus] = {
 _PODMAN_ACTIONS = {"died": "die", "remove": "destroy"}
 _DEFAULT_LOG_DRIVER = "json-file"
 _ALL_PATHS = "systempaths=unconfined"
-_ALL_WRITE = 0o1777
 _PART_OF_VOLUME = re.compile(r"/volumes/([^/]+)/_data/")
 _RANDOM_NAME = re.compile(r"[0-9a-f]{64}")
 _SHARES_PER_CORE = 1024
@@ -217,16 +216,18 @@ def _mount(mount: Mount, *, podman: bool) -> dict[str, Any]:
 
 
 def _tmpfs(mount: Mount, *, podman: bool) -> dict[str, Any]:
-    """A directory in memory in which all users may write.
+    """A directory in memory.
 
     For a mount of type `tmpfs`, runc before 1.2 keeps the permissions of the image's directory, and root owns it. Such
     images could not write as a user of their own. An anonymous volume goes with its container, too.
     """
-    if podman:
+    if podman and not (mount.executable or mount.uid or mount.gid):
         size = {} if mount.size_bytes is None else {"SizeBytes": mount.size_bytes}
-        return {"Type": "tmpfs", "Target": mount.target, "TmpfsOptions": {"Mode": _ALL_WRITE, **size}}
+        return {"Type": "tmpfs", "Target": mount.target, "TmpfsOptions": {"Mode": mount.mode, **size}}
     limit = "" if mount.size_bytes is None else f",size={mount.size_bytes}"
-    options = {"type": "tmpfs", "device": "tmpfs", "o": f"noexec,nosuid,nodev,mode={_ALL_WRITE:o}{limit}"}
+    owner = f",uid={mount.uid},gid={mount.gid}" if mount.uid or mount.gid else ""
+    flags = "nosuid,nodev" if mount.executable else "noexec,nosuid,nodev"
+    options = {"type": "tmpfs", "device": "tmpfs", "o": f"{flags},mode={mount.mode:o}{owner}{limit}"}
     driver = {"Name": "local", "Options": options}
     return {"Type": "volume", "Target": mount.target, "VolumeOptions": {"NoCopy": True, "DriverConfig": driver}}
 

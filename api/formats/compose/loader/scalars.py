@@ -12,6 +12,7 @@ _TRUE, _FALSE = ("true", "yes", "y", "on", "1"), ("false", "no", "n", "off", "0"
 _WORD = re.compile(r"""(?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^\s'"\\])+""", re.DOTALL)
 _PART = re.compile(r"""'(?P<plain>[^']*)'|"(?P<quoted>(?:\\.|[^"\\])*)"|(?P<bare>\\.|[^'"\\]+)""", re.DOTALL)
 _ESCAPES = {"n": "\n", "t": "\t"}
+_OCTAL = re.compile(r"[-+]?0[0-7]+")
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([kmgtp]?)(?:i?b)?", re.IGNORECASE | re.ASCII)
 
 
@@ -33,8 +34,10 @@ def parse_flag(value: Any, place: str) -> bool:
 
 
 def parse_integer(value: Any, place: str) -> int:
+    """Parse a whole number. As in docker compose, ``0755`` is octal, and ``09`` is nine."""
+    text = parse_text(value, place)
     try:
-        return int(parse_text(value, place), 0)
+        return int(text, 8 if _OCTAL.fullmatch(text) else 10 if text.isdecimal() else 0)
     except ValueError:
         raise ComposeError(f"{place}: expected a whole number, got {value!r}") from None
 

@@ -65,6 +65,15 @@ def test_all_users_may_write_to_directories_in_memory() -> None:
     assert podman["TmpfsOptions"] == {"Mode": 0o1777, "SizeBytes": 4096}
 
 
+@pytest.mark.parametrize("podman", [False, True])
+def test_a_directory_in_memory_may_run_programs_and_have_an_owner(podman: bool) -> None:
+    mount = Mount(kind="tmpfs", source="", target="/t", executable=True, mode=0o750, uid=5, gid=6)
+    (made,) = container_config(ContainerSpec(name="n", image="i", mounts=(mount,)), podman=podman)["HostConfig"][
+        "Mounts"
+    ]
+    assert made["VolumeOptions"]["DriverConfig"]["Options"]["o"] == "nosuid,nodev,mode=750,uid=5,gid=6"
+
+
 def test_command_and_args_default_to_those_of_the_image() -> None:
     assert {"Entrypoint", "Cmd"}.isdisjoint(container_config(ContainerSpec(name="n", image="i")))
 

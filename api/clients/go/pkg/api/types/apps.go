@@ -158,6 +158,14 @@ type ScratchMount struct {
 	Memory bool `json:"memory,omitempty"`
 	// Size: the limit of a directory in memory.
 	Size Quantity `json:"size,omitempty"`
+	// Executable: whether programs can run from a directory in memory without a name. From all others, they can.
+	Executable bool `json:"executable,omitempty"`
+	// Mode: the permissions of a directory in memory without a name, as an octal number; by default 1777.
+	Mode string `json:"mode,omitempty"`
+	// Uid: its owner and its group; by default root.
+	Uid *int `json:"uid,omitempty"`
+	// Gid: its owner and its group; by default root.
+	Gid *int `json:"gid,omitempty"`
 
 	rest string // of a newer server
 }
