@@ -66,6 +66,16 @@ ensure_traefik() {
   quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge traefik=3.7
 }
 
+# Sets $compose to the path of conda-forge's docker compose, where micromamba can install it. Fails otherwise.
+ensure_compose() {
+  local place=$root/.venv-compose
+  compose=$place/bin/docker-compose
+  [ -x "$compose" ] && return
+  command -v micromamba >/dev/null || return
+  say "installing docker compose into $place"
+  quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge docker-compose=5.5
+}
+
 # Installs Debian's Prometheus and Alertmanager, but not under systemd, which would start their services. Fails if they
 # are not available.
 ensure_prometheus() {
