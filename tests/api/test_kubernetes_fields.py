@@ -209,3 +209,28 @@ def test_a_variable_with_a_missing_limit_is_left_out() -> None:
     text = DEPLOYMENT % f"{{containers: [{{{CONTAINER}, env: {env}}}]}}"
     assert wanted(text).apps["web"].env == {}
     assert notes(text) == ["Deployment web.containers[web].env.GOMEMLIMIT: ignored: the container has no limits.memory"]
+
+
+def test_two_dollar_signs_are_one() -> None:
+    web = app(f"{{containers: [{{{CONTAINER}, env: [{{name: A, value: a$$b}}], args: [$$HOME, $$$(A), $$(A), $]}}]}}")
+    assert (web.env, web.args) == ({"A": "a$b"}, ["$HOME", "$a$b", "$(A)", "$"])
+
+
+def test_a_claim_that_is_read_only_is_so_in_every_mount() -> None:
+    volumes = "[{name: v, persistentVolumeClaim: {claimName: v, readOnly: true}}]"
+    web = app(f"{{containers: [{{{CONTAINER}, volumeMounts: [{{name: v, mountPath: /v}}]}}], volumes: {volumes}}}")
+    assert web.volumes[0].read_only
+
+
+@pytest.mark.parametrize(
+    ("fields", "named"),
+    [
+        ("securityContext: {runAsNonRoot: true}", "runAsNonRoot: not enforced"),
+        ("securityContext: {runAsNonRoot: true, runAsUser: 0}", "runAsNonRoot: not enforced"),
+        ("securityContext: {runAsGroup: 5}", "runAsGroup: without runAsUser the container runs as root"),
+        ("readinessProbe: {tcpSocket: {port: 80}, successThreshold: 3}", "successThreshold: ignored"),
+    ],
+)
+def test_fields_with_another_effect_are_named(fields: str, named: str) -> None:
+    (note,) = notes(DEPLOYMENT % f"{{containers: [{{{CONTAINER}, {fields}}}]}}")
+    assert named in note

@@ -45,7 +45,8 @@ _FACTS = {
     "status.podIPs": "address",
 }
 _LABEL = re.compile(r"metadata\.(labels|annotations)\['([^']+)'\]")
-_REFERENCE = re.compile(r"\$(\$?)\(([A-Za-z_][\w.-]*)\)")
+_REFERENCE = re.compile(r"\$(?:(\$)|\(([A-Za-z_][\w.-]*)\))")
+"""``$(NAME)``, or ``$$``, which Kubernetes reduces to one dollar sign anywhere."""
 _OPERATING_SYSTEM = ("kubernetes.io/os", "beta.kubernetes.io/os")
 _CHOICES = {"In": "in", "NotIn": "notin"}
 _PULL = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
@@ -178,7 +179,7 @@ class PodMapping:
             "env_fields": env_fields,
             "resources": self._map_resources(place, container.resources),
             **mounts,
-            **self._map_security(container.security_context or SecurityContext()),
+            **self._map_security(f"{place}.securityContext", container.security_context or SecurityContext()),
             **_drop_unset(
                 command=self._expand_words(f"{place}.command", container.command, env, hidden),
                 args=self._expand_words(f"{place}.args", container.args, env, hidden),
@@ -268,7 +269,7 @@ class PodMapping:
 
         def value(match: re.Match[str]) -> str:
             if match[1]:
-                return f"$({match[2]})"
+                return "$"
             if match[2] in secrets:
                 self._note(place, f"expected no secret in a text, got $({match[2]}); use the variable", refused=True)
             return self._allowance.spend_text(env.get(match[2], match[0]))
@@ -294,9 +295,7 @@ class PodMapping:
         if not mount.sub_path_expr:
             return mount
         spend = self._allowance.spend_text
-        path = _REFERENCE.sub(
-            lambda match: match[0] if match[1] else spend(env.get(match[2], match[0])), mount.sub_path_expr
-        )
+        path = _REFERENCE.sub(lambda match: match[1] or spend(env.get(match[2], match[0])), mount.sub_path_expr)
         if "$(" in path:
             expected = f"expected only variables with a `value`, got {mount.sub_path_expr!r}"
             self._note(f"{place}.volumeMounts[{mount.name}].subPathExpr", expected, refused=True)
@@ -319,7 +318,8 @@ class PodMapping:
                 fields["scratch"].append(self._map_scratch(where, volume, mount, path))
             elif volume.persistent_volume_claim is not None:
                 claim = {"name": volume.persistent_volume_claim.claim_name, "mount_path": path}
-                fields["volumes"].append({**claim, **_drop_unset(read_only=mount.read_only, sub_path=mount.sub_path)})
+                read_only = mount.read_only or volume.persistent_volume_claim.read_only
+                fields["volumes"].append({**claim, **_drop_unset(read_only=read_only, sub_path=mount.sub_path)})
             elif volume.nfs is not None:
                 read_only = mount.read_only or volume.nfs.read_only
                 share = {"name": make_share_volume("", volume.nfs).name, "mount_path": path}
@@ -393,6 +393,8 @@ class PodMapping:
         target = self._map_handler(place, container, probe)
         if target is None:
             return None
+        if (probe.success_threshold or 1) > 1:
+            self._note(f"{place}.successThreshold", "ignored: one success is enough")
         seconds = {"interval": probe.period_seconds or 10, "timeout": probe.timeout_seconds or 1}
         return {
             **target,
@@ -448,10 +450,16 @@ class PodMapping:
         unit = self._parse_quantity(place, reference.divisor or 1) or 1
         return str(math.ceil(round(self._parse_quantity(place, amount) / unit, 6)))
 
-    def _map_security(self, own: SecurityContext) -> dict[str, Any]:
+    def _map_security(self, place: str, own: SecurityContext) -> dict[str, Any]:
         of_pod = self._pod.security_context or SecurityContext()
         user = own.run_as_user if own.run_as_user is not None else of_pod.run_as_user
         group = own.run_as_group if own.run_as_group is not None else of_pod.run_as_group
+        non_root = own.run_as_non_root if own.run_as_non_root is not None else of_pod.run_as_non_root
+        if user is None and group is not None:
+            message = "without runAsUser the container runs as root, not as the image's user"
+            self._note(f"{place}.runAsGroup", message)
+        elif non_root and not user:
+            self._note(f"{place}.runAsNonRoot", "not enforced: set runAsUser to another user than 0")
         capabilities = own.capabilities
         names = str(user) if user is not None else "0" if group is not None else None
         return _drop_unset(
