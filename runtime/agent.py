@@ -43,6 +43,7 @@ from runtime.tasks.image_pulls import ImagePulls
 from runtime.tasks.inputs import Desired, Permitted, Seen, Unassigned
 from runtime.tasks.operations import Operations
 from runtime.tasks.port_names import numbered
+from runtime.tasks.service_links import make_service_links
 from runtime.tasks.status_reporter import StatusReporter
 from runtime.user_urls import UserUrls
 from runtime.volumes.anonymous import AnonymousVolumes
@@ -143,6 +144,7 @@ class Agent:
             attach=attach,
             admit=admit,
             doubt=self._engine_watch.doubt,
+            make_service_links=lambda namespace: make_service_links(fsm.state, namespace),
             facts=facts,
             kept_logs=kept_logs,
             data=data,

@@ -28,7 +28,7 @@ from api.views.image_scan import ImageScanView, scans_of_app
 from consensus.apply.naming import as_written
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import AppSpec, EndpointMode, VirtualService
 from consensus.model.container_settings import LogRotation, ReplicaFact, Ulimit
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.http_route import HttpRoute
@@ -268,6 +268,9 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     routes: list[HttpRoute] = field(default_factory=list)
     anonymous_volumes: list[AbsolutePath] = field(default_factory=list)
     image_volumes: Literal["keep", "discard"] = "keep"
+    endpoint_mode: EndpointMode | None = None
+    virtual_services: list[VirtualService] = field(default_factory=list)
+    service_links: bool = False
     image_scans: list[ImageScanView] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 

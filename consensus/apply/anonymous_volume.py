@@ -15,7 +15,6 @@ from consensus.commands import AdoptAnonymousVolumes, ClaimAnonymousVolumes, Cre
 from consensus.model.anonymous_volume import (
     APP_LABEL,
     PATH_LABEL,
-    STACK_LABEL,
     AnonymousMount,
     AppVolumes,
     SlotVolumes,
@@ -23,6 +22,7 @@ from consensus.model.anonymous_volume import (
     VolumeAdoption,
     slot_key,
 )
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume

@@ -41,6 +41,9 @@ _NOT_OF_REPLICAS = (
     "autoscale",
     "routes",
     "image_volumes",
+    "endpoint_mode",
+    "virtual_services",
+    "service_links",
 )
 """The fields of a spec that can change without replacing replicas."""
 _WITH_LIVE_PINS = ("secrets", "configs", "init_containers", "sidecars")

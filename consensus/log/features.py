@@ -154,6 +154,8 @@ GUARDED_SERVERS = 4
 """From this level on, volumes and backup schedules note that a user without power over nodes has named their server."""
 GUARDED_PLACEMENT = 4
 """From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
+STABLE_ADDRESSES = 4
+"""From this level on, the names of stacks' services lead to virtual addresses, which all nodes serve on all ports."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -298,6 +300,9 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     **{(kind, "anonymous_volumes"): 4 for kind in (AppSpec, JobSpec, SideContainer)},
     (AppSpec, "image_volumes"): 4,
     **{(ScratchMount, name): 4 for name in ("executable", "mode", "uid", "gid")},
+    (AppSpec, "endpoint_mode"): 4,
+    (AppSpec, "virtual_services"): 4,
+    **{(kind, "service_links"): 4 for kind in (AppSpec, JobSpec)},
     (CreateVolume, "engine_name"): 4,
     (BindVolume, "engine_name"): 4,
     (BindVolume, "moved"): 4,

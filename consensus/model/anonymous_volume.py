@@ -13,7 +13,7 @@ from typing import TypeVar
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.mounts import ScratchMount, VolumeMount, mount_paths, normal
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task
@@ -22,7 +22,7 @@ C = TypeVar("C", bound=AppSpec | SideContainer)
 
 APP_LABEL, PATH_LABEL = "hivemind.anonymous.app", "hivemind.anonymous.path"
 """Labels that tell users what an anonymous volume was created for. They stay when the app is deleted."""
-STACK_LABEL, _RELEASE_LABEL = "hivemind.stack", "hivemind.release"
+_RELEASE_LABEL = "hivemind.release"
 
 
 class AnonymousMount(Struct, frozen=True):

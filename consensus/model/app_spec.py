@@ -13,7 +13,7 @@ from consensus.model.autoscale import Autoscale
 from consensus.model.dependency import Dependency, dependency_problems
 from consensus.model.health_check import HealthCheck, PortName
 from consensus.model.http_route import HttpRoute, route_problems
-from consensus.model.namespace import Reference, short
+from consensus.model.namespace import Name, Reference, short
 from consensus.model.node import HostPort
 from consensus.model.published_port import PublishedPort, canonical, check_host_address
 from consensus.model.quantity import Duration, duration_problems, duration_s, unreadable
@@ -24,6 +24,9 @@ from consensus.model.workload import PortNumber, WorkloadSpec
 MAX_REPLICAS = 100_000
 DRAIN_TIMEOUT_S = 1.0
 """The default for apps with ports: longer than a commit takes to reach every node."""
+STACK_LABEL = "hivemind.stack"
+"""The label of the apps of a stack; its value is the stack's name."""
+EndpointMode = Literal["vip", "dnsrr"]
 _NO_PORTS: frozenset[HostPort] = frozenset()
 _EVERYWHERE = ("",)
 _NO_DOMAINS: frozenset[str] = frozenset()
@@ -63,6 +66,32 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
         return PublishedPort(self.host_port, self.protocol, canonical(self.host_address))
 
 
+class VirtualPort(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A port of a virtual service, as its clients know it.
+
+    Attributes:
+        port: the port of the virtual address.
+        protocol: ``tcp`` or ``udp``.
+        name: its name in the service.
+    """
+
+    port: PortNumber
+    protocol: Literal["tcp", "udp"] = "tcp"
+    name: Name | None = None
+
+
+class VirtualService(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A service of the app that behaves as a Service of Kubernetes with a cluster IP.
+
+    Attributes:
+        name: the app's own service, or one that its ports name.
+        ports: the ports that `service_links` announces.
+    """
+
+    name: Name
+    ports: list[VirtualPort] = field(default_factory=list)
+
+
 # `dict` lets a spec keep what is derived from its ports and routes. It may have thousands, and is asked often.
 class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True, dict=True):
     """The body of ``POST /deploy``, stored and returned as it was given.
@@ -90,6 +119,11 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         routes: the domains under which every node leads HTTP clients to the replicas.
         image_volumes: `keep` makes each `VOLUME` of the images an anonymous volume, unless something else is mounted
             there. With `discard`, the data is deleted with its container, as in Kubernetes.
+        endpoint_mode: with `vip`, the app's names lead to an address that outlives the replicas, on all ports; with
+            `dnsrr`, to the replicas' addresses. With both, replicas have the names before they are healthy. Stacks have
+            `vip` by default; the names of other apps lead to their healthy replicas.
+        virtual_services: services whose names lead to their virtual addresses, and these only to ready replicas, as in
+            Kubernetes.
     """
 
     mode: Literal["replicated", "global"] = "replicated"
@@ -109,6 +143,24 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     aliases: list[Reference] = field(default_factory=list)
     routes: list[HttpRoute] = field(default_factory=list)
     image_volumes: Literal["keep", "discard"] = "keep"
+    endpoint_mode: EndpointMode | None = None
+    virtual_services: list[VirtualService] = field(default_factory=list)
+
+    @property
+    def own_endpoint_mode(self) -> EndpointMode | None:
+        """`endpoint_mode`, or its default for the apps of stacks."""
+        return self.endpoint_mode or ("vip" if STACK_LABEL in self.labels else None)
+
+    def find_endpoint_mode(self, service: str) -> EndpointMode | None:
+        """Return the mode that the app asks for in `service`, which is one of its services."""
+        return self.own_endpoint_mode if self.find_virtual_service(service) is None else "vip"
+
+    def find_virtual_service(self, service: str) -> VirtualService | None:
+        return self._virtual_services_by_name.get(short(service)) if self.virtual_services else None
+
+    @cached_property
+    def _virtual_services_by_name(self) -> Mapping[str, VirtualService]:
+        return {service.name: service for service in self.virtual_services}
 
     def stable_name(self, slot: int) -> str | None:
         """The host name of the replica in `slot`, the first of which is 0; None if the engine chooses it."""
@@ -142,7 +194,9 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def drain_timeout_s(self) -> float:
         """The time in which every node learns that the replica is leaving, and running requests end."""
         if self.drain_timeout is None:
-            return DRAIN_TIMEOUT_S if self.ports else 0.0
+            # Clients of a virtual address need no declared port. A replica with volumes would delay its successor.
+            has_clients = self.ports or (self.own_endpoint_mode == "vip" and not self.volumes)
+            return DRAIN_TIMEOUT_S if has_clients else 0.0
         return duration_s(self.drain_timeout)
 
     @property
@@ -258,9 +312,19 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         yield from ((f"restart.{name}", text) for name, text in self.restart.problems())
         yield from self.check_problems(has_tcp_port=self.first_tcp_port is not None, port_names=self.tcp_port_names)
         yield from self._port_problems()
+        yield from self._virtual_service_problems()
         if self.routes:
             tcp_ports = {port.container_port for port in self.ports if port.protocol == "tcp"}
             yield from route_problems(self.routes, tcp_ports, self.tcp_port_names)
+
+    def _virtual_service_problems(self) -> Iterator[tuple[str, str]]:
+        if not self.virtual_services:
+            return
+        names = {short(name) for name in (self.service or self.name, *self.aliases, *self.ports_by_service) if name}
+        for i, service in enumerate(self.virtual_services):
+            if service.name not in names:
+                yield f"virtual_services[{i}].name", f"expected a service of the app, once, got {service.name!r}"
+            names.discard(service.name)
 
     def _not_global(self) -> Iterator[tuple[str, str]]:
         problem = "expected none with mode global: it has one replica on each node that fits"

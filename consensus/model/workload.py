@@ -108,6 +108,8 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
         fs_group: the group that may write to the replica's volumes and scratch directories; its processes belong to it.
         init_containers: run one after the other, each to its end, before the other containers start.
         sidecars: start in this order before the main container, and stop after it.
+        service_links: whether new containers get variables such as `DB_SERVICE_HOST` for the `virtual_services` of
+            their namespace, as in Kubernetes.
     """
 
     name: Reference
@@ -144,6 +146,7 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
     fs_group: Id | None = None
     init_containers: list[SideContainer] = field(default_factory=list)
     sidecars: list[SideContainer] = field(default_factory=list)
+    service_links: bool = False
 
     @property
     def stop_grace_period_s(self) -> float:

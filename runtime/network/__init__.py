@@ -6,6 +6,7 @@ frontends        pure: what clients connect to: ports, virtual addresses, and gr
 port_layout      pure: the frontends of a service, and their container ports
 routes           pure: the backends of each frontend
 route_table      pure: all routes, updated incrementally
+address_table    pure: the routes of virtual addresses that lead to replicas on all ports
 weights          pure: the share of connections that each backend gets
 balancer         pure: chooses the backend of a connection
 circuit_breaker  pure: skips backends that fail

@@ -38,29 +38,11 @@ class RouteTable:
         `touched_apps` are the apps written to since the last call.
         """
         before, self._state = self._state, state
-        # A node that stops or starts holding tasks affects every service.
-        recompute_all = _nodes_holding_tasks(before) != _nodes_holding_tasks(state)
-        names = set(state.services) | set(self._by_service) if recompute_all else self._affected(before, touched_apps)
         changed: set[Frontend] = set()
-        for name in names | self._services.failed:
+        for name in list_affected_services(before, state, touched_apps) | self._services.failed:
             changed |= yield from self._recompute(name)
             yield
         return changed
-
-    def _affected(self, before: State, touched_apps: Iterable[str]) -> set[str]:
-        """The names of the services whose routes may differ."""
-        state = self._state
-        names: set[str] = set()
-        if state.services is not before.services:
-            names |= {name for name, service in state.services.items() if before.services.get(name) is not service}
-            names |= {name for name in before.services if name not in state.services}
-        apps = set(touched_apps)
-        if state.deployments is not before.deployments:
-            # A deployment's current step decides how requests are split between revisions.
-            apps |= {d.app for key, d in state.deployments.items() if before.deployments.get(key) is not d}
-        for app in apps:
-            names.update(*(known.service_names for s in (before, state) if (known := s.apps.get(app)) is not None))
-        return names
 
     def _recompute(self, name: str) -> Steps[set[Frontend]]:
         service = self._state.services.get(name)
@@ -86,6 +68,28 @@ class RouteTable:
                     del self.routes[frontend]
             yield
         return changed
+
+
+def list_affected_services(before: State, state: State, touched_apps: Iterable[str]) -> set[str]:
+    """The names of the services whose routes may differ. `touched_apps` are the apps written to since `before`."""
+    if _nodes_holding_tasks(before) != _nodes_holding_tasks(state) or _get_basis(before) != _get_basis(state):
+        return {*before.services, *state.services}
+    names: set[str] = set()
+    if state.services is not before.services:
+        names |= {name for name, service in state.services.items() if before.services.get(name) is not service}
+        names |= {name for name in before.services if name not in state.services}
+    apps = set(touched_apps)
+    if state.deployments is not before.deployments:
+        # A deployment's current step decides how requests are split between revisions.
+        apps |= {d.app for key, d in state.deployments.items() if before.deployments.get(key) is not d}
+    for app in apps:
+        names.update(*(known.service_names for s in (before, state) if (known := s.apps.get(app)) is not None))
+    return names
+
+
+def _get_basis(state: State) -> tuple[int, tuple[str, ...]]:
+    """The feature level and the ranges of the overlay, on which all routes depend."""
+    return state.feature_level, () if state.cluster is None else state.cluster.network.ranges
 
 
 def _nodes_holding_tasks(state: State) -> set[str]:

@@ -8,6 +8,7 @@ port_names         pure: replaces the names of ports in checks by their numbers
 container_exit     pure: why a container ended
 former_container   pure: what the labels of an unknown container say
 container_spec     pure: the container that an app's spec describes
+service_links      pure: the variables by which Kubernetes announces Services
 
 replica            pure: when each container of a replica with sidecars may start and stop
 side_specs         pure: the specs of the containers beside the main one

@@ -46,6 +46,7 @@ class Replica(Struct, frozen=True, kw_only=True):
         attachment: the overlay's configuration; None for the engine's default network.
         find_volume: returns a volume of the cluster by name.
         engine_names: the engine's names of the volumes that the container mounts.
+        service_links: the variables of `service_links`. Those of the spec replace them.
     """
 
     task: Task
@@ -57,6 +58,7 @@ class Replica(Struct, frozen=True, kw_only=True):
     attachment: Attachment | None = None
     find_volume: Callable[[str], Volume | None] = lambda name: None
     engine_names: Mapping[str, str] = {}
+    service_links: Mapping[str, str] = {}
 
 
 def container_spec(
@@ -76,7 +78,7 @@ def container_spec(
     """
     task, spec = replica.task, replica.spec
     check = None if image is None or container.health_check is not None or task.run else image.health_check
-    facts = _facts_env(replica, container)
+    facts = {**replica.service_links, **_facts_env(replica, container)}
     command, args = command_line(container)
     resources = container.resources
     name = labels.container_name(task.id)

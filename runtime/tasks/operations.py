@@ -73,6 +73,7 @@ class Operations:
         attach: Attach,
         admit: Admit,
         doubt: Callable[[], None],
+        make_service_links: Callable[[str], Mapping[str, str]],
         facts: NodeFacts | None = None,
         kept_logs: KeptLogs | None = None,
         data: DataDelivery | None = None,
@@ -80,6 +81,7 @@ class Operations:
     ) -> None:
         self._container = container
         self._doubt = doubt
+        self._make_service_links = make_service_links
         self._facts = facts
         self._kept_logs = kept_logs
         self._data = data
@@ -251,6 +253,7 @@ class Operations:
             find_volume=self._volumes.find,
             engine_names=await self._volumes.provide(container.volumes),
             address=operation.address or None,
+            service_links=self._make_service_links(spec.namespace) if spec.service_links else {},
         )
         self._files.require_safe_mounts(container, task.app, spec.namespace)
         image = self._images.resolved(spec.pinned_image, spec.namespace)

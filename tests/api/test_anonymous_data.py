@@ -13,8 +13,8 @@ from api.formats.apply.wanted import OWNER
 from api.views.stack import LABEL
 from consensus import commands as c
 from consensus.log.features import ANONYMOUS_VOLUMES, LEVEL
-from consensus.model.anonymous_volume import STACK_LABEL, anonymous_paths
-from consensus.model.app_spec import AppSpec
+from consensus.model.anonymous_volume import anonymous_paths
+from consensus.model.app_spec import STACK_LABEL, AppSpec
 
 STACK = {"compose": {"services": {"notes": {"image": "nginx", "volumes": [{"type": "volume", "target": "/notes"}]}}}}
 POD = {"containers": [{"name": "cache", "image": "redis"}]}

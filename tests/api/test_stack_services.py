@@ -43,13 +43,10 @@ def test_an_empty_entrypoint_replaces_that_of_the_image(service: dict[str, Any],
             "deploy.placement.max_replicas_per_node: ignored: replicas are spread over the nodes, but may share one",
         ),
         (
-            {"ports": [{"target": 80}]},
-            "ports[0]: not published: the file names no port of the nodes, as in 8080:80",
+            {"network_mode": "host", "ports": [{"target": 80, "published": "80"}]},
+            "ports: not published: with network_mode host, the service listens on its own node's ports",
         ),
-        (
-            {"deploy": {"endpoint_mode": "dnsrr"}},
-            "deploy.endpoint_mode: ignored: the name of the service leads to one address for all replicas",
-        ),
+        ({"deploy": {"endpoint_mode": "dns"}}, "deploy.endpoint_mode: expected vip or dnsrr, got 'dns'"),
         (
             {"deploy": {"rollback_config": {"order": "start-first"}}},
             "deploy.rollback_config: ignored: a rollback proceeds as an update does",

@@ -21,8 +21,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.features import ANONYMOUS_VOLUMES, LEVEL
-from consensus.model.anonymous_volume import STACK_LABEL
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.mounts import ScratchMount, VolumeMount
 from consensus.model.node import NodeStatus, Taint

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from api.admission.host_access import values
 from api.admission.host_access.values import Objections, Scene
-from consensus.model.app_spec import AppSpec, Port
+from consensus.model.app_spec import AppSpec, Port, VirtualPort, VirtualService
 from consensus.model.autoscale import Autoscale
 from consensus.model.backup import BackupSpec, DirectoryTarget, Retention, S3Target
 from consensus.model.commit_status import CommitStatus
@@ -88,7 +88,7 @@ _WORKLOAD = {
     # Validation admits only the parameters of the replica's own namespaces.
     "sysctls": CONFINED,
     **_all(CONFINED, "hostname extra_hosts dns dns_search dns_opt internal fs_group init_containers sidecars"),
-    **_all(CONFINED, "resolve_image node_affinity tolerations"),
+    **_all(CONFINED, "resolve_image node_affinity tolerations service_links"),
     **_all(FREE, "name namespace spread service_affinity priority_class stop_grace_period keep_lost"),
 }
 _STRATEGY = {"hooks": CONFINED, **_all(FREE, "min_healthy progress_deadline max_failure_ratio on_failure")}
@@ -99,15 +99,17 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     AppSpec: {
         **_WORKLOAD,
         "ports": Rule(reserved=values.host_ports),
-        **_all(CONFINED, "mode health_check service aliases routes update_strategy"),
+        **_all(CONFINED, "mode health_check service aliases virtual_services routes update_strategy"),
         **_all(FREE, "replicas restart drain_timeout depends_on min_available reschedule_after rebalance autoscale"),
-        **_all(FREE, "stable_names image_volumes"),
+        **_all(FREE, "stable_names image_volumes endpoint_mode"),
     },
     JobSpec: {
         **_WORKLOAD,
         **_all(FREE, "kind schedule time_zone concurrency_policy starting_deadline suspended completions parallelism"),
         **_all(FREE, "backoff_limit retry_delay timeout history"),
     },
+    VirtualService: _all(CONFINED, "name ports"),
+    VirtualPort: _all(CONFINED, "port protocol name"),
     SideContainer: {**_CONTAINER, "name": CONFINED, "health_check": CONFINED},
     VolumeMount: {
         "name": Rule(power=values.bound_volume),

@@ -204,6 +204,9 @@ def _plan_jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None
             yield Planned("job", name, "none")
             continue
         yield Planned("job", name, "update", _make_operation("PUT", f"/jobs/{name}", namespace), spec)
+        if _is_same(replace(as_written(state, job.spec), service_links=spec.service_links), spec):
+            # The job was stored before `service_links` existed, and must not run again for it.
+            continue
         # The update itself starts a job that was suspended and never ran.
         if not (spec.schedule or spec.suspended or job.next_number == 1):
             yield Planned("job", name, "run", _make_operation("POST", f"/jobs/{name}/trigger", namespace))

@@ -12,6 +12,8 @@ from api.auth.access import SEE_ENV, Access, Need
 from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
+from api.formats.apply.endpoints import adapt_endpoints
+from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Owner, Wanted
 from api.http.errors import Conflict, InvalidRequest, translate_refusal
@@ -74,6 +76,8 @@ async def deploy(
         raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
     # The plan tells which apps there are, and whether their variables have the given values.
     call.identity.authorise_in(SEE_ENV, namespace)
+    if wanted.unnumbered_ports:
+        wanted = await trio.to_thread.run_sync(assign_free_ports, call.state, namespace, wanted)
     if wanted.refusals:
         raise InvalidRequest("; ".join(map(str, wanted.refusals)))
 
@@ -91,6 +95,7 @@ async def deploy(
     )
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
+    wanted = adapt_endpoints(call.state, wanted)
     same_secrets = await _find_same_secrets(call, namespace, wanted)
 
     def plan() -> list[Planned]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, TypeVar
 
 import msgspec
@@ -10,7 +10,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
@@ -59,6 +59,8 @@ class Wanted(Struct, frozen=True, kw_only=True):
         external: volumes that must exist already.
         repeated: the jobs that are deleted and created again by each deploy, so that they run again.
         unsized: the apps whose number of replicas the file leaves open.
+        unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
+            without `host_address`.
         spared: the kinds and names of apps, jobs and network policies that are not wanted, but must not be deleted.
     """
 
@@ -70,6 +72,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     jobs: Mapping[str, JobSpec] = {}
     repeated: frozenset[str] = frozenset()
     unsized: frozenset[str]
+    unnumbered_ports: Mapping[str, Sequence[Port]] = {}
     policies: Mapping[str, NetworkPolicy] = {}
     certificates: Mapping[str, PemBundle] = {}
     spared: frozenset[tuple[str, str]] = frozenset()

@@ -18,7 +18,7 @@ from api.formats.compose.service import ServiceMapping
 from api.formats.compose.shared_network import join_shared_networks
 from api.formats.compose.traefik_static import is_traefik
 from api.views.stack import LABEL
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import AppSpec, Port
 from consensus.model.expansion import Allowance
 from consensus.model.volume import Volume
 
@@ -34,6 +34,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
     notes = list(check_drivers(project))
     apps: dict[str, AppSpec] = {}
     unsized, allowance = set(), Allowance("ranges of ports")
+    unnumbered: dict[str, list[Port]] = {}
     services = _select_services(project, notes)
     other_names, networks = map_aliases(services, notes), Networks(project, stack)
     for name, service in services.items():
@@ -47,6 +48,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
         if valid.name in apps:
             notes.append(Note(place, f"{valid.name} is the name of another service, too", refused=True))
         apps[valid.name] = replace(valid, labels={**valid.labels, LABEL: stack}, aliases=other_names.get(name, []))
+        unnumbered[valid.name] = mapping.unnumbered_ports
         if service.deploy.replicas is None and service.scale is None and not valid.is_global:
             unsized.add(valid.name)
     by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
@@ -67,6 +69,12 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
         configs=_translate_contents(project.configs, "configs", notes),
         external=external,
         unsized=frozenset(unsized),
+        unnumbered_ports={
+            name: ports
+            for name, app in apps.items()
+            # Services that share a network have become sidecars.
+            if (ports := [port for each in (app, *app.sidecars) for port in unnumbered.get(each.name, ())])
+        },
         notes=tuple(notes),
     )
 

@@ -6,6 +6,8 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from api.formats.apply.notes import Note
 from api.formats.compose.model import ComposeDeploy, ComposeFileMount, ComposeHook, ComposeRestartPolicy, ComposeService
 from api.formats.compose.other_keys import REFUSED
@@ -40,7 +42,12 @@ _TMPFS_DEFAULTS = ("rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777")
 
 
 class ServiceMapping:
-    """The app of one service. `notes` has what the app does otherwise. `app` raises TooLarge."""
+    """The app of one service. `make_app` raises TooLarge.
+
+    Attributes:
+        notes: what the app does otherwise.
+        unnumbered_ports: as in `Wanted`.
+    """
 
     def __init__(self, name: str, service: ComposeService, stack: str, allowance: Allowance) -> None:
         self._allowance = allowance
@@ -48,6 +55,7 @@ class ServiceMapping:
         self._service = service
         self._stack = stack
         self.notes: list[Note] = []
+        self.unnumbered_ports: list[Port] = []
 
     def _note(self, key: str, message: str, *, refused: bool = False) -> None:
         self._allowance.spend(size=len(self._name) + len(key) + len(message), values=1)
@@ -83,6 +91,7 @@ class ServiceMapping:
             "resources": self._map_resources(),
             "restart": self._restart(),
             "ports": list(self._map_ports()),
+            "endpoint_mode": self._map_endpoint_mode(),
             "depends_on": list(self._depends_on()),
             "health_check": self._map_health_check(),
             "update_strategy": self._update_strategy(deploy),
@@ -129,8 +138,6 @@ class ServiceMapping:
         if deploy.placement.max_replicas_per_node:
             message = "ignored: replicas are spread over the nodes, but may share one"
             self._note("deploy.placement.max_replicas_per_node", message)
-        if deploy.endpoint_mode not in (None, "", "vip"):
-            self._note("deploy.endpoint_mode", "ignored: the name of the service leads to one address for all replicas")
         if deploy.rollback_config is not None:
             self._note("deploy.rollback_config", "ignored: a rollback proceeds as an update does")
 
@@ -180,24 +187,40 @@ class ServiceMapping:
                 given["window"] = policy.window
         return RestartPolicy(**given)
 
+    def _map_endpoint_mode(self) -> str | None:
+        mode = self._service.deploy.endpoint_mode or None
+        if mode in (None, "vip", "dnsrr"):
+            return mode
+        self._note("deploy.endpoint_mode", f"expected vip or dnsrr, got {mode!r}", refused=True)
+        return None
+
     def _map_ports(self) -> Iterator[Port]:
         service, seen = self._service, set()
+        is_on_host = service.network_mode == "host"
+        if is_on_host and service.ports:
+            self._note("ports", "not published: with network_mode host, the service listens on its own node's ports")
         for i, port in enumerate(service.ports):
             first: Any
             first, _, last = (port.published or "").partition("-")
+            if is_on_host:
+                # The port of the container stays, so that a replica does not start beside one that has it.
+                if (port.target, port.protocol) not in seen:
+                    yield Port(container_port=port.target, protocol=port.protocol)
+                seen.add((port.target, port.protocol))
+                continue
             if last:
                 self._note(f"ports[{i}]", f"the first port of the range is published: {first}")
-            if first in ("", "0"):
-                self._note(
-                    f"ports[{i}]", f"not published: the file names no port of the nodes, as in 8080:{port.target}"
-                )
             seen.add((port.target, port.protocol))
-            yield Port(
+            mapped = Port(
                 container_port=port.target,
                 host_port=self._read(f"ports[{i}].published", first or None, _parse_port_number) or None,
                 protocol=port.protocol,
                 host_address=None if port.host_ip in (None, "0.0.0.0", "::") else port.host_ip,
             )
+            if first in ("", "0"):
+                self.unnumbered_ports.append(mapped)
+                mapped = replace(mapped, host_address=None)
+            yield mapped
         for i, exposed in enumerate(service.expose):
             numbers, _, protocol = exposed.partition("/")
             lowest, _, highest = numbers.partition("-")

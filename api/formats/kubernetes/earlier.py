@@ -41,11 +41,15 @@ def list_earlier_apps(state: State, namespace: str) -> dict[str, AppSpec]:
 def extract_fields(app: AppSpec) -> Fields:
     """Return the fields of `app` in the form in which manifests give them."""
     fields: Fields = msgspec.to_builtins(app)
-    return {**fields, "ports": [{"protocol": "tcp", **port} for port in fields.get("ports", ())]}
+    ports = [{"protocol": "tcp", **port} for port in fields.get("ports", ())]
+    return {**fields, "ports": ports, "virtual_services": fields.get("virtual_services", [])}
 
 
-def keep_ports(ports: list[Fields], earlier: AppSpec, services: Collection[str]) -> None:
-    """Add to `ports` what earlier Services gave to those of the app, except `services`, which are given anew."""
+def keep_services(fields: Fields, earlier: AppSpec, services: Collection[str]) -> None:
+    """Give the app of a manifest what earlier Services gave it, except `services`, which are given anew."""
+    ports: list[Fields] = fields["ports"]
+    kept = [msgspec.to_builtins(each) for each in earlier.virtual_services if each.name not in services]
+    fields["virtual_services"] = [*fields.get("virtual_services", ()), *kept]
     for port in earlier.ports:
         if port.service is None or port.service in services:
             continue
@@ -82,7 +86,13 @@ def keep_others(fields: Fields, earlier: AppSpec) -> None:
             fields[name] = msgspec.to_builtins(value)
 
 
-def drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> list[Fields]:
+def drop_services(fields: Fields, services: Collection[str]) -> Fields:
+    """Return a copy of the result of `extract_fields` without what the `services` gave the app."""
+    kept = [each for each in fields["virtual_services"] if each["name"] not in services]
+    return {**fields, "ports": _drop_service_ports(fields["ports"], services), "virtual_services": kept}
+
+
+def _drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> list[Fields]:
     """Return copies of `ports` without what the `services` gave them."""
     result: list[Fields] = []
     for i, port in enumerate(ports):
@@ -106,8 +116,11 @@ def drop_contributions(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> 
         return ((each["metadata"]["name"], each.get("spec") or {}) for each in found)
 
     services = {name.lower() for name, _ in specs("Service")}
-    fields = extract_fields(app)
-    app = replace(app, ports=msgspec.convert(drop_service_ports(fields["ports"], services), list[Port]))
+    app = replace(
+        app,
+        ports=msgspec.convert(_drop_service_ports(extract_fields(app)["ports"], services), list[Port]),
+        virtual_services=[each for each in app.virtual_services if each.name not in services],
+    )
     places = {
         (fields["domain"], fields["path"], fields.get("exact", False))
         for name, spec in specs("Ingress")

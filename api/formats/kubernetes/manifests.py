@@ -13,7 +13,7 @@ from api.formats.apply.notes import Note
 from api.formats.apply.wanted import ComposeContent, Wanted, convert_or_note
 from api.formats.kubernetes.annotations import refuse_on_service
 from api.formats.kubernetes.contents import Content, Contents, Kind, read_contents
-from api.formats.kubernetes.earlier import drop_service_ports, extract_fields, keep_others, keep_ports
+from api.formats.kubernetes.earlier import drop_services, extract_fields, keep_others, keep_services
 from api.formats.kubernetes.ingress import VERSION, merge_routes, translate_ingress
 from api.formats.kubernetes.objects import (
     Budget,
@@ -37,10 +37,11 @@ from api.formats.kubernetes.other_fields import check_fields
 from api.formats.kubernetes.pod import PodMapping
 from api.formats.kubernetes.policies import NotCarried, translate_policy
 from api.formats.kubernetes.storage import make_claimed_volumes, make_share_volume
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.expansion import Allowance
 from consensus.model.job import JobSpec
+from consensus.model.namespace import name_from
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.volume import Volume
 
@@ -144,6 +145,8 @@ class _Manifests:
         self._certificates: dict[str, PemBundle] = {}
         self._services: dict[str, tuple[list[str], ServiceSettings]] = {}
         """By their names, with the apps that they select."""
+        self._unnumbered: dict[str, list[dict[str, Any]]] = {}
+        """By app, its ports in Services of type NodePort that name no `nodePort`."""
         self._pods: list[Pod] = []
         """Those of the apps and jobs."""
 
@@ -172,10 +175,13 @@ class _Manifests:
         self._labels |= {name: dict(self._earlier[name].labels) for name in others}
         services = {document["metadata"]["name"].lower() for document in self._list_kind("Service")}
         for name, fields in others.items():
-            apps[name] = {**fields, "ports": drop_service_ports(fields["ports"], services)}
+            apps[name] = drop_services(fields, services)
         self._add_services(apps)
         for name in apps.keys() & self._earlier.keys() - others.keys():
-            keep_ports(apps[name]["ports"], self._earlier[name], services)
+            keep_services(apps[name], self._earlier[name], services)
+        for fields in apps.values():
+            # The order must not depend on which of the Services are applied.
+            fields.get("virtual_services", []).sort(key=lambda service: service["name"])
         self._add_routes(apps)
         self._add_budgets_and_scaling(apps)
         for name in apps.keys() & self._earlier.keys() - others.keys():
@@ -213,6 +219,9 @@ class _Manifests:
             configs=contents("ConfigMap"),
             external=frozenset(),
             unsized=unsized,
+            unnumbered_ports={
+                name: [Port(**port) for port in ports] for name, ports in self._unnumbered.items() if name in apps
+            },
             policies=policies,
             certificates=self._certificates,
             notes=tuple(self._notes),
@@ -353,20 +362,38 @@ class _Manifests:
             if not selected:
                 self._notes.append(Note(_format_place(document), "selects none of the apps"))
             for app in selected:
-                known = _PortIndex(apps[app]["ports"])
-                self._allowance.spend(values=len(known.ports) // 10 + 5 * len(service.ports or ()))
-                for port in service.ports or ():
-                    self._add_port(known, name, service, port, _format_place(document))
+                self._add_service(app, apps[app], name, service, _format_place(document))
+
+    def _add_service(self, app: str, fields: dict[str, Any], name: str, service: ServiceSettings, place: str) -> None:
+        """Add the ports of a Service to the `fields` of an app, and its cluster IP unless it is headless."""
+        known = _PortIndex(fields["ports"])
+        self._allowance.spend(values=len(known.ports) // 10 + 9 * len(service.ports or ()))
+        announced = []
+        for port in service.ports or ():
+            added = self._add_port(known, name, service, port, place)
+            # Other protocols are refused with the app's ports.
+            if added is None or added["protocol"] not in ("tcp", "udp"):
+                continue
+            named = {"name": name_from(port.name.lower())} if port.name else {}
+            announced.append({"port": port.port, "protocol": added["protocol"], **named})
+            if service.type == "NodePort" and "host_port" not in added:
+                self._unnumbered.setdefault(app, []).append(added)
+        if announced and service.cluster_ip != "None":
+            others = [each for each in fields.get("virtual_services", ()) if each["name"] != name]
+            fields["virtual_services"] = [*others, {"name": name, "ports": announced}]
 
     def _add_port(
         self, ports: _PortIndex, name: str, service: ServiceSettings, port: ServicePortSettings, place: str
-    ) -> None:
-        """Add the port to those of an app. A port of the pod that no service has yet gets its settings."""
+    ) -> dict[str, Any] | None:
+        """Add the port to those of an app, and return its fields; None if the app has no port of its name.
+
+        A port of the pod that no service has yet gets its settings.
+        """
         protocol, target = port.protocol.lower(), port.target_port or port.port
         known = ports.find(target, protocol)
         if known is None and isinstance(target, str):
             self._notes.append(Note(place, f"no container of the app has a port {target!r}"))
-            return
+            return None
         number = target if known is None else known["container_port"]
         settings: dict[str, Any] = {"container_port": number, "protocol": protocol, "service": name}
         if port.port != number and service.cluster_ip != "None":
@@ -375,14 +402,11 @@ class _Manifests:
             settings["host_port"] = port.port
         elif service.type == "NodePort" and port.node_port:
             settings["host_port"] = port.node_port
-        elif service.type == "NodePort":
-            self._notes.append(
-                Note(place, f"port {port.port} is not published: `nodePort` must name a port of the nodes")
-            )
         if known is not None and "service" not in known:
             known.update(settings)
-        else:
-            ports.add(settings)
+            return known
+        ports.add(settings)
+        return settings
 
     def _add_routes(self, apps: Mapping[str, dict[str, Any]]) -> None:
         routes: dict[str, list[dict[str, Any]]] = {}

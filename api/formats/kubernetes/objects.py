@@ -309,6 +309,7 @@ class Pod(_Object, frozen=True, kw_only=True):
     affinity: Affinity | None = None
     tolerations: list[PodToleration] | None = None
     priority_class_name: str | None = None
+    enable_service_links: bool | None = None
     automount_service_account_token: bool | None = None
     service_account_name: str = "default"
     restart_policy: str | None = None

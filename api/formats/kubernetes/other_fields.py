@@ -11,7 +11,7 @@ from msgspec import Struct, inspect
 from api.formats.apply.notes import Note
 
 _WITHOUT_EFFECT = frozenset((
-    "accessModes", "allocateLoadBalancerNodePorts", "apiVersion", "capacity", "clusterIPs", "enableServiceLinks",
+    "accessModes", "allocateLoadBalancerNodePorts", "apiVersion", "capacity", "clusterIPs",
     "externalTrafficPolicy", "fsGroupChangePolicy", "internalTrafficPolicy", "ipFamilies", "ipFamilyPolicy", "kind",
     "persistentVolumeReclaimPolicy", "podManagementPolicy", "preemptionPolicy",
     "preferredDuringSchedulingIgnoredDuringExecution", "publishNotReadyAddresses", "revisionHistoryLimit",

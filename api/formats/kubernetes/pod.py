@@ -99,6 +99,7 @@ class PodMapping:
                 for each in pod.tolerations or ()
             ],
             "stop_grace_period": f"{30 if (grace := pod.termination_grace_period_seconds) is None else grace}s",
+            "service_links": pod.enable_service_links is not False,
             "sysctls": {each.name: _format_text(each.value) for each in context.sysctls or ()},
             **_drop_unset(
                 hostname=pod.hostname,

@@ -296,6 +296,9 @@ class AppDetail(App, frozen=True, kw_only=True):
     routes: list[dict[str, Any]] = field(default_factory=list)
     anonymous_volumes: list[str] = field(default_factory=list)
     image_volumes: str = ""
+    endpoint_mode: str | None = None
+    virtual_services: list[dict[str, Any]] = field(default_factory=list)
+    service_links: bool = False
     image_scans: list[ImageScan] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 

@@ -21,16 +21,18 @@ class Client(Struct, frozen=True):
         isolation: None for clients outside of containers, and for containers with the network of their node.
         neighbours: other namespaces with apps in its networks. Their names follow those of its own namespace.
         skips_other_tenants: for the first round of a lookup, in which `web.shop` means nothing of another tenant.
+        task_id: the client's own task, if it is a container.
     """
 
     namespace: str = DEFAULT
     isolation: Isolation | None = None
     neighbours: tuple[str, ...] = ()
     skips_other_tenants: bool = False
+    task_id: str = ""
 
     @property
     def key(self) -> str:
-        """Clients with the same key get the same answers."""
+        """The same names exist for clients with the same key. Their addresses also depend on `task_id`."""
         if self.isolation is None:
             return self.namespace
         return " ".join((self.namespace, "internal" if self.is_internal else "", *sorted(self.isolation.joins)))
@@ -58,14 +60,15 @@ class Clients:
 
     def __init__(self, state: State) -> None:
         self._namespaces: dict[str, set[str]] = {}
-        is_restricted = False
+        is_restricted = has_modes = False
         for app in state.apps.values():
             for network in app.spec.networks:
                 self._namespaces.setdefault(network, set()).add(app.spec.namespace)
             is_restricted |= app.spec.internal
+            has_modes |= bool(app.spec.own_endpoint_mode or app.spec.virtual_services)
         is_restricted |= any(tenant.isolates for tenant in state.tenants.values())
         has_qualified_names = any("/" in key for rows in (state.services, state.apps) for key in rows)
-        self.alike = not (has_qualified_names or self._namespaces or is_restricted)
+        self.alike = not (has_qualified_names or self._namespaces or is_restricted or has_modes)
 
     def at(self, state: State, address: str) -> Client | None:
         """The client that has this address. None for a container that has just started, whose address is not in the
@@ -76,4 +79,5 @@ class Clients:
             return None if in_overlay(state, address) and address not in of_nodes else EVERYBODY
         spec = state.resolve_spec(task)
         near = {namespace for network in spec.networks for namespace in self._namespaces.get(network, ())}
-        return Client(spec.namespace, state.find_isolation(spec), tuple(sorted(near - {spec.namespace})))
+        neighbours = tuple(sorted(near - {spec.namespace}))
+        return Client(spec.namespace, state.find_isolation(spec), neighbours, task_id=task.id)

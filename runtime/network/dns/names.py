@@ -16,8 +16,10 @@ from msgspec.structs import replace
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import domain, qualified
-from consensus.model.node import NodeStatus
+from consensus.model.node import ConditionKind, NodeStatus
+from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
+from consensus.queries.endpoints import has_stable_address, is_named_as_in_docker, list_receivers
 from consensus.store.names import find_key
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -29,7 +31,7 @@ from runtime.network.overlay.plan import NETWORK
 SUFFIX = ".local"
 _KUBERNETES = (".svc.cluster.local", ".svc")
 _REVERSE, _REVERSE6 = ".in-addr.arpa", ".ip6.arpa"
-_VIRTUAL = "vip."
+_VIRTUAL, _REPLICAS = "vip.", "tasks."
 _LOCALHOST = "localhost"
 _HOST_NAME = re.compile("[0-9a-f]{12}")
 """The host name that Docker gives a container: the first 12 digits of its id."""
@@ -62,6 +64,7 @@ class Target(Struct, frozen=True):
 
     Attributes:
         task_id, app, node_id: empty unless the address belongs to a task.
+        is_client: whether it is the client's own address, which must stay the first of an answer.
     """
 
     address: str
@@ -70,6 +73,7 @@ class Target(Struct, frozen=True):
     task_id: str = ""
     app: str = ""
     node_id: str = ""
+    is_client: bool = False
 
 
 def targets(
@@ -86,8 +90,8 @@ def targets(
 
     Kubernetes' names, such as `web.shop.svc.cluster.local`, mean the same.
 
-    A service whose ports differ from those of its containers has its virtual address here, because clients would not
-    find its ports at the replicas; with `replicas`, it has the replicas all the same.
+    A service with a stable address has that here. So does one whose ports differ from those of its containers, because
+    clients would not find its ports at the replicas. With `replicas`, both have the replicas all the same.
     """
     for suffix in _KUBERNETES:
         name = name.removesuffix(suffix)
@@ -103,7 +107,7 @@ def _look_up(state: State, dead: Set[str], name: str, client: Client, *, replica
     for candidate in (name, bare) if bare != name else (name, name + SUFFIX):
         found = _of_service(state, dead, candidate, client, replicas=replicas)
         if found is None and (app := _key(state, "apps", candidate, client)) is not None:
-            found = tuple(_overlay_targets(state.list_app_tasks(app), state, dead))
+            found = tuple(_serving_targets(state.list_app_tasks(app), state, dead))
         if found is None:
             found = _of_task(state, dead, candidate, client)
         if found is not None:
@@ -175,7 +179,7 @@ def pointer(state: State, dead: Set[str], address: str) -> str | None:
     for node in state.nodes.values():
         subnets = [subnet for subnet in (node.subnet, node.subnet6) if subnet]
         if any(parsed in parsed_subnet(subnet) for subnet in subnets):
-            for target in _overlay_targets(state.list_node_tasks(node.id), state, dead):
+            for target in _serving_targets(state.list_node_tasks(node.id), state, dead):
                 if address in (target.address, target.address6):
                     return task_name(target)
     return None
@@ -192,21 +196,54 @@ def _of_service(
     key = _key(state, "services", name, client)
     if key is not None:
         service = state.services[key]
-        if service.virtual_ip and not replicas and _has_own_ports(state, key):
-            return (Target(service.virtual_ip),)
-        external = tuple(Target(endpoint.ip_address) for endpoint in service.endpoints)
-        tasks = list(_taking_traffic(state.list_service_tasks(key), state, dead, key))
-        found = (*_overlay_targets(tasks, state, dead, key), *external)
-        # The user-space proxy behind the virtual address also reaches tasks outside of the overlay.
-        return (Target(service.virtual_ip),) if tasks and not found and service.virtual_ip else found
-    if name.startswith(_VIRTUAL):
-        service_name = name.removeprefix(_VIRTUAL)
-        keys = (_key(state, "services", each, client) for each in (service_name, service_name + SUFFIX))
-        key = next((key for key in keys if key is not None), None)
-        if key is not None:
+        return _of_replicas(state, dead, service) if replicas else _of_name(state, dead, service, client)
+    for prefix in (_VIRTUAL, _REPLICAS):
+        bare = name.removeprefix(prefix)
+        keys = (_key(state, "services", each, client) for each in (bare, bare + SUFFIX))
+        if bare != name and (key := next((key for key in keys if key is not None), None)) is not None:
             service = state.services[key]
+            if prefix == _REPLICAS:
+                return _of_replicas(state, dead, service)
             return (Target(service.virtual_ip),) if service.virtual_ip else ()
     return None
+
+
+def _of_name(state: State, dead: Set[str], service: Service, client: Client) -> tuple[Target, ...]:
+    """The addresses of a service's own name."""
+    if service.virtual_ip and _has_own_ports(state, service.name):
+        return (Target(service.virtual_ip),)
+    task = state.tasks.get(client.task_id)
+    if task is not None and (own := _of_own_name(state, dead, service, task)):
+        return own
+    node = None if task is None else state.nodes.get(task.node_id or "")
+    # A virtual address leads nowhere on a node without packet rules.
+    if has_stable_address(state, service) and not (node and node.condition(ConditionKind.NO_ISOLATION)):
+        return (Target(service.virtual_ip),)
+    return _of_replicas(state, dead, service)
+
+
+def _of_own_name(state: State, dead: Set[str], service: Service, task: Task) -> tuple[Target, ...]:
+    """The addresses for a replica of the service itself, which may bind to the name or check itself by it; empty for
+    other clients.
+
+    Its own address is followed by those of its peers. Its predecessor is none of them, or the check of a broken
+    replica might pass there.
+    """
+    address, address6 = task.addresses
+    if address is None or task.app not in state.apps_by_service.get(service.name, ()):
+        return ()
+    if not is_named_as_in_docker(state, state.apps[task.app].spec, service.name):
+        return ()
+    peers = (each for each in list_receivers(state, service) if (each.app, each.slot) != (task.app, task.slot))
+    return Target(address, address6 or "", is_client=True), *_overlay_targets(_reachable(peers, state, dead), state)
+
+
+def _of_replicas(state: State, dead: Set[str], service: Service) -> tuple[Target, ...]:
+    external = tuple(Target(endpoint.ip_address) for endpoint in service.endpoints)
+    tasks = list(_reachable(list_receivers(state, service), state, dead))
+    found = (*_overlay_targets(tasks, state, service.name), *external)
+    # The user-space proxy behind the virtual address also reaches tasks outside of the overlay.
+    return (Target(service.virtual_ip),) if tasks and not found and service.virtual_ip else found
 
 
 def _has_own_ports(state: State, service: str) -> bool:
@@ -219,21 +256,22 @@ def _has_own_ports(state: State, service: str) -> bool:
 def _of_task(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
     """Looks up a task's id, and `SLOT.APP`, `TASK_NAME.APP` and `TASK_ID.APP`. Both parts may contain dots.
 
-    A replica with a stable name is `web-0.SERVICE`, too.
+    A replica with a stable name is `web-0.SERVICE`, too, as soon as it runs: members of a cluster find each other
+    before they are ready.
     """
     task = state.tasks.get(name)
     if task is not None and client.may_reach(state, [state.resolve_spec(task)]):
-        return tuple(_overlay_targets([task], state, dead))
+        return tuple(_serving_targets([task], state, dead))
     head, _, app = name.partition(".")
     while app:
         if (key := _key(state, "services", app, client)) is not None:
             peers = [task for task in state.list_service_tasks(key) if _stable_name(state, task) == head]
             if peers:
-                return tuple(_overlay_targets(peers, state, dead, peers=True))
+                return tuple(_overlay_targets(_running(peers), state))
         if (key := _key(state, "apps", app, client)) is not None:
             tasks = [task for task in state.list_app_tasks(key) if head in (str(task.slot), task.name, task.id)]
             if tasks:
-                return tuple(_overlay_targets(tasks, state, dead))
+                return tuple(_serving_targets(tasks, state, dead))
         label, _, app = app.partition(".")
         head = f"{head}.{label}"
     return None
@@ -252,13 +290,13 @@ def _of_container(state: State, dead: Set[str], name: str, client: Client) -> tu
         task = next((task for task in state.tasks.values() if (task.status.engine_id or "").startswith(name)), None)
     if task is None or not client.may_reach(state, [state.resolve_spec(task)]):
         return None
-    return tuple(_overlay_targets([task], state, dead))
+    return tuple(_serving_targets([task], state, dead))
 
 
-def _taking_traffic(tasks: Iterable[Task], state: State, dead: Set[str], service: str | None) -> Iterator[Task]:
-    """The tasks that have an address, take traffic of `service` and are not on a dead node."""
+def _reachable(tasks: Iterable[Task], state: State, dead: Set[str]) -> Iterator[Task]:
+    """The tasks that have an address and are not on a dead node."""
     for task in tasks:
-        if task.status.ip_address is None or task.node_id is None or not state.takes_traffic(task, service):
+        if task.status.ip_address is None or task.node_id is None:
             continue
         if task.node_id not in dead or state.nodes[task.node_id].status is NodeStatus.RESTARTING:
             yield task
@@ -270,18 +308,19 @@ def _running(tasks: Iterable[Task]) -> Iterator[Task]:
             yield task
 
 
-def _overlay_targets(
-    tasks: Iterable[Task], state: State, dead: Set[str], service: str | None = None, *, peers: bool = False
-) -> Iterator[Target]:
-    """The addresses of the tasks that take traffic and are in the overlay, with their ports, or those in `service`.
+def _serving_targets(tasks: Iterable[Task], state: State, dead: Set[str]) -> Iterator[Target]:
+    """The addresses of the tasks that take traffic and are in the overlay."""
+    return _overlay_targets(_reachable(filter(state.takes_traffic, tasks), state, dead), state)
 
-    With `peers`, those of all running tasks: members of a cluster find each other before they are ready.
+
+def _overlay_targets(tasks: Iterable[Task], state: State, service: str | None = None) -> Iterator[Target]:
+    """The addresses of the running `tasks` that are in the overlay, with their ports, or those in `service`.
 
     An address outside of the overlay is valid on the task's own node only, and may belong to another container
     elsewhere.
     """
     ranges = [ipaddress.IPv4Network(text) for text in network_of(state).ranges]
-    for task in _running(tasks) if peers else _taking_traffic(tasks, state, dead, service):
+    for task in tasks:
         address, node_id = task.status.ip_address, task.node_id
         assert address is not None
         assert node_id is not None

@@ -81,9 +81,11 @@ def answer(
         return _error(query, dns.rcode.REFUSED)
     response = dns.message.make_response(query, recursion_available=True)
     response.flags |= dns.flags.AA
-    if not _add_answer(response, state, dead, question.name, question.rdtype, client):
+    targets = _add_answer(response, state, dead, question.name, question.rdtype, client)
+    if targets is None:
         return Forward()
-    return encoded(response, TCP_BYTES if tcp else udp_limit(query))
+    found = encoded(response, TCP_BYTES if tcp else udp_limit(query))
+    return Answer(found.variants[:1]) if targets and targets[0].is_client else found
 
 
 def failure(wire: bytes) -> bytes:
@@ -136,17 +138,17 @@ def _format_error(wire: bytes) -> Answer:
 
 def _add_answer(
     response: dns.message.Message, state: State, dead: Set[str], name: dns.name.Name, rdtype: int, client: Client
-) -> bool:
-    """Adds the records for `name`. Returns False if it is not a cluster name."""
+) -> tuple[Target, ...] | None:
+    """Adds the records for `name`, and returns the addresses that it leads to. None if it is not a cluster name."""
     text = _text(name)
     address = names.reverse_address(text)
     if address is not None:
-        return _add_pointer(response, state, dead, name, rdtype, address)
+        return () if _add_pointer(response, state, dead, name, rdtype, address) else None
     service, protocol, host = _srv_parts(text)
     replicas = bool(service) or rdtype in (dns.rdatatype.SRV, dns.rdatatype.TXT)
     targets = names.targets(state, dead, host, client, replicas=replicas)
     if targets is None:
-        return False
+        return None
     if service:
         if rdtype in (dns.rdatatype.SRV, dns.rdatatype.ANY):
             _add_srv(response, name, targets, service, protocol)
@@ -154,7 +156,7 @@ def _add_answer(
         _add_host(response, name, targets, rdtype)
     if not response.answer:
         _add_soa(response, name)
-    return True
+    return targets
 
 
 def _add_pointer(

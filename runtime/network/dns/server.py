@@ -319,7 +319,7 @@ class Resolver:
     def _answer(self, query: bytes, client: Client, *, tcp: bool) -> bytes | Forward | None:
         """The answer without its id; None if `query` is not a query."""
         prefix = _cache_prefix(client, tcp=tcp)
-        key = prefix + question_key(query)
+        key = client.task_id.encode() + b"/" + prefix + question_key(query)
         cached = self._cluster_answers.get(key)
         if cached is None:
             cached = self._forwarded_answers.get(prefix + query[2:], trio.current_time())

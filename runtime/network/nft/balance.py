@@ -5,6 +5,7 @@ services, and a changed backend changes one chain. The order in which a weighted
 beforehand.
 
 A group of ports has one chain, too. It is found by a rule that has the group's ranges, so that its size costs nothing.
+A virtual address may have a further chain for all its other ports and protocols, which replaces only the address.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from runtime.network.routes import Backend, Frontend, Route, ServiceAddress
 
 ADDRESSES, PORTS, HAIRPINS = "service_addresses", "published_ports", "own_pairs"
 """Names in the kernel's table: the verdict maps of virtual addresses and published ports, and the set `hairpins`."""
+ALL_PORTS = "whole_addresses"
+"""The name of the verdict map of virtual addresses that lead to replicas on all ports."""
 MAX_TURNS = 256
 """The longest round of one frontend; weights that add up to more are rounded."""
 _BEFORE_DOCKER = -110
@@ -127,6 +130,20 @@ def backend_chain(frontend: Frontend, route: Route, overlay: LocalOverlay) -> Ch
     return Chain(((*_condition(frontend), {"dnat": {"family": "ip", "addr": choice}}),))
 
 
+def address_chain_name(virtual_ip: str) -> str:
+    return f"address_{virtual_ip.replace('.', '_')}"
+
+
+def address_chain(route: Route, overlay: LocalOverlay) -> Chain | None:
+    """Sends each connection to the same port of the next backend; None if there is no backend."""
+    backends = turns(route, overlay)
+    if not backends:
+        return None
+    targets = {"set": [[i, backend.address] for i, backend in enumerate(backends)]}
+    choice = {"map": {"key": _turn(route, len(backends)), "data": targets}}
+    return Chain((({"dnat": {"family": "ip", "addr": choice}},),))
+
+
 def _turn(route: Route, count: int) -> Expression:
     """A number below `count` for each connection."""
     if route.policy.strategy == Strategy.IP_HASH:
@@ -214,6 +231,7 @@ def base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expression, .
             match.goto_by(frontend_port, PORTS),
         ),
         *group_rules,
+        (match.goto_by(match.TARGET, ALL_PORTS),),
         (match.equal(match.TARGET, match.network(overlay.service_range)), *not_excluded, reject),
     )
     return {

@@ -13,9 +13,10 @@ from consensus.model.published_port import PublishedPort
 from consensus.model.task import Task
 from consensus.steps import Steps, run_steps, split_work
 from consensus.store.state import State
-from runtime.network.frontends import PortGroup
+from runtime.network.address_table import SAME_PORT, AddressTable
+from runtime.network.frontends import PortGroup, ServiceAddress
 from runtime.network.nft import balance
-from runtime.network.nft.balance import ADDRESSES, HAIRPINS, PORTS, LocalOverlay
+from runtime.network.nft.balance import ADDRESSES, ALL_PORTS, HAIRPINS, PORTS, LocalOverlay
 from runtime.network.nft.filter import ContainerAddresses, LocalSubnet, policy_rules
 from runtime.network.nft.isolation import Members
 from runtime.network.nft.isolation import Network as CheckedNetwork
@@ -28,7 +29,11 @@ from runtime.network.routes import Frontend, Route
 
 _NO_IPV6 = Ruleset(family=IPV6)
 _POLICY_INPUTS = ("tasks", "network_policies", "nodes")
-_MAP_TYPES = {ADDRESSES: ("ipv4_addr", "inet_proto", "inet_service"), PORTS: ("inet_proto", "inet_service")}
+_MAP_TYPES = {
+    ADDRESSES: ("ipv4_addr", "inet_proto", "inet_service"),
+    PORTS: ("inet_proto", "inet_service"),
+    ALL_PORTS: ("ipv4_addr",),
+}
 
 
 def local_overlay(state: State, node_id: str) -> LocalOverlay | None:
@@ -95,6 +100,7 @@ class Compiler:
     def _begin(self) -> None:
         """From nothing: the next `update` considers all apps."""
         self._table = RouteTable()
+        self._addresses = AddressTable()
         self._state = State()
         self._overlay: LocalOverlay | None = None
         self._proxied: Mapping[Frontend, int] = {}
@@ -102,7 +108,7 @@ class Compiler:
         self._base_chains: dict[str, Chain] = {}
         self._frontend_chains: dict[str, Chain] = {}
         self._group_rules: dict[PortGroup, tuple[Expression, ...]] = {}
-        self._chain_by_key: dict[str, dict[Key, str]] = {ADDRESSES: {}, PORTS: {}}
+        self._chain_by_key: dict[str, dict[Key, str]] = {name: {} for name in _MAP_TYPES}
         self._maps: dict[str, NamedSet] = {}
         self._local_addresses: dict[str, frozenset[str]] = {}
         self._hairpins = balance.hairpins(())
@@ -154,6 +160,7 @@ class Compiler:
         previous_state, self._state = self._state, state
         touched = written = set(state.task_owners if self._overlay is None else touched_apps)
         changed = yield from self._table.update_in_steps(state, touched)
+        changed_addresses = yield from self._addresses.update_in_steps(state, touched)
         excluded = within(own_networks, (*overlay.ranges, overlay.service_range))
         overlay = replace(overlay, excluded=tuple(network.subnet for network in excluded))
         overlay = replace(overlay, is_bridge_filtered=self.is_bridge_filtered)
@@ -161,6 +168,7 @@ class Compiler:
         if overlay_changed:
             self._overlay = overlay
             changed |= self._table.routes.keys()
+            changed_addresses |= self._addresses.routes.keys()
             touched = {task.app for task in state.list_node_tasks(overlay.node_id)} | self._local_addresses.keys()
         if self._taken != taken:
             changed |= (self._taken ^ taken) & self._table.routes.keys()
@@ -171,6 +179,10 @@ class Compiler:
             changed |= {frontend for frontend, _ in previously_proxied.items() ^ self._proxied.items()}
         group_rules = dict(self._group_rules)
         yield from self._update_frontends(changed, overlay)
+        for piece in split_work(changed_addresses, weight=20):
+            for address in piece:
+                self._update_address(address, overlay)
+            yield
         if overlay_changed or group_rules != self._group_rules:
             rules = [self._group_rules[group] for group in sorted(self._group_rules, key=balance.chain_name)]
             self._base_chains = balance.base_chains(overlay, rules)
@@ -220,6 +232,21 @@ class Compiler:
             self._chain_by_key[balance.map_name(frontend)].pop(balance.map_key(frontend), None)
         else:
             self._chain_by_key[balance.map_name(frontend)][balance.map_key(frontend)] = chain_name
+
+    def _update_address(self, address: str, overlay: LocalOverlay) -> None:
+        """Updates the chain for all ports of a virtual address that have none of their own."""
+        route, name = self._addresses.routes.get(address), balance.address_chain_name(address)
+        all_udp = ServiceAddress(address, SAME_PORT, "udp")
+        if route is None:
+            self._udp_backends.remove(all_udp)
+        else:
+            self._udp_backends.set(all_udp, {(backend.address, SAME_PORT) for backend in route.backends})
+        chain = None if route is None else balance.address_chain(route, overlay)
+        if chain is None:
+            self._frontend_chains.pop(name, None)
+            self._chain_by_key[ALL_PORTS].pop(address, None)
+        else:
+            self._frontend_chains[name], self._chain_by_key[ALL_PORTS][address] = chain, name
 
     def _update_group_rule(self, group: PortGroup, *, has_chain: bool) -> None:
         """Ports that other programs hold are left to them."""

@@ -16,6 +16,7 @@ import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Set
 
+from runtime.network.address_table import SAME_PORT
 from runtime.network.frontends import Frontend, PortGroup, first_port, port_address, port_number
 from runtime.network.netlink_dump import dump
 from runtime.network.netlink_messages import (
@@ -93,6 +94,9 @@ def _stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOv
             # No rule replaced the destination.
             continue
         found = frontends_at.get(target, [])
+        if not found and backend[1] == target[1]:
+            # With another port, the entry is that of a declared port, which may lead to the proxy.
+            found = frontends_at.get((target[0], SAME_PORT), [])
         # The same port may be published by other programs, such as Docker, or belong to a virtual address.
         at_any = frontends_at.get(("", target[1]))
         if at_any and is_in(backend[0], overlay.ranges) and not is_in(target[0], (overlay.service_range,)):
@@ -108,12 +112,12 @@ def _leads_to(frontend: Frontend, backends: Set[Endpoint], port: int, backend: E
 
 
 def _udp_entries(target: Endpoint | None) -> Iterator[dict[int, bytes]]:
-    """The attributes of each UDP entry for `target`, whose address may be "" for any, or of all UDP entries.
+    """The attributes of each UDP entry for `target`, or of all UDP entries. The address "" and the port 0 match any.
 
     Kernels before 5.8 do not filter by the target.
     """
     flags, addresses, port = _BY_PROTOCOL, b"", b""
-    if target is not None:
+    if target is not None and target[1] != SAME_PORT:
         flags |= _BY_TARGET_PORT
         port = attribute(_TARGET_PORT, target[1].to_bytes(2))
     if target is not None and target[0]:

@@ -32,7 +32,7 @@ _PROTOCOLS = {"tcp": 6, "udp": 17, "sctp": 132}
 _PROTOCOL_OF_PACKET = 16
 _FIRST, _SECOND, _SECOND_WORD = 1, 2, 9
 """Registers: the first two of 16 bytes each, and the second 4-byte word of the first one."""
-_INTEGER, _ADDRESS_AND_PORT = 4, 7 << 6 | 13
+_INTEGER, _ADDRESS, _ADDRESS_AND_PORT = 4, 7, 7 << 6 | 13
 _ANONYMOUS_CONSTANT_MAP = 1 | 2 | 8
 _HOST_ORDER = bytes([0, 4, 1, 0, 0, 0])
 """User data by which nft knows, when it lists the map, that the keys are integers in host byte order."""
@@ -179,9 +179,10 @@ def _rule(
                 continue
             if "port" in fields:
                 raise _Unsupported
-            map_id = next(map_ids)
-            yield from _target_map(family, table, map_id, address["map"]["data"]["set"])
-            encoded += _mapped_target(address["map"]["key"], map_id)
+            map_id, targets = next(map_ids), address["map"]["data"]["set"]
+            has_ports = not any(isinstance(target, str) for _, target in targets)
+            yield from _target_map(family, table, map_id, targets, has_ports=has_ports)
+            encoded += _mapped_target(address["map"]["key"], map_id, has_ports=has_ports)
         else:
             raise _Unsupported
     rule = nested(4, *encoded)
@@ -206,10 +207,10 @@ def _immediate(register: int, value: bytes) -> bytes:
     return _expression("immediate", number(1, register), nested(2, attribute(1, value)))
 
 
-def _nat(port_register: int, *flags: bytes) -> bytes:
-    """Replaces the destination by the address in the first register and the port in `port_register`."""
-    fields = number(1, _TARGET), number(2, FAMILIES["ip"]), number(3, _FIRST), number(5, port_register)
-    return _expression("nat", *fields, *flags)
+def _nat(port_register: int | None, *flags: bytes) -> bytes:
+    """Replaces the destination by the address in the first register, and by the port in `port_register` if given."""
+    port = () if port_register is None else (number(5, port_register),)
+    return _expression("nat", number(1, _TARGET), number(2, FAMILIES["ip"]), number(3, _FIRST), *port, *flags)
 
 
 def _fixed_target(address: str, port: int) -> list[bytes]:
@@ -217,7 +218,9 @@ def _fixed_target(address: str, port: int) -> list[bytes]:
     return [*values, _nat(_SECOND, number(7, _PORT_GIVEN))]
 
 
-def _target_map(family: int, table: bytes, map_id: int, targets: Sequence[Any]) -> Iterator[_Change]:
+def _target_map(
+    family: int, table: bytes, map_id: int, targets: Sequence[Any], *, has_ports: bool
+) -> Iterator[_Change]:
     name = text(2, _MAP)
     yield _change(
         _NEW_SET,
@@ -228,8 +231,8 @@ def _target_map(family: int, table: bytes, map_id: int, targets: Sequence[Any]) 
         number(3, _ANONYMOUS_CONSTANT_MAP),
         number(4, _INTEGER),
         number(5, 4),
-        number(6, _ADDRESS_AND_PORT),
-        number(7, 8),
+        number(6, _ADDRESS_AND_PORT if has_ports else _ADDRESS),
+        number(7, 8 if has_ports else _ADDRESS_BYTES),
         number(10, map_id),
         nested(9, number(1, len(targets))),
         attribute(13, _HOST_ORDER),
@@ -239,17 +242,14 @@ def _target_map(family: int, table: bytes, map_id: int, targets: Sequence[Any]) 
 
 
 def _target(turn: int, target: Any) -> bytes:
-    if isinstance(target, str):
-        # An address without a port needs another type of map.
-        raise _Unsupported
     key = nested(1, attribute(1, struct.pack("=I", turn)))
     return nested(1, key, nested(2, attribute(1, _key(target))))
 
 
-def _mapped_target(key: Expression, map_id: int) -> list[bytes]:
+def _mapped_target(key: Expression, map_id: int, *, has_ports: bool) -> list[bytes]:
     """Replaces the destination by the one that the map has for this connection's turn."""
     lookup = text(1, _MAP), number(4, map_id), number(2, _FIRST), number(3, _FIRST)
-    return [*_turn(key), _expression("lookup", *lookup), _nat(_SECOND_WORD)]
+    return [*_turn(key), _expression("lookup", *lookup), _nat(_SECOND_WORD if has_ports else None)]
 
 
 def _turn(key: Expression) -> list[bytes]:

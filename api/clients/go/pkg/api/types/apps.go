@@ -70,6 +70,7 @@ type Deployment struct {
 	FsGroup            *int              `json:"fs_group,omitempty"`
 	InitContainers     []SideContainer   `json:"init_containers,omitempty"`
 	Sidecars           []SideContainer   `json:"sidecars,omitempty"`
+	ServiceLinks       bool              `json:"service_links,omitempty"`
 	// Mode: global runs one replica on each node that fits; Replicas is then the number of these nodes.
 	Mode string `json:"mode,omitempty"`
 	// Service: the name of the app's service; by default that of the app.
@@ -109,6 +110,13 @@ type Deployment struct {
 	// ImageVolumes: keep makes each VOLUME of the images an anonymous volume, unless something else is mounted there.
 	// With discard, the data is deleted with its container, as in Kubernetes.
 	ImageVolumes string `json:"image_volumes,omitempty"`
+	// EndpointMode: with vip, the app's names lead to an address that outlives the replicas, on all ports; with dnsrr,
+	// to the replicas' addresses. With both, replicas have the names before they are healthy. Stacks have vip by
+	// default; the names of other apps lead to their healthy replicas.
+	EndpointMode string `json:"endpoint_mode,omitempty"`
+	// VirtualServices: services whose names lead to their virtual addresses, and these only to ready replicas, as in
+	// Kubernetes.
+	VirtualServices []VirtualService `json:"virtual_services,omitempty"`
 
 	rest string // of a newer server
 }
@@ -606,6 +614,28 @@ type Redirect struct {
 	rest string // of a newer server
 }
 
+// VirtualService is a service of the app that behaves as a Service of Kubernetes with a cluster IP.
+type VirtualService struct {
+	// Name: the app's own service, or one that its ports name.
+	Name string `json:"name"`
+	// Ports: the ports that service_links announces.
+	Ports []VirtualPort `json:"ports,omitempty"`
+
+	rest string // of a newer server
+}
+
+// VirtualPort is a port of a virtual service, as its clients know it.
+type VirtualPort struct {
+	// Port: the port of the virtual address.
+	Port int `json:"port"`
+	// Protocol: tcp or udp.
+	Protocol string `json:"protocol,omitempty"`
+	// Name: its name in the service.
+	Name string `json:"name,omitempty"`
+
+	rest string // of a newer server
+}
+
 // DeployResult is the result of a deploy.
 type DeployResult struct {
 	AppID string `json:"app_id"`
@@ -760,6 +790,9 @@ type AppDetail struct {
 	Routes             []HttpRoute       `json:"routes"`
 	AnonymousVolumes   []string          `json:"anonymous_volumes"`
 	ImageVolumes       string            `json:"image_volumes"`
+	EndpointMode       string            `json:"endpoint_mode"`
+	VirtualServices    []VirtualService  `json:"virtual_services"`
+	ServiceLinks       bool              `json:"service_links"`
 	ImageScans         []ImageScan       `json:"image_scans"`
 	Warnings           []string          `json:"warnings"`
 }

@@ -302,6 +302,30 @@ func (r Redirect) MarshalJSON() ([]byte, error) {
 	return marshal(plain(r), r.rest)
 }
 
+// UnmarshalJSON keeps the fields that VirtualService lacks.
+func (v *VirtualService) UnmarshalJSON(data []byte) error {
+	type plain VirtualService
+	return unmarshal(data, (*plain)(v), &v.rest)
+}
+
+// MarshalJSON adds the fields that VirtualService lacks.
+func (v VirtualService) MarshalJSON() ([]byte, error) {
+	type plain VirtualService
+	return marshal(plain(v), v.rest)
+}
+
+// UnmarshalJSON keeps the fields that VirtualPort lacks.
+func (v *VirtualPort) UnmarshalJSON(data []byte) error {
+	type plain VirtualPort
+	return unmarshal(data, (*plain)(v), &v.rest)
+}
+
+// MarshalJSON adds the fields that VirtualPort lacks.
+func (v VirtualPort) MarshalJSON() ([]byte, error) {
+	type plain VirtualPort
+	return marshal(plain(v), v.rest)
+}
+
 // UnmarshalJSON keeps the fields that Stack lacks.
 func (s *Stack) UnmarshalJSON(data []byte) error {
 	type plain Stack

@@ -94,6 +94,7 @@ type JobSpec struct {
 	FsGroup            *int              `json:"fs_group,omitempty"`
 	InitContainers     []SideContainer   `json:"init_containers,omitempty"`
 	Sidecars           []SideContainer   `json:"sidecars,omitempty"`
+	ServiceLinks       bool              `json:"service_links,omitempty"`
 	// Kind: only job.
 	Kind string `json:"kind,omitempty"`
 	// Schedule: five fields of cron, six with seconds first, or @hourly, @daily, @weekly, @monthly, @yearly.

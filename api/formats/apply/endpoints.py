@@ -1,0 +1,47 @@
+"""Adapts the names of services to clusters that cannot give them stable addresses. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import Wanted
+from consensus.log.features import STABLE_ADDRESSES
+from consensus.store.state import State
+
+
+def adapt_endpoints(state: State, wanted: Wanted) -> Wanted:
+    """Return `wanted` as the cluster can store it, with notes on what names then do otherwise."""
+    notes = (*wanted.notes, *_check_addresses(state, wanted))
+    if state.feature_level >= STABLE_ADDRESSES:
+        return replace(wanted, notes=notes)
+    return replace(
+        wanted,
+        apps={
+            name: replace(spec, endpoint_mode=None, virtual_services=[], service_links=False)
+            for name, spec in wanted.apps.items()
+        },
+        jobs={name: replace(spec, service_links=False) for name, spec in wanted.jobs.items()},
+        notes=notes,
+    )
+
+
+def _check_addresses(state: State, wanted: Wanted) -> Iterator[Note]:
+    if not any(map(state.filters_packets, state.nodes)):
+        for name, spec in wanted.apps.items():
+            if spec.endpoint_mode is not None:
+                yield Note(f"app {name}.endpoint_mode", "ignored: no node is in the overlay, which names need")
+        return
+    if state.feature_level >= STABLE_ADDRESSES:
+        return
+    has_services = any(spec.virtual_services for spec in wanted.apps.values())
+    has_peers = len(wanted.apps) > 1 and any(spec.own_endpoint_mode for spec in wanted.apps.values())
+    if has_services or has_peers:
+        variables = "; variables such as NAME_SERVICE_HOST are not set" if has_services else ""
+        yield Note(
+            "names of services",
+            "until all nodes are upgraded, they lead to the addresses of healthy replicas, which updates change:"
+            f" restart clients that keep an address, as nginx does{variables}",
+        )

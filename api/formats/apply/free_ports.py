@@ -1,0 +1,103 @@
+"""Chooses the ports of the nodes that a file leaves open, as in ``ports: ["80"]``. Pure."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Collection, Iterator
+
+from msgspec.structs import replace
+
+from api.formats.apply.changes import find_coming_spec
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import Wanted
+from consensus.apply.naming import as_written
+from consensus.model.app_spec import AppSpec, Port
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+FREE_PORTS = range(30000, 32768)
+"""Kubernetes' range for node ports. It ends below the ports that Linux gives to outgoing connections."""
+_MOST_SHOWN = 10
+
+_Number = tuple[int, str]
+"""A port of the nodes, and its protocol."""
+_Purpose = tuple[int, str, str | None, int | None]
+"""The container port, protocol, service and service port of a port."""
+
+
+def assign_free_ports(state: State, namespace: str, wanted: Wanted) -> Wanted:
+    """Return `wanted` with a port of the nodes for each of its `unnumbered_ports`, and with notes that name them.
+
+    A port keeps the number that an earlier deploy chose. If too few ports are free, the note is a refusal.
+    """
+    names = sorted(name for name, ports in wanted.unnumbered_ports.items() if ports and name in wanted.apps)
+    if not names:
+        return wanted
+    given = {number for spec in wanted.apps.values() for number in _list_numbers(spec)}
+    taken = given | _list_used(state)
+    apps, notes = dict(wanted.apps), list(wanted.notes)
+    for name in names:
+        earlier, ports = _map_earlier(state, namespace, name, given), list(apps[name].ports)
+        places: dict[Port, list[int]] = {}
+        for i, port in enumerate(ports):
+            places.setdefault(port, []).append(i)
+        chosen: list[Port] = []
+        for port in wanted.unnumbered_ports[name]:
+            if not (own := places.get(replace(port, host_address=None))):
+                continue
+            kept = earlier.get(_get_purpose(port))
+            number = kept.pop(0) if kept else _find_free(f"{namespace}/{name}", port, taken)
+            if number is None:
+                problem = f"no port from {FREE_PORTS[0]} to {FREE_PORTS[-1]} is free for {port.container_port}"
+                refusal = Note(f"app {name}.ports", f"{problem}: name the ports of the nodes", refused=True)
+                return replace(wanted, notes=(*wanted.notes, refusal))
+            taken.add((number, port.protocol))
+            chosen.append(replace(port, host_port=number))
+            ports[own.pop(0)] = chosen[-1]
+        apps[name] = replace(apps[name], ports=ports)
+        notes += [Note(f"app {name}.ports", _describe(chosen))] if chosen else []
+    return replace(wanted, apps=apps, notes=tuple(notes))
+
+
+def _list_numbers(spec: AppSpec) -> Iterator[_Number]:
+    yield from spec.published_addresses
+    yield from ((port.port, port.protocol) for port in spec.bound_ports)
+
+
+def _list_used(state: State) -> set[_Number]:
+    """Return the ports of apps, also of their deployments, of services, of the daemons, and those known to be held."""
+    used = set(state.service_by_host_port)
+    for app in state.apps.values():
+        used.update(_list_numbers(app.spec), _list_numbers(find_coming_spec(state, app)) if app.rollout else ())
+    for node in state.nodes.values():
+        used.update((port.port, port.protocol) for port in node.taken_ports)
+        used.update(((node.facts.api_port, "tcp"), (node.facts.peer_port, "tcp"), (node.facts.peer_port, "udp")))
+    return used
+
+
+def _get_purpose(port: Port) -> _Purpose:
+    return port.container_port, port.protocol, port.service, port.service_port
+
+
+def _map_earlier(state: State, namespace: str, name: str, given: Collection[_Number]) -> dict[_Purpose, list[int]]:
+    """Return the ports in `FREE_PORTS` that the app has now, except those that the file has `given` to any app."""
+    app = state.apps.get(find_or_make_key(map_homes(state, "apps"), namespace, name))
+    earlier: dict[_Purpose, list[int]] = {}
+    for port in () if app is None else as_written(state, find_coming_spec(state, app)).ports:
+        if port.host_port is not None and port.host_port in FREE_PORTS and (port.host_port, port.protocol) not in given:
+            earlier.setdefault(_get_purpose(port), []).append(port.host_port)
+    return earlier
+
+
+def _find_free(app: str, port: Port, taken: Collection[_Number]) -> int | None:
+    """The search starts at a hash, so that a plan shows the port of its deploy, and a range stays a range."""
+    first = zlib.crc32(app.encode()) + port.container_port
+    numbers = (FREE_PORTS[(first + step) % len(FREE_PORTS)] for step in range(len(FREE_PORTS)))
+    return next((number for number in numbers if (number, port.protocol) not in taken), None)
+
+
+def _describe(ports: list[Port]) -> str:
+    shown = [f"{port.container_port} at {port.published}" for port in ports[:_MOST_SHOWN]]
+    more = f" and {len(ports) - len(shown)} more" if len(ports) > len(shown) else ""
+    return f"published on free ports of the nodes, which later deploys keep: {', '.join(shown)}{more}"

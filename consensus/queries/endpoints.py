@@ -1,0 +1,58 @@
+"""Whether the name of a service leads to its virtual address, and which replicas get the connections to that name."""
+
+from __future__ import annotations
+
+from consensus.log.features import STABLE_ADDRESSES
+from consensus.model.app_spec import AppSpec, EndpointMode
+from consensus.model.service import Service
+from consensus.model.task import Task, TaskState
+from consensus.store.state import State
+
+
+def find_endpoint_mode(state: State, service: Service) -> EndpointMode | None:
+    """Return the mode that the service's apps ask for; None if none does. If they disagree, it is `dnsrr`."""
+    if state.feature_level < STABLE_ADDRESSES:
+        return None
+    modes = {
+        state.apps[app].spec.find_endpoint_mode(service.name) for app in state.apps_by_service.get(service.name, ())
+    }
+    if "dnsrr" in modes:
+        return "dnsrr"
+    return "vip" if "vip" in modes else None
+
+
+def has_stable_address(state: State, service: Service) -> bool:
+    """Return whether the service's name leads to its virtual address, and all ports of that to the replicas.
+
+    External endpoints have only the service's own ports, so the name of a service with them keeps their addresses.
+    """
+    return bool(service.virtual_ip) and not service.endpoints and find_endpoint_mode(state, service) == "vip"
+
+
+def is_named_as_in_docker(state: State, spec: AppSpec, service: str) -> bool:
+    """Return whether replicas of `spec` have the name of `service` from their start, and not only while they serve."""
+    is_asked = spec.own_endpoint_mode is not None and spec.find_virtual_service(service) is None
+    return is_asked and state.feature_level >= STABLE_ADDRESSES
+
+
+def list_receivers(state: State, service: Service) -> list[Task]:
+    """Return the replicas that get the connections to the name of `service`.
+
+    These are the replicas that serve. While there are none, they are those that run, as under docker compose: a
+    replica may need a client to become healthy. The last resort are replicas that drain before their successors start.
+    A readiness check and a check of the service exist to keep requests away, and do so even then.
+    """
+    tasks = list(state.list_service_tasks(service.name))
+    serving = [task for task in tasks if state.takes_traffic(task, service.name)]
+    if serving or service.health_check is not None:
+        return serving
+    running = [task for task in tasks if _may_stand_in(state, task, service.name)]
+    return [task for task in running if task.wanted] or running
+
+
+def _may_stand_in(state: State, task: Task, service: str) -> bool:
+    node = state.nodes.get(task.node_id or "")
+    if task.status.state is not TaskState.RUNNING or node is None or not node.holds_tasks or state.is_on_standby(task):
+        return False
+    is_guarded = state.specs[task.app, task.revision].readiness_check is not None
+    return not is_guarded and is_named_as_in_docker(state, state.apps[task.app].spec, service)

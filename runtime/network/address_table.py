@@ -1,0 +1,77 @@
+"""The routes of virtual addresses that lead to replicas on all ports and protocols. Pure.
+
+Only the kernel can serve them. The ports that a service declares have routes of their own, which come first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from consensus.model.network import Network, in_ranges
+from consensus.model.service import Service, Strategy
+from consensus.queries.endpoints import has_stable_address, list_receivers
+from consensus.steps import Steps
+from consensus.store.state import State
+from runtime.network.route_table import list_affected_services
+from runtime.network.routes import Backend, Route, backend_of, balancing_policy
+from runtime.network.weights import weights_of
+from runtime.supervision.containment import Units
+
+SAME_PORT = 0
+"""The port of backends that get each connection at the port to which the client sent it."""
+
+
+class AddressTable:
+    """Maps each such virtual address to its route in `routes`."""
+
+    def __init__(self) -> None:
+        self.routes: dict[str, Route] = {}
+        self._state = State()
+        self._address_by_service: dict[str, str] = {}
+        self._services = Units("address of service")
+
+    def update_in_steps(self, state: State, touched_apps: Iterable[str]) -> Steps[set[str]]:
+        """Recompute the services that may have changed, and return the addresses that were added, removed or changed.
+
+        `touched_apps` are the apps written to since the last call.
+        """
+        before, self._state = self._state, state
+        changed: set[str] = set()
+        for name in list_affected_services(before, state, touched_apps) | self._services.failed:
+            changed |= self._recompute(name)
+            yield
+        return changed
+
+    def _recompute(self, name: str) -> set[str]:
+        old: dict[str, Route] = {}
+        address = self._address_by_service.pop(name, "")
+        # Another service may have got the address of a deleted one.
+        if address in self.routes and self.routes[address].service == name:
+            old[address] = self.routes.pop(address)
+        new: dict[str, Route] = {}
+        service = self._state.services.get(name)
+        with self._services.guard(name):
+            if service is not None and has_stable_address(self._state, service):
+                new[service.virtual_ip] = _build_route(self._state, service)
+                self._address_by_service[name] = service.virtual_ip
+        self.routes |= new
+        return set() if old == new else {*old, *new}
+
+
+def _build_route(state: State, service: Service) -> Route:
+    """Replicas outside of the overlay are left out: only the proxy reaches them, at declared ports."""
+    ranges = (Network() if state.cluster is None else state.cluster.network).ranges
+    tasks = []
+    backends: list[Backend] = []
+    for task in list_receivers(state, service):
+        backend = backend_of(task, SAME_PORT)
+        if backend is not None and in_ranges(ranges, backend.address):
+            tasks.append(task)
+            backends.append(backend)
+    policy = balancing_policy(service)
+    if policy.sticky_s:
+        # The kernel's nearest match for session affinity.
+        policy = replace(policy, strategy=Strategy.IP_HASH)
+    return Route(service.name, policy, tuple(backends), weights_of(state, service, tasks, 0))

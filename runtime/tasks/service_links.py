@@ -1,0 +1,55 @@
+"""The variables by which Kubernetes tells containers about the Services of their namespace. Pure.
+
+See "Discovering services" in the documentation of Kubernetes. Those with `_PORT_` and a number are the variables of
+Docker's links.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from consensus.model.app_spec import VirtualService
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+_NOT_IN_NAMES = re.compile("[^A-Z0-9]")
+
+
+def make_service_links(state: State, namespace: str) -> dict[str, str]:
+    """Return the variables for the `virtual_services` of the apps in `namespace`, also of their running deployments.
+
+    A service that a deployment adds gets its address when that completes. Until then, its name stands in.
+    """
+    services: dict[str, VirtualService] = {}
+    for app in (app for app in state.apps.values() if app.spec.namespace == namespace):
+        deployment = state.find_deployment(app)
+        coming = () if deployment is None else deployment.new_revisions
+        for spec in (app.spec, *(state.specs[app.name, revision] for revision in coming)):
+            services |= {service.name: service for service in spec.virtual_services}
+    variables: dict[str, str] = {}
+    for name in sorted(services):
+        row = state.services.get(find_or_make_key(map_homes(state, "services"), namespace, name))
+        variables.update(_list_variables(services[name], row.virtual_ip if row and row.virtual_ip else name))
+    return variables
+
+
+def _list_variables(service: VirtualService, host: str) -> Iterator[tuple[str, str]]:
+    prefix = _to_variable(service.name)
+    yield f"{prefix}_SERVICE_HOST", host
+    for first in service.ports[:1]:
+        yield f"{prefix}_SERVICE_PORT", str(first.port)
+        yield f"{prefix}_PORT", f"{first.protocol}://{host}:{first.port}"
+    for port in service.ports:
+        if port.name:
+            yield f"{prefix}_SERVICE_PORT_{_to_variable(port.name)}", str(port.port)
+        link = f"{prefix}_PORT_{port.port}_{port.protocol.upper()}"
+        yield link, f"{port.protocol}://{host}:{port.port}"
+        yield f"{link}_PROTO", port.protocol
+        yield f"{link}_PORT", str(port.port)
+        yield f"{link}_ADDR", host
+
+
+def _to_variable(name: str) -> str:
+    return _NOT_IN_NAMES.sub("_", name.upper())
