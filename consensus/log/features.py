@@ -154,8 +154,6 @@ GUARDED_SERVERS = 4
 """From this level on, volumes and backup schedules note that a user without power over nodes has named their server."""
 GUARDED_PLACEMENT = 4
 """From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
-STABLE_ADDRESSES = 4
-"""From this level on, the names of stacks' services lead to virtual addresses, which all nodes serve on all ports."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,

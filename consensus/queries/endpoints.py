@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from consensus.log.features import STABLE_ADDRESSES
 from consensus.model.app_spec import AppSpec, EndpointMode
 from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
 from consensus.store.state import State
+
+STABLE_ADDRESSES = 4
+"""The feature level from which all nodes serve virtual addresses on all ports. It is not in `consensus.log.features`,
+because the DNS standby would then keep all commands in its memory."""
 
 
 def find_endpoint_mode(state: State, service: Service) -> EndpointMode | None:

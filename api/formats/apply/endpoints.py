@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Wanted
-from consensus.log.features import STABLE_ADDRESSES
+from consensus.queries.endpoints import STABLE_ADDRESSES
 from consensus.store.state import State
 
 

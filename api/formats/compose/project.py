@@ -72,11 +72,15 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
         unnumbered_ports={
             name: ports
             for name, app in apps.items()
-            # Services that share a network have become sidecars.
-            if (ports := [port for each in (app, *app.sidecars) for port in unnumbered.get(each.name, ())])
+            if (ports := [port for each in _list_services(app) for port in unnumbered.get(each, ())])
         },
         notes=tuple(notes),
     )
+
+
+def _list_services(app: AppSpec) -> list[str]:
+    """Return the services of which `app` consists: those that share a network have become sidecars."""
+    return [app.name, *(side.name for side in app.sidecars)]
 
 
 def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, ComposeService]:

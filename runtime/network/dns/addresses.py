@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Iterator
 from functools import lru_cache
 
 from consensus.model import network
@@ -32,13 +33,15 @@ def network_of(state: State) -> Network:
 
 def task_at(state: State, address: str) -> Task | None:
     """The task that has this overlay address."""
+    return next((task for task in list_nearby_tasks(state, address) if address in task.addresses), None)
+
+
+def list_nearby_tasks(state: State, address: str) -> Iterator[Task]:
+    """The tasks of the node whose subnet has this address."""
     parsed = ipaddress.ip_address(address)
     for node in state.nodes.values():
         if any(parsed in parsed_subnet(subnet) for subnet in (node.subnet, node.subnet6) if subnet):
-            for task in state.list_node_tasks(node.id):
-                if address in task.addresses:
-                    return task
-    return None
+            yield from state.list_node_tasks(node.id)
 
 
 @lru_cache(_CACHED_SUBNETS)

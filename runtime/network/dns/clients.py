@@ -9,8 +9,9 @@ from msgspec import Struct
 from consensus.model.app_spec import AppSpec
 from consensus.model.isolation import Isolation
 from consensus.model.namespace import DEFAULT
+from consensus.model.task import Task
 from consensus.store.state import State
-from runtime.network.dns.addresses import in_overlay, task_at
+from runtime.network.dns.addresses import in_overlay, list_nearby_tasks, task_at
 from runtime.network.overlay.plan import node_addresses
 
 
@@ -77,6 +78,14 @@ class Clients:
         if task is None:
             of_nodes = (each for node in state.nodes.values() if node.subnet for each in node_addresses(node.subnet))
             return None if in_overlay(state, address) and address not in of_nodes else EVERYBODY
+        return self._describe(state, task)
+
+    def list_starting(self, state: State, address: str) -> list[Client]:
+        """The different clients that may have got this address without the cluster knowing it yet."""
+        starting = (self._describe(state, task) for task in list_nearby_tasks(state, address) if task.awaits_address)
+        return list({client.key: client for client in starting}.values())
+
+    def _describe(self, state: State, task: Task) -> Client:
         spec = state.resolve_spec(task)
         near = {namespace for network in spec.networks for namespace in self._namespaces.get(network, ())}
         neighbours = tuple(sorted(near - {spec.namespace}))

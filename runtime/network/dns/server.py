@@ -47,6 +47,8 @@ _STREAM_IDLE_S = 10.0
 _MAX_CACHED_CLIENTS = 4096
 _NEW_CLIENT_S = 2.0
 """Clients repeat a query after 5 s, and Docker's resolver after 4 s."""
+_STARTING_CLIENT_S = 8.0
+"""The further wait for a container that would be denied one of its names. glibc gives up after 10 s in all."""
 _UDP, _TCP = b"u", b"t"
 _CACHED_CODES = (0, 3)
 """NOERROR and NXDOMAIN."""
@@ -260,13 +262,29 @@ class Resolver:
             return records.failure_if_query(query)
         if client is None:
             client = await self._new_client_at(address)
+            if self._may_be_denied(query, address):
+                client = await self._new_client_at(address, _STARTING_CLIENT_S)
         answer = self._answer(query, client, tcp=tcp)
         if not isinstance(answer, Forward):
             return answer
         # An answer of an outside resolver would be a way out of the cluster.
         return records.denial(query) if client.is_internal else await self._forward(query, client, tcp=tcp)
 
-    async def _new_client_at(self, address: str) -> Client:
+    def _may_be_denied(self, query: bytes, address: str) -> bool:
+        """Whether the client is still unknown, and may be a starting container for which the name is the cluster's.
+
+        A busy node reports addresses late, and programs end if their own name or their upstream does not exist.
+        """
+        state = self._fsm.state
+
+        def is_known(client: Client) -> bool:
+            return isinstance(records.answer(state, self._dead(), query, tcp=True, client=client), Answer)
+
+        return self._clients.at(state, address) is None and any(
+            map(is_known, self._clients.list_starting(state, address))
+        )
+
+    async def _new_client_at(self, address: str, timeout_s: float = _NEW_CLIENT_S) -> Client:
         """Waits until the cluster knows the container at `address`, which it learns soon after its start.
 
         Names would otherwise be looked up in `default`, and a program might end at its first one. Its first connection
@@ -279,7 +297,7 @@ class Resolver:
 
         self._fsm.on_touch(touch)
         try:
-            with trio.move_on_after(_NEW_CLIENT_S):
+            with trio.move_on_after(timeout_s):
                 while (client := self._client_at(address)) is None:
                     if self._filter is not None and self._is_held_back(address):
                         await self._filter.enforced_changed()

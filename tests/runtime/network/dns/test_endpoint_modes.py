@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import dns.message
 import pytest
+import trio
 
 from consensus import commands as c
 from consensus.model.app_spec import Port, VirtualService
 from consensus.model.health_check import HealthCheck
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.service import GivenEndpoint, ServiceCheck
-from consensus.model.task import Health, TaskState
+from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.network.dns.clients import Clients
 from runtime.network.dns.records import Forward, answer
+from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
+from runtime.network.dns.upstream import Upstream
+from tests.consensus.making import spec
 from tests.runtime.network.named_cluster import STACK, NamedCluster
 
 HEALTHY, STARTING, UNHEALTHY = Health.HEALTHY, Health.STARTING, Health.UNHEALTHY
@@ -116,6 +120,28 @@ async def test_the_resolver_gives_the_own_address_of_a_replica_to_no_other_clien
         response = dns.message.from_wire(query[:2] + resolver._answer(query, resolver._client_at(source), tcp=False))
         assert response.answer[0][0].address == expected
     assert resolver.counters.hits == 2
+
+
+async def test_a_container_that_is_reported_late_is_not_denied_its_name(autojump_clock):
+    """A busy node has taken more than 2 s. Names outside of the cluster do not wait for the report."""
+    cluster, dead, answers = NamedCluster(), frozenset(), {}
+    resolver = Resolver(cluster.fsm, dead=lambda: dead, upstream=Upstream(lambda: ResolvConf((), ())))
+    (task_id,) = cluster.accepted(c.DeployApp(spec("db", 1, namespace="shop", **STACK))).task_ids
+    cluster.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
+
+    async def ask(name):
+        query = dns.message.make_query(name, "A").to_wire()
+        assert resolver._client_at("10.244.0.9") is None
+        wire = await resolver._complete_answer(query, "10.244.0.9", None, tcp=False)
+        answers[name] = [rrset[0].address for rrset in dns.message.from_wire(query[:2] + wire).answer]
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ask, "db")
+        nursery.start_soon(ask, "example.com")
+        await trio.sleep(5)
+        assert answers == {"example.com": []}
+        cluster.report(TaskStatus(state=TaskState.RUNNING, health=STARTING, ip_address="10.244.0.9"), task_id)
+    assert answers["db"] == ["10.244.0.9"]
 
 
 def test_services_of_kubernetes_have_their_address_also_for_their_pods_unless_they_are_headless():
