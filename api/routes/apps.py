@@ -1,4 +1,4 @@
-"""Apps: deploy, list, get, scale, restart, delete."""
+"""Apps: deploy, list, get, scale, stop, start, restart, delete."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from api.auth.access import SEE_ENV, Access, Need
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.events.feed import Filter, all_remembered
 from api.http.errors import InternalError, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -26,11 +27,14 @@ from api.specs.app_updates import update
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
 from api.views.app import AppDetail, AppItem, app_detail, app_item
-from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp
+from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
+from consensus.log.features import ENDING_APPS
+from consensus.model.app import App
 from consensus.model.app_spec import MAX_REPLICAS, AppSpec
 from consensus.model.image import known_digest
 from consensus.model.namespace import qualified, short
 from consensus.outcomes import Deployed, Refusal, Scaled
+from consensus.queries.endings import count_replicas_at_start, is_stopped
 from consensus.store.tables import find_namespace
 
 
@@ -151,10 +155,41 @@ async def scale(call: Call) -> Response:
     """Change the number of replicas of an app."""
     body = await call.decode_body(ScaleBody)
     name = call.resolve_key("apps", body.name)
-    outcome = await call.propose(ScaleApp(name=name, replicas=body.replicas), about=("apps", name))
+    return await _resize(call, ScaleApp(name=name, replicas=body.replicas), "Application scaled successfully")
+
+
+async def stop_app(call: Call) -> Response:
+    """Stop the containers of an app. The app keeps its settings, and its number of replicas for the next start."""
+    name = call.path["app_name"]
+    command = StopApp(name) if call.state.feature_level >= ENDING_APPS else ScaleApp(name, replicas=0)
+    return await _resize(call, command, "Application stopped successfully")
+
+
+async def start_app(call: Call) -> Response:
+    """Start a stopped app with as many replicas as before, or replace the replicas that have exited or failed."""
+    app = call.require_row(call.state.apps, "app_name", "app")
+    replicas = app.spec.replicas
+    if is_stopped(call.state, app):
+        replicas = count_replicas_at_start(call.state, app) or await _recall_replicas(call, app)
+    is_known = call.state.feature_level >= ENDING_APPS
+    command = StartApp(app.name, max(1, replicas)) if is_known else ScaleApp(app.name, replicas)
+    return await _resize(call, command, "Application started successfully")
+
+
+async def _recall_replicas(call: Call, app: App) -> int:
+    """Return the number of replicas before a stop that an earlier version has not recorded."""
+    wanted = Filter.of(call.state, call.reach, ["app_scaled"], [f"app/{app.spec.namespace}/{short(app.name)}"])
+    events = await all_remembered(call.deps.replica, wanted, since=None)
+    numbers = [int(event.data["previous_replicas"]) for event in reversed(events) if event.type == "app_scaled"]
+    # Nodes forget old events, but not the revision that was deployed.
+    return next(filter(None, numbers), call.state.specs[app.name, app.revision].replicas or 1)
+
+
+async def _resize(call: Call, command: ScaleApp | StopApp | StartApp, message: str) -> Response:
+    name = command.name
+    outcome = await call.propose(command, about=("apps", name))
     if not isinstance(outcome, Scaled):
         raise InternalError(f"unexpected outcome of a scale: {type(outcome).__name__}")
-    message = "Application scaled successfully"
     return Response(ScaleAnswer(short(name), outcome.previous_replicas, outcome.new_replicas, message))
 
 
@@ -211,6 +246,18 @@ ROUTES = (
         handler=scale,
         body=ScaleBody,
         answer=ScaleAnswer,
+    ),
+    *(
+        Route(
+            method="POST",
+            path=f"/apps/{{app_name}}/{verb}",
+            access=Access.OPERATE,
+            permission="apps:update",
+            handler=handler,
+            answer=ScaleAnswer,
+            subject=_APP,
+        )
+        for verb, handler in (("stop", stop_app), ("start", start_app))
     ),
     Route(
         method="POST",

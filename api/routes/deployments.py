@@ -36,6 +36,7 @@ from consensus.apply.naming import as_written
 from consensus.commands import (
     AnyCommand,
     CreateDeployment,
+    DismissDeployment,
     ExecuteDeployment,
     PromoteDeployment,
     RollbackDeployment,
@@ -188,6 +189,11 @@ async def rollback(call: Call) -> Response:
     return await _act(call, RollbackDeployment(_deployment(call).id), "Deployment rollback started")
 
 
+async def dismiss(call: Call) -> Response:
+    """Dismiss the failure of a deployment. Its app stays as it is, and the alert `rollout-failed` ends."""
+    return await _act(call, DismissDeployment(_deployment(call).id), "Deployment dismissed")
+
+
 async def promote(call: Call) -> Response:
     """Continue a deployment that waits for promotion. An A/B test needs the name of the winning `variant`."""
     body = await call.decode_body(PromoteBody) if await call.has_body() else PromoteBody()
@@ -305,6 +311,7 @@ ROUTES = (
     ),
     _action("execute", execute),
     _action("rollback", rollback),
+    _action("dismiss", dismiss),
     _action("promote", promote, PromoteBody),
     Route(
         method="PUT",

@@ -1,4 +1,4 @@
-"""Stacks: deploy a compose project, list, get, delete, and the file of the last deploy."""
+"""Stacks: deploy a compose project, list, get, stop, start, restart, delete, and the file of the last deploy."""
 
 from __future__ import annotations
 
@@ -37,6 +37,7 @@ from consensus.model.app import App
 from consensus.model.namespace import Name, short
 from consensus.model.published_port import PublishedPort
 from consensus.model.task import Task
+from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.store.state import State
 
 
@@ -57,7 +58,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class StackAnswer(Struct, frozen=True, kw_only=True):
-    """The result of a deploy.
+    """The result of a deploy, a stop, a start or a restart.
 
     Attributes:
         warnings: what the stack does otherwise than its author may expect.
@@ -105,7 +106,8 @@ def _apps(call: Call) -> Sequence[App]:
 async def deploy_stack(call: Call) -> Response:
     """Deploy a compose project: create what is missing, update what differs, delete what is gone.
 
-    All objects change together, or none does. Updates of apps then proceed by their strategies.
+    All objects change together, or none does. Updates of apps then proceed by their strategies. Services that were
+    stopped, or have exited or failed, start again.
     """
     body = await call.decode_body(StackBody)
     name = _name(call.path["stack_name"])
@@ -114,9 +116,7 @@ async def deploy_stack(call: Call) -> Response:
     if not (objects.apps or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
     objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.apps.values())))
-    # As with docker compose, a deploy starts what was stopped.
-    stopped = {short(app.name) for app in apps_by_stack(call.state).get(name, ()) if app.spec.replicas == 0}
-    objects = replace(objects, unsized=objects.unsized - stopped)
+    objects = replace(objects, starts=True)
     more, warnings = await plan_storage(call, name, body.source, external=objects.external)
     done = await deploy(
         call, name, objects, owner=Owner(LABEL, name), prune=body.prune, dry_run=body.dry_run, more=more
@@ -195,6 +195,53 @@ async def delete_stack(call: Call) -> Response:
     return Response(Message(name=name, message="Stack deleted successfully"))
 
 
+async def stop_stack(call: Call) -> Response:
+    """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start."""
+    changes = {short(app.name): "none" if is_stopped(call.state, app) else "stop" for app in _apps(call)}
+    return await _change_apps(call, changes, "Stack stopped successfully")
+
+
+async def start_stack(call: Call) -> Response:
+    """Start the apps of a stack that were stopped, or have exited or failed, in the order of their dependencies."""
+
+    def is_down(app: App) -> bool:
+        return _may_resume(call.state, app) or bool(list_ended_replicas(call.state, app))
+
+    changes = {short(app.name): "start" if is_down(app) else "none" for app in _apps(call)}
+    return await _change_apps(call, changes, "Stack started successfully")
+
+
+async def restart_stack(call: Call) -> Response:
+    """Replace the replicas of all apps of a stack, and start the apps that were stopped."""
+    changes = {short(app.name): "start" if _may_resume(call.state, app) else "restart" for app in _apps(call)}
+    return await _change_apps(call, changes, "Stack restarted successfully")
+
+
+def _may_resume(state: State, app: App) -> bool:
+    """Return whether the app was stopped. One that its file gives no replicas stays without."""
+    stopped = state.stopped_apps.get(app.name)
+    is_disabled = not state.specs[app.name, app.revision].replicas if stopped is None else stopped.by_spec
+    return is_stopped(state, app) and not is_disabled
+
+
+async def _change_apps(call: Call, changes: Mapping[str, str], message: str) -> Response:
+    """Stop, start or restart apps of the stack as one change. `changes`: one of these verbs or `none`, by app."""
+    name = call.path["stack_name"]
+    # Also where there is nothing to do.
+    call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), name)
+    operations = {
+        f"app {app}": Operation("POST", f"/restart?namespace={name}", {"name": app})
+        if verb == "restart"
+        else Operation("POST", f"/apps/{app}/{verb}?namespace={name}")
+        for app, verb in changes.items()
+        if verb != "none"
+    }
+    if operations:
+        await run_atomically(call, list(operations.values()), titles=list(operations))
+    objects = [DeployedObject(kind="app", name=app, change=verb) for app, verb in changes.items()]
+    return Response(StackAnswer(name=name, message=message, objects=objects, warnings=[]))
+
+
 async def get_stack_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of all apps of a stack."""
     name, _ = call.path["stack_name"], _apps(call)
@@ -230,6 +277,18 @@ ROUTES = (
         answer=ComposeAnswer,
         batchable=False,
         replicated=False,
+    ),
+    *(
+        Route(
+            method="POST",
+            path=f"/stacks/{{stack_name}}/{verb}",
+            access=Access.SELF,
+            handler=handler,
+            answer=StackAnswer,
+            batchable=False,
+            replicated=False,
+        )
+        for verb, handler in (("stop", stop_stack), ("start", start_stack), ("restart", restart_stack))
     ),
     Route(
         method="GET",

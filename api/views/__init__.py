@@ -19,6 +19,7 @@ certificate.py     certificates of domains
 versions.py        secrets, config files and their versions
 volume.py          volumes
 domain.py          domains, with their routes and certificates
+differences.py     the differences between two specs or two texts
 env.py             hides the values of environment variables
 fields.py          copies the fields that two Structs have in common
 guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce

@@ -40,8 +40,11 @@ from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Amount, Strategy
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import Toleration
+from consensus.queries.endings import find_failed_dependency
 from consensus.queries.followed_apps import awaits_restart
+from consensus.queries.namespaces import map_homes
 from consensus.store.anonymous_volumes import describe_loss
+from consensus.store.names import make_reference
 from consensus.store.state import State
 
 V = TypeVar("V", bound=Struct)
@@ -117,13 +120,14 @@ def _same(view: type[V], value: Struct) -> V:
     return view(**same_fields(view, value))
 
 
-class AppContainer(Struct, frozen=True):
+class AppContainer(Struct, frozen=True, omit_defaults=True):
     """A container of an app.
 
     Attributes:
         message: why it does not run.
         revision: the revision of the app's history that it runs; null for the one that a rollout brings.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
+        retired: whether it is being removed; left out if not.
     """
 
     id: str
@@ -135,6 +139,7 @@ class AppContainer(Struct, frozen=True):
     started_at: str | None
     revision: int | None
     standby: bool
+    retired: bool = False
 
 
 def _container(state: State, task: Task) -> AppContainer:
@@ -148,6 +153,7 @@ def _container(state: State, task: Task) -> AppContainer:
         started_at=time_or_none(task.status.started_at_s),
         revision=revision_number(state, task),
         standby=state.is_on_standby(task),
+        retired=not task.wanted,
     )
 
 
@@ -184,6 +190,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
         deployment_id: the deployment in progress.
         deployment_message: the progress of that deployment, and what delays it.
         outdated_replicas: how many replicas have yet to be replaced, as after a restart of the app.
+        failed_dependency: the app whose replica has ended, so that replicas of this one wait in vain.
         warnings: which data the loss of a node would lose, and where replicas run unguarded.
 
     The fields from `entrypoint` on are left out if the app does not set them.
@@ -220,6 +227,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     revision: int
     generation: int
     outdated_replicas: int = 0
+    failed_dependency: str | None = None
     entrypoint: list[str] | None = None
     working_dir: AbsolutePath | None = None
     user: str | None = None
@@ -283,7 +291,7 @@ def _status(state: State, app: App, tasks: Sequence[Task], running: int) -> str:
     wanted = app.spec.replicas
     if state.is_suspended(app.spec.namespace):
         return "suspended"
-    if not wanted and not app.spec.is_global:
+    if not wanted and (not app.spec.is_global or app.name in state.stopped_apps):
         return "scaled_down"
     if wanted and running >= wanted:
         return "running"
@@ -331,10 +339,12 @@ def app_detail(state: State, app: App, now_s: float) -> AppDetail:
         "autoscale": _autoscale_view(app),
     }
     loss = describe_loss(state, app.name, spec) if app.name in state.app_volumes else None
+    failed = find_failed_dependency(state, app.name, app.revision) if spec.depends_on and spec.replicas else None
     return AppDetail(
         **{**settings, **same_fields(AppItem, item), **views},
         containers=[_container(state, task) for task in tasks],
         outdated_replicas=len(wanted) if awaits_restart(state, app) else sum(map(state.is_outdated, wanted)),
+        failed_dependency=failed and make_reference(map_homes(state, "apps"), spec.namespace, failed.app),
         deployment_id=app.rollout or None,
         deployment_message=None if deployment is None else deployment_message(state, app, deployment, now_s),
         revision=app.revision,

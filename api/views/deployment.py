@@ -8,15 +8,24 @@ import msgspec
 from msgspec import Struct
 
 from api.views.container import time_or_none
+from api.views.differences import compare_values
 from consensus.apply.naming import as_written
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App, Revision
+from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, HookRun, steps_of
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
+from consensus.model.wait import AwaitsApps, sentence
+from consensus.queries.data_uses import list_data_mounts
+from consensus.queries.endings import list_awaited
 from consensus.queries.progress import Progress, describe_failures, describe_hindrance, measure_progress
 from consensus.store.state import State
+
+_NAMED_CHANGES = 4
+_UNNAMED_FIELDS = ("image", "image_digest", "image_architectures", "replicas")
+"""The image has words of its own, and the number of replicas changes without a revision."""
 
 
 class DeploymentItem(Struct, frozen=True, kw_only=True):
@@ -109,6 +118,8 @@ class RevisionItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         number: counts from 1.
+        summary: what has changed since the revision before, such as ``changed image to nginx:2, env.DEBUG``.
+        config_versions, secret_versions: the versions of config files and secrets that its replicas get, by name.
         spec: a body of ``PUT /apps/{name}`` that restores the revision.
     """
 
@@ -117,7 +128,10 @@ class RevisionItem(Struct, frozen=True, kw_only=True):
     image_digest: str | None
     created_at: str
     reason: str
+    summary: str
     current: bool
+    config_versions: dict[str, int]
+    secret_versions: dict[str, int]
     spec: dict[str, Any]
 
 
@@ -241,6 +255,9 @@ def _in_progress(state: State, app: App, deployment: Deployment, seen: Progress)
         return "Stopping the old replicas"
     if seen.counted < seen.wanted:
         hindered = describe_hindrance(app, deployment, seen) or describe_failures(state, app, deployment)
+        if not hindered and (awaited := list_awaited(state, app.name, deployment.new_revision)):
+            # If old replicas stop first, there is no new one yet that could say so.
+            hindered = sentence(AwaitsApps(tuple(awaited)))
         return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else "")
     if deployment.promoted:
         return f"Watching all replicas: {counts}"
@@ -264,6 +281,35 @@ def revision_item(state: State, app: App, entry: Revision) -> RevisionItem:
         image_digest=known_digest(spec.image, spec.image_digest),
         created_at=format_utc(entry.created_at_s),
         reason=entry.reason,
+        summary=_summarise(state, app, entry),
+        config_versions=_map_versions(spec, "config_files"),
+        secret_versions=_map_versions(spec, "secrets"),
         current=entry == app.history[-1],
         spec=body,
     )
+
+
+def _map_versions(spec: AppSpec, table: str) -> dict[str, int]:
+    return {short(mount.name): mount.used_version for mount in list_data_mounts(spec, table) if mount.used_version}
+
+
+def _summarise(state: State, app: App, entry: Revision) -> str:
+    """Describe the change that has led to a revision. Values other than the image are left out: they may be secret."""
+    earlier = app.history[: app.history.index(entry)]
+    if not earlier:
+        return "first deploy" if entry.number == 1 else "oldest revision that is kept"
+    before, spec = (state.specs[app.name, each.revision] for each in (earlier[-1], entry))
+    names = []
+    if before.image != spec.image:
+        names.append(f"image to {spec.image}")
+    elif before.image_digest != spec.image_digest:
+        names.append(f"image to another build of {spec.image}")
+    for table, noun in (("config_files", "config file"), ("secrets", "secret")):
+        old, new = _map_versions(before, table), _map_versions(spec, table)
+        names += [f"{noun} {name} to version {new[name]}" for name in new if old.get(name, new[name]) != new[name]]
+    fields = compare_values(as_written(state, before), as_written(state, spec))
+    names += [each.field for each in fields if each.field not in _UNNAMED_FIELDS]
+    if len(names) > _NAMED_CHANGES:
+        names[_NAMED_CHANGES - 1 :] = [f"{len(names) - _NAMED_CHANGES + 1} more fields"]
+    text = f"changed {', '.join(names)}" if names else "no setting changed"
+    return f"rollback: {text}" if entry.reason.endswith(" rolled back") else text

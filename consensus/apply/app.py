@@ -1,4 +1,4 @@
-"""Apps: deploy, scale, restart, delete."""
+"""Apps: deploy, scale, stop, start, restart, delete."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from consensus.apply.service import end_unused, port_taken, serve_app
 from consensus.apply.slots import free_slots, surplus, wanted_by_slot
 from consensus.apply.task import mint_task, retire
 from consensus.apply.volume import provide_volumes, volume_taken
-from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp
+from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
 from consensus.log.features import APP_EVENTS, TENANTS
 from consensus.model.anonymous_volume import AppVolumes
-from consensus.model.app import App, Revision
+from consensus.model.app import App, Revision, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.autoscale import Autoscaled
 from consensus.model.event import EventType
@@ -32,6 +32,7 @@ from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Deployed, Done, Refusal, RefusalCode, Scaled, conflict, invalid, not_found
 from consensus.queries.confinement import confines
+from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.followed_apps import record_followed
 from consensus.store.anonymous_volumes import list_slots_with_data
 
@@ -249,6 +250,36 @@ def scale(draft: Draft, command: ScaleApp) -> AnyOutcome:
         created=created,
         removed=[task.id for task in removed],
     )
+
+
+def stop(draft: Draft, command: StopApp) -> AnyOutcome:
+    app = draft.state.apps.get(command.name)
+    if app is None or not app.spec.is_global:
+        return scale(draft, ScaleApp(name=command.name, replicas=0))
+    # The leader then takes it off its nodes.
+    draft.put(StoppedApp(app=app.name, replicas=app.spec.replicas))
+    draft.put_app(replace(app, updated_at_s=draft.time_s))
+    return Scaled(name=app.name, previous_replicas=app.spec.replicas, new_replicas=0, created=[], removed=[])
+
+
+def start(draft: Draft, command: StartApp) -> AnyOutcome:
+    """Bring back the replicas of a stopped app. Otherwise remove those that have ended, which the leader replaces."""
+    app = draft.state.apps.get(command.name)
+    if app is None:
+        return not_found("app", command.name)
+    if is_stopped(draft.state, app):
+        if not app.spec.is_global:
+            replicas = count_replicas_at_start(draft.state, app) or command.replicas
+            return scale(draft, ScaleApp(name=app.name, replicas=replicas))
+        draft.delete(StoppedApp, app.name)
+        draft.put_app(replace(app, updated_at_s=draft.time_s))
+    ended = list_ended_replicas(draft.state, app)
+    if len(ended) > TASKS_AT_ONCE:
+        restart(draft, RestartApp(app.name))
+    for task in ended[:TASKS_AT_ONCE]:
+        retire(draft, task)
+    replicas, removed = app.spec.replicas, [task.id for task in ended[:TASKS_AT_ONCE]]
+    return Scaled(name=app.name, previous_replicas=replicas, new_replicas=replicas, created=[], removed=removed)
 
 
 def _emit(draft: Draft, event: EventType, app: App, **data: object) -> None:

@@ -8,7 +8,7 @@ from consensus.apply import rollout
 from consensus.apply.app import dependency_cycle, not_scalable, out_of_bounds, port_conflict, unknown_priority
 from consensus.apply.data_pins import newest_versions, unknown_data
 from consensus.apply.draft import Draft
-from consensus.apply.hook import begin_hook
+from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.http_route import domain_port_conflict, route_conflict
 from consensus.apply.namespace import foreign, moved
 from consensus.apply.security_policy import refused_images
@@ -16,6 +16,7 @@ from consensus.apply.volume import volume_taken
 from consensus.commands import (
     AdvanceDeployment,
     CreateDeployment,
+    DismissDeployment,
     EndStandby,
     ExecuteDeployment,
     PromoteDeployment,
@@ -291,6 +292,20 @@ def rollback(draft: Draft, command: RollbackDeployment) -> AnyOutcome:
     return Done()
 
 
+def dismiss(draft: Draft, command: DismissDeployment) -> AnyOutcome:
+    deployment = draft.state.deployments.get(command.deployment_id)
+    if deployment is None:
+        return not_found("deployment", command.deployment_id)
+    if deployment.status is DeploymentStatus.PAUSED:
+        return conflict(f"deployment {deployment.id!r} is paused; promote it or roll it back")
+    if deployment.status not in (DeploymentStatus.FAILED, DeploymentStatus.ROLLING_BACK, DeploymentStatus.ROLLED_BACK):
+        return conflict(f"deployment {deployment.id!r} is {deployment.status}: there is no failure to dismiss")
+    app = draft.state.apps.get(deployment.app)
+    if app is not None and app.failed_rollout == deployment.id:
+        draft.put_app(replace(app, failed_rollout=""))
+    return Done()
+
+
 def advance(draft: Draft, command: AdvanceDeployment) -> AnyOutcome:
     deployment = draft.state.deployments.get(command.deployment_id)
     if deployment is None:
@@ -352,13 +367,16 @@ def _step(draft: Draft, app: App, deployment: Deployment, message: str, before: 
 
 
 def _take_over(draft: Draft, app: App, deployment: Deployment) -> AnyOutcome:
-    spec = draft.state.specs[app.name, deployment.new_revision]
-    refusal = port_conflict(draft, spec) or route_conflict(draft, spec) or foreign(draft, spec)
-    if refusal is not None:
+    if (refusal := _refuse_promotion(draft, deployment)) is not None:
         return _fail(draft, app, deployment, refusal.message)
     deployment = rollout.take_over(draft, app, deployment)
     rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
+
+
+def _refuse_promotion(draft: Draft, deployment: Deployment) -> Refusal | None:
+    spec = draft.state.specs[deployment.app, deployment.new_revision]
+    return port_conflict(draft, spec) or route_conflict(draft, spec) or foreign(draft, spec)
 
 
 def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOutcome:
@@ -366,6 +384,12 @@ def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOut
     draft.put_app(app)
     if deployment.strategy.failure_action == "pause":
         failed = rollout.put_deployment(draft, deployment, status=DeploymentStatus.PAUSED, message=reason)
+    elif deployment.one_shot and deployment.step and _refuse_promotion(draft, deployment) is None:
+        # The app keeps the failed replica with its log, and the next start runs the new version again.
+        stop_hooks(draft, deployment, reason)
+        if not deployment.promoted:
+            deployment = rollout.take_over(draft, app, deployment)
+        failed = rollout.finish(draft, draft.state.apps[app.name], deployment, DeploymentStatus.FAILED, reason)
     else:
         failed = rollout.turn_back(draft, app, deployment, reason)
     rollout.emit(draft, EventType.DEPLOYMENT_FAILED, failed)

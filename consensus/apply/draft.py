@@ -16,7 +16,8 @@ from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc
 from consensus.log.entry import CommandId
-from consensus.model.app import App
+from consensus.log.features import ENDING_APPS
+from consensus.model.app import App, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import REMEMBERED, AuditNote, AuditRecord
 from consensus.model.cluster import Cluster
@@ -225,6 +226,17 @@ class Draft:
         published = self._index_ports(app.name, None if old is None else old.spec, app.spec)
         routed = self._index_domains(app.name, frozenset() if old is None else old.spec.domains, app.spec.domains)
         self._put("apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed)
+        if old is not None and old.spec.replicas != app.spec.replicas and not app.spec.is_global:
+            self._record_stop(app, old.spec.replicas)
+
+    def _record_stop(self, app: App, previous_replicas: int) -> None:
+        """Keep the number of replicas while the app has none, whether a stop, a scaling or a deployment took them."""
+        if not app.spec.replicas and self.state.feature_level >= ENDING_APPS:
+            deployment = self.state.find_deployment(app)
+            by_spec = deployment is not None and not deployment.replicas
+            self.put(StoppedApp(app=app.name, replicas=previous_replicas, by_spec=by_spec))
+        elif app.name in self.state.stopped_apps:
+            self.delete(StoppedApp, app.name)
 
     def _index_ports(self, app: str, before: AppSpec | None, after: AppSpec | None) -> dict[str, Any]:
         """Return the indexes of published ports, in which `app` has those of `after` instead of `before`."""
@@ -291,6 +303,8 @@ class Draft:
         published = self._index_ports(app.name, app.spec, None)
         routed = self._index_domains(app.name, app.spec.domains)
         self._delete("apps", app.name, apps_by_service=by_service, changing_apps=changing, **published, **routed)
+        if app.name in self.state.stopped_apps:
+            self.delete(StoppedApp, app.name)
         for name, revision in [key for key in self.state.specs if key[0] == app.name]:
             self._forget_unused_spec(name, revision)
 

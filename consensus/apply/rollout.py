@@ -16,13 +16,14 @@ from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import end_unused, serve_app
 from consensus.apply.task import retire
 from consensus.apply.volume import provide_volumes
-from consensus.log.features import RETURNS_TO_STANDBY
+from consensus.log.features import ENDING_APPS, RETURNS_TO_STANDBY
 from consensus.model.app import App, Revision, Standby
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, steps_of
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
-from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Strategy
+from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Simple, Strategy
+from consensus.queries.endings import is_one_shot
 from consensus.queries.followed_apps import record_followed
 from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
@@ -96,6 +97,8 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     requested = deployment.strategy
     if not same and must_roll(draft.state, app, specs[0], requested):
         deployment = replace(deployment, strategy=_in_place(requested))
+    if draft.state.feature_level >= ENDING_APPS and isinstance(deployment.strategy, RollingUpdate | Simple):
+        deployment = replace(deployment, one_shot=is_one_shot(draft.state, app, specs[0]))
     if app.standby is not None and not same and _returns_to_standby(draft, app, deployment, specs[0]):
         revisions: tuple[int, ...] = (app.standby.revision,)
         deployment = replace(deployment, forgiven=_without_broken(draft, app, app.standby.revision))

@@ -59,7 +59,7 @@ from consensus.commands.alert_receiver import (
     UpdateSilence,
 )
 from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
-from consensus.commands.app import DeleteApp, DeployApp, PlaceGlobalApp, RestartApp, ScaleApp
+from consensus.commands.app import DeleteApp, DeployApp, PlaceGlobalApp, RestartApp, ScaleApp, StartApp, StopApp
 from consensus.commands.backup import (
     BeginBackup,
     CreateBackupSchedule,
@@ -101,6 +101,7 @@ from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, U
 from consensus.commands.deployment import (
     AdvanceDeployment,
     CreateDeployment,
+    DismissDeployment,
     EndStandby,
     ExecuteDeployment,
     PromoteDeployment,
@@ -224,6 +225,8 @@ AnyCommand = (
     | ScaleApp
     | PlaceGlobalApp
     | RestartApp
+    | StopApp
+    | StartApp
     | DeleteApp
     | PlaceTasks
     | CreateTasks
@@ -236,6 +239,7 @@ AnyCommand = (
     | ExecuteDeployment
     | PromoteDeployment
     | RollbackDeployment
+    | DismissDeployment
     | AdvanceDeployment
     | EndStandby
     | CreateJob

@@ -29,6 +29,22 @@ class PlaceGlobalApp(Command, frozen=True):
     node_ids: list[str]
 
 
+class StopApp(Command, frozen=True):
+    """Removes all replicas of an app, and keeps their number for its start."""
+
+    name: str
+
+
+class StartApp(Command, frozen=True):
+    """Starts a stopped app, or replaces those of its replicas that have ended.
+
+    `replicas` is the number for an app without a record of its stop, such as one that an earlier version has stopped.
+    """
+
+    name: str
+    replicas: int = 1
+
+
 class RestartApp(Command, frozen=True):
     name: str
 

@@ -34,6 +34,12 @@ class PromoteDeployment(Command, frozen=True):
     variant: str | None = None
 
 
+class DismissDeployment(Command, frozen=True):
+    """Accepts what the app runs after this deployment has failed, which ends the alert about it."""
+
+    deployment_id: str
+
+
 class RollbackDeployment(Command, frozen=True):
     deployment_id: str
 

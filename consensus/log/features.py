@@ -28,7 +28,7 @@ from msgspec.structs import fields
 
 from consensus.commands.alert_receiver import RecordSentAlerts
 from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
-from consensus.commands.app import ScaleApp
+from consensus.commands.app import ScaleApp, StartApp, StopApp
 from consensus.commands.backup import (
     BeginBackup,
     CreateBackupSchedule,
@@ -52,7 +52,7 @@ from consensus.commands.cloud import CreateCloudMachine, DeleteCloudMachine, For
 from consensus.commands.cluster import FoundCluster, RotateMemberKey
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
 from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
-from consensus.commands.deployment import AdvanceDeployment, CreateDeployment
+from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, DismissDeployment
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.join_token import UseJoinToken
 from consensus.commands.node import EvacuateNode, ReportConditions, ReportFacts, ReportPaths, ReportPorts
@@ -152,6 +152,8 @@ CONFINED_WORKLOADS = 4
 """From this level on, apps, jobs and pipelines note that their author's rights are limited."""
 GUARDED_SERVERS = 4
 """From this level on, volumes and backup schedules note that a user without power over nodes has named their server."""
+ENDING_APPS = 4
+"""From this level on, the cluster records stopped apps, and deployments note that they update a one-shot."""
 GUARDED_PLACEMENT = 4
 """From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
@@ -224,6 +226,9 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     RenewCopy: 4,
     ReportCopies: 4,
     SealMountOptions: 4,
+    StopApp: 4,
+    StartApp: 4,
+    DismissDeployment: 4,
 }
 """Commands that were added after level 1. Those that only write a row have the level of its table instead."""
 ROWS_SINCE: Mapping[type[Struct], int] = {table.row: table.level for table in TABLES.values() if table.level > 1}

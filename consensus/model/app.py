@@ -29,6 +29,19 @@ class Standby(Struct, frozen=True):
     until_s: float | None = None
 
 
+class StoppedApp(Struct, frozen=True, kw_only=True):
+    """An app that was stopped. It is a row of its own, because `App` may have no further field.
+
+    Attributes:
+        replicas: the number that a start brings back. A global app gets one on each node that fits instead.
+        by_spec: whether a new spec has asked for no replicas. The start of its stack then leaves the app as it is.
+    """
+
+    app: str
+    replicas: int
+    by_spec: bool = False
+
+
 class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An app as the cluster stores it.
 
@@ -38,7 +51,7 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         generation: grows with each change that needs new replicas, such as a restart. The leader replaces tasks of
             older generations.
         rollout: the id of the running deployment, or "".
-        failed_rollout: the id of the last failed deployment, until another one completes.
+        failed_rollout: the id of the last failed deployment, until another one completes or a user dismisses it.
         history: the oldest entry first. The last one is the present revision.
         places: the node of each slot of a global app.
         autoscaled: when the app was last scaled by its CPU use.

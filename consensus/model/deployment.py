@@ -91,6 +91,8 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         version: counts the changes of this row. A decision that was made for an older version is refused.
         new_revisions: the deployed revision, or one for each variant of an A/B test until one wins.
         in_place: whether the existing replicas stay, because the change does not concern their containers.
+        one_shot: whether new replicas may end with exit code 0. A failure is then not rolled back, because that would
+            run the old version again.
         step: the present step, from 1; 0 before the first one and during the `pre` hook.
         steps: the number of steps, which stays the same if the app is scaled meanwhile.
         step_at_s: when the present step or the rollback began.
@@ -123,6 +125,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     old_revision: int = 0
     new_revisions: tuple[int, ...] = ()
     in_place: bool = False
+    one_shot: bool = False
     step: int = 0
     steps: int = 0
     step_at_s: float = 0.0

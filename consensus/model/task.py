@@ -219,6 +219,11 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return bool(self.run) and self.status.state.terminal
 
     @property
+    def has_completed(self) -> bool:
+        """Whether the container has exited with code 0, and is not started again."""
+        return self.status.final and self.status.state is TaskState.COMPLETED
+
+    @property
     def health(self) -> Health:
         """The combined result of all health checks. A failed container makes the task unhealthy, and an unready one
         makes it unready."""

@@ -6,6 +6,8 @@ confinement.py      keeps what users of single namespaces write off the process 
 data_uses.py        what uses a secret or a config file, and which versions of it
 domains.py          which apps have a domain, and which nodes answer it
 drain.py            the progress of a node's drain, and the reasons why tasks are still on the node
+endings.py          apps that are stopped, replicas that have ended, and what that means for the apps that depend on
+                    them
 endpoints.py        whether the name of a service leads to its virtual address, and which replicas get its connections
 followed_apps.py    apps that restart after an app that they depend on was updated or restarted
 image_policy.py     what the security policies say of images

@@ -97,10 +97,13 @@ def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | N
 _ROWS: dict[type[commands.Command], tuple[str, str]] = {
     commands.ScaleApp: ("apps", "name"),
     commands.RestartApp: ("apps", "name"),
+    commands.StopApp: ("apps", "name"),
+    commands.StartApp: ("apps", "name"),
     commands.DeleteApp: ("apps", "name"),
     commands.ExecuteDeployment: ("deployments", "deployment_id"),
     commands.PromoteDeployment: ("deployments", "deployment_id"),
     commands.RollbackDeployment: ("deployments", "deployment_id"),
+    commands.DismissDeployment: ("deployments", "deployment_id"),
     commands.SuspendJob: ("jobs", "name"),
     commands.TriggerJob: ("jobs", "name"),
     commands.DeleteJob: ("jobs", "name"),

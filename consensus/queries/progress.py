@@ -9,6 +9,7 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, Share, shares
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
+from consensus.queries.endings import has_ended, must_complete
 from consensus.store.state import State
 
 _ROUNDING = 1e-6
@@ -91,6 +92,12 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
     step_is_ahead = deployment.step_at_s > wall_s + CLOCK_SKEW_S
     failing = [task for task in tasks if task.failing]
     count_at_s = [at_s + least_s for at_s in since]
+    if deployment.one_shot:
+        failing = [task for task in failing if not task.has_completed]
+        if must_complete(state, app):
+            # Only the exit code of its last attempt tells whether a migration has worked.
+            failing, count_at_s = list(filter(has_ended, failing)), []
+        count_at_s += [wall_s for task in tasks if task.has_completed]
     counted = len(current) - len(tasks) + sum(at_s <= wall_s for at_s in count_at_s)
     wanted = _count_new_wanted(app, deployment)
     down = sum(not task.serving for task in failing)

@@ -18,7 +18,7 @@ from consensus.model.access import Group, OwnRole
 from consensus.model.alert import Alert
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence
 from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, with_mounts
-from consensus.model.app import App
+from consensus.model.app import App, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import AuditRecord
 from consensus.model.backup import BackupSchedule
@@ -161,6 +161,7 @@ class State(Struct, frozen=True, kw_only=True):
         Map[str, Certificate], Table(key="name", kind="certificate", namespace=_get_own_namespace, level=3)
     ] = Map()
     acme_accounts: Annotated[Map[str, AcmeAccount], Table(key="directory", level=3)] = Map()
+    stopped_apps: Annotated[Map[str, StoppedApp], Table(key="app", level=4)] = Map()
     app_volumes: Annotated[Map[str, AppVolumes], Table(key="app", level=4)] = Map()
     task_volumes: Annotated[Map[str, TaskVolumes], Table(key="task_id", level=4)] = Map()
     volume_adoptions: Annotated[Map[str, VolumeAdoption], Table(key="volume", level=4)] = Map()
@@ -338,11 +339,11 @@ class State(Struct, frozen=True, kw_only=True):
     def _leaves(self, node: Node, task: Task) -> bool:
         """Return whether the task moves to another node when its node is evacuated.
 
-        A task stays if its data is on the node or if it must not run twice. A serving task only moves if the node's
-        engine is unavailable.
+        A task stays if its data is on the node, if it must not run twice, or if it has completed. A serving task only
+        moves if the node's engine is unavailable.
         """
         spec = self.resolve_spec(task)
-        if task.bound_to or spec.keep_lost:
+        if task.bound_to or spec.keep_lost or (task.has_completed and not task.run):
             return False
         if any(mount.name in self.volumes and self.volumes[mount.name].is_bound for mount in spec.all_volumes):
             return False

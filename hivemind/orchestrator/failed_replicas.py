@@ -9,6 +9,7 @@ from consensus.commands import AdvanceDeployment
 from consensus.log import features
 from consensus.model.deployment import FailedReplica
 from consensus.model.task import Task, TaskState
+from consensus.queries.endings import find_failed_dependency
 from consensus.queries.progress import list_new_tasks
 from consensus.store.state import State
 from hivemind.orchestrator.deps import LastLines
@@ -26,6 +27,8 @@ async def with_failed_replicas(command: AdvanceDeployment, state: State, last_li
     if deployment is None or app is None or not known:
         return command
     failing = [task for task in list_new_tasks(state, app, deployment) if not task.serving and _has_run(task)]
+    if not failing and (ended := find_failed_dependency(state, app.name, deployment.new_revision)):
+        failing = [ended]
     failing.sort(key=lambda task: (not task.failing, task.slot, task.id))
     lines: dict[str, list[str]] = {}
 

@@ -28,7 +28,7 @@ def plan(state: State, names: Iterable[str]) -> list[PlaceGlobalApp]:
         app = state.apps.get(name)
         if app is None or not app.spec.is_global:
             continue
-        fitting = _fitting(state, app, paused=paused)
+        fitting = [] if name in state.stopped_apps else _fitting(state, app, paused=paused)
         if set(fitting) != set(app.places.values()):
             commands.append(PlaceGlobalApp(name, fitting))
     return commands
@@ -63,7 +63,8 @@ def accepts(state: State, app: App, node: Node) -> bool:
     except ValueError:
         return False
     return (
-        _may_stay(node, spec, terms)
+        app.name not in state.stopped_apps
+        and _may_stay(node, spec, terms)
         and _may_begin(node, spec)
         and node.belongs_to(state.find_node_tenant(spec.namespace))
     )

@@ -42,6 +42,8 @@ def limits_of(state: State, app: App, deployment: Deployment | None) -> Limits:
     if deployment.forced or isinstance(strategy, Simple):
         return Limits(0, replicas, stop_first=True)
     accept = not back and (strategy.failure_action == "continue" or is_within_ratio(state, app, deployment))
+    # A replica that has completed counts as failing, too.
+    accept = accept or (deployment.one_shot and not back)
     if app.spec.keep_lost and not _starts_first(strategy):
         stops = RollingUpdate(order="stop-first", max_unavailable=getattr(strategy, "max_unavailable", None))
         return Limits(0, stops.at_once(replicas)[1], stop_first=True, give_way=back, accept_failing=accept)

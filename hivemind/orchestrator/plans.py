@@ -293,7 +293,7 @@ class Plans:
         return _plan_each(REPLICAS, _size(state, apps), "app", apps, partial(replicas.plan, state))
 
     def _rolling(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        apps = self._take_changed(ROLLING, state)
+        apps = self._take_changed(ROLLING, state).union(rolling.list_dependent_rollouts(state))
         return _plan_each(ROLLING, _size(state, apps), "app", apps, partial(rolling.plan, state))
 
     # -- where they run

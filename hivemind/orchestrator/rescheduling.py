@@ -20,7 +20,8 @@ def _waits(state: State, node: Node | None, task_id: str, wall_s: float) -> bool
     app = state.apps.get(task.app)
     if node is None or node.status is not NodeStatus.LOST or not task.wanted or app is None:
         return False
-    return wall_s - node.status_since_s < app.spec.reschedule_after_s
+    # The successor of a one-shot that has completed would do its work again.
+    return task.has_completed or wall_s - node.status_since_s < app.spec.reschedule_after_s
 
 
 def awaits_nodes(state: State) -> bool:

@@ -12,11 +12,14 @@ from collections.abc import Iterable
 from itertools import chain
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from consensus.commands import CreateTasks, RemoveTasks
 from consensus.model.app import App
+from consensus.model.deployment import DeploymentStatus
 from consensus.model.task import Task
 from consensus.queries.drain import is_held
+from consensus.queries.endings import list_awaited
 from consensus.queries.writers import awaits_end_of
 from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
@@ -31,12 +34,30 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
         app = state.apps.get(name)
         if app is not None:
             limits = limits_of(state, app, state.find_deployment(app))
+            if limits.unavailable and _awaits_apps(state, app):
+                # Old replicas would stop although the new ones cannot start yet, and perhaps never will.
+                limits = replace(limits, unavailable=0)
             for replica_set in sets_of(state, app):
                 # Surplus tasks go first (`replicas`), because replacements could change which slots are surplus.
                 if replica_set.surplus:
                     continue
                 commands += _plan_set(state, app, replica_set, limits)
     return commands
+
+
+def list_dependent_rollouts(state: State) -> list[str]:
+    """List the apps whose deployment may go on because another app has changed."""
+    deployments = (state.find_deployment(state.apps[name]) for name in state.changing_apps)
+    return [each.app for each in deployments if each and state.specs[each.app, each.new_revision].depends_on]
+
+
+def _awaits_apps(state: State, app: App) -> bool:
+    """Return whether replicas of the app serve, while its deployment waits for the apps that it depends on."""
+    deployment = state.find_deployment(app)
+    if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
+        return False
+    awaited = list_awaited(state, app.name, deployment.new_revision)
+    return bool(awaited) and any(map(state.serves, state.list_app_tasks(app.name)))
 
 
 class Turnover(Struct):

@@ -12,6 +12,7 @@ from consensus.commands import AdvanceDeployment, EndStandby, ForgetRuns
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
+from consensus.queries.endings import describe_failed_dependency, find_failed_dependency
 from consensus.queries.progress import (
     Progress,
     describe_failures,
@@ -114,6 +115,8 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
     if seen.failing > (strategy.max_failure_ratio or 0.0) * seen.wanted:
         return f"{seen.failing} of {seen.wanted} new replicas fail: {describe_failures(state, app, deployment)}"
     serving = f"{seen.counted} of {seen.wanted} new replicas serve"
+    if seen.counted < seen.wanted and (ended := find_failed_dependency(state, app.name, deployment.new_revision)):
+        return describe_failed_dependency(ended)
     if seen.unplaced is not None and (why := _impossible(state, app, deployment)):
         return f"{serving}, and the others never will: {why}"
     if late:
@@ -121,7 +124,8 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
         if seen.counted >= seen.wanted:
             return f"the old replicas have not stopped, {since}"
         blocked = "" if seen.unplaced is None else seen.unplaced.placement_message
-        why = blocked or describe_failures(state, app, deployment) or "they are not healthy"
+        unfinished = "they have not completed" if deployment.one_shot else "they are not healthy"
+        why = blocked or describe_failures(state, app, deployment) or unfinished
         return f"{serving}, {since}: {why}"
     return ""
 
@@ -166,7 +170,8 @@ def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) 
     if app.standby is None and len(old) == len(wanted) and (missing == 0 or given_up):
         # The rollback completes even if old replicas fail, to allow another deployment that repairs the app.
         failing = sum(task.failing and not task.serving for task in old) + missing
-        if late or all(state.serves(task) or task.failing for task in old):
+        waits_in_vain = find_failed_dependency(state, app.name, app.revision) is not None
+        if late or waits_in_vain or all(state.serves(task) or task.failing for task in old):
             message = deployment.message
             if failing:
                 message += f"; {failing} of {app.spec.replicas} old replicas fail, too"

@@ -180,7 +180,7 @@ class TaskLifecycle:
                 if self.status.state is TaskState.FAILED and self.container is None and not self._image_ready:
                     self._pauses.retry_now()
             case ProcessExited():
-                if self.wanted and self._restarts_enabled and self.status.state is TaskState.RUNNING:
+                if self.wanted and self._resumes and self.status.state is TaskState.RUNNING:
                     self._interrupt()
             case Seen(container):
                 if self._operation is None:
@@ -323,7 +323,7 @@ class TaskLifecycle:
             self._note_running(container)
             if self._may_start and self._must_stop and self._pauses.over(now_s):
                 self._stop(container)
-        elif container is not None and container.interrupted and state is TaskState.RUNNING and self._restarts_enabled:
+        elif container is not None and container.interrupted and state is TaskState.RUNNING and self._resumes:
             self._interrupt()
             if self._may_start and self._pauses.over(now_s):
                 self._start(container)
@@ -334,11 +334,17 @@ class TaskLifecycle:
 
     @property
     def _restarts_enabled(self) -> bool:
-        """Whether the restart policy allows restarts.
-
-        If so, a container that stopped with its engine or machine continues its run. Otherwise its run has ended.
-        """
+        """Whether the restart policy allows restarts."""
         return self._restarts is not None and self._restarts.enabled()
+
+    @property
+    def _resumes(self) -> bool:
+        """Whether a container that stopped with its engine or machine continues its run. Otherwise its run has ended.
+
+        The restart policy is about programs that end by themselves. Whatever it says, a replica would be replaced if
+        its node stayed away, so it also comes back with its node.
+        """
+        return self._task is not None and not self._runs_once
 
     def _interrupt(self) -> None:
         self._stop_probes()

@@ -112,7 +112,7 @@ async def test_a_deploy_starts_what_was_stopped(admin: Any, world: Any) -> None:
     await put(admin, PROJECT)
     await admin.send("POST", "/scale?namespace=shop", {"name": "web", "replicas": 0})
     status, answer = await put(admin, PROJECT)
-    assert (status, of(answer)["app web"]) == (200, "update")
+    assert (status, of(answer)["app web"]) == (200, "start")
     assert world.fsm.state.apps["shop/web"].spec.replicas == 1
 
 

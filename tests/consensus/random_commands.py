@@ -394,6 +394,8 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.PlaceGlobalApp(rng.choice(_APPS), rng.sample(_NODES, rng.randint(0, 4))),
     lambda rng, _: c.PlaceGlobalApp(rng.choice(_APPS), rng.sample(_NODES, rng.randint(0, 4))),
     lambda rng, _: c.RestartApp(rng.choice(_APPS)),
+    lambda rng, _: c.StopApp(rng.choice(_APPS)),
+    lambda rng, _: c.StartApp(rng.choice(_APPS), rng.randint(1, 2)),
     lambda rng, _: c.DeleteApp(rng.choice(_APPS)),
     lambda rng, _: c.CreateDeployment(
         rng.choice(_APPS), _change(rng), rng.choice(_STRATEGIES), execute=rng.random() < 0.8
@@ -401,6 +403,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, state: c.ExecuteDeployment(_some_deployment(rng, state)),
     lambda rng, state: c.PromoteDeployment(_some_deployment(rng, state), rng.choice([None, None, "a"])),
     lambda rng, state: c.RollbackDeployment(_some_deployment(rng, state)),
+    lambda rng, state: c.DismissDeployment(_some_deployment(rng, state)),
     lambda rng, state: _advance(rng, state),
     lambda rng, state: _advance(rng, state),
     lambda rng, _: c.CreateJob(_job(rng)),

@@ -132,6 +132,11 @@ def _apps(scene: Scene) -> dict[str, Any]:
             make("POST", f"/deployments/{made['id']}/execute")
         return Write(None, [made["id"]])
 
+    def abandoned(name: str) -> Write:
+        write = deployment(name)
+        make("POST", f"/deployments/{write.variables[0]}/rollback")
+        return write
+
     def promotion(name: str) -> Write:
         write = deployment(name, executed=True, strategy={"type": "canary", "promotion": "manual"})
         path = f"/deployments/{write.variables[0]}"
@@ -157,12 +162,15 @@ def _apps(scene: Scene) -> dict[str, Any]:
         "PUT /apps/{app_name}": of_app(lambda name: Write(app(name), [name]), replicas=1),
         "DELETE /apps/{app_name}": of_app(lambda name: Write(None, [name])),
         "POST /scale": of_app(lambda name: Write({"name": name, "replicas": 1})),
+        "POST /apps/{app_name}/stop": of_app(lambda name: Write(None, [name]), replicas=1),
+        "POST /apps/{app_name}/start": of_app(lambda name: Write(None, [name])),
         "POST /restart": of_app(lambda name: Write({"name": name})),
         "POST /deployments": of_app(
             lambda name: Write(change(name), then=[("POST", "/deployments/{id}/execute")]), replicas=1
         ),
         "POST /deployments/{id}/execute": of_app(deployment),
         "POST /deployments/{id}/rollback": of_app(partial(deployment, executed=True)),
+        "POST /deployments/{id}/dismiss": of_app(abandoned),
         "POST /deployments/{id}/promote": of_app(promotion, replicas=1),
         "POST /apps/{app_name}/rollback": of_app(revert),
         "PUT /containers/{container_id}/files": files,
@@ -204,12 +212,14 @@ def _documents(scene: Scene) -> dict[str, Any]:
 
         return _after(scene, install, lambda name, _: Write(body(name), [name]))
 
+    of_stack = _after(
+        scene, lambda name: ("PUT", f"/stacks/{name}", stack(name).body), lambda name, _: Write(None, [name])
+    )
     upload = {"chart": "shop", "archive": base64.b64encode(chart()).decode()}
     return {
         "PUT /stacks/{stack_name}": stack,
-        "DELETE /stacks/{stack_name}": _after(
-            scene, lambda name: ("PUT", f"/stacks/{name}", stack(name).body), lambda name, _: Write(None, [name])
-        ),
+        "DELETE /stacks/{stack_name}": of_stack,
+        **{f"POST /stacks/{{stack_name}}/{verb}": of_stack for verb in ("stop", "start", "restart")},
         "POST /stacks/{stack_name}/compose": compose_file,
         "POST /manifests": manifests,
         "POST /manifests/delete": lambda name: Write({"objects": documents.manifests(name, 20000)[:3]}),

@@ -33,6 +33,7 @@ from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.domains import get_domain_ports, has_domains
+from consensus.queries.endings import count_replicas_at_start, is_stopped
 from consensus.queries.namespaces import list_touched, map_homes
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -124,6 +125,12 @@ def _create(state: State, author: Author, command: commands.DeployApp | commands
 def _scale(state: State, author: Author, command: commands.ScaleApp) -> None:
     if (app := state.apps.get(command.name)) is not None:
         refuse_replica_volumes(state, replace(app.spec, replicas=command.replicas))
+
+
+def _start(state: State, author: Author, command: commands.StartApp) -> None:
+    if (app := state.apps.get(command.name)) is not None and is_stopped(state, app) and not app.spec.is_global:
+        replicas = count_replicas_at_start(state, app) or command.replicas
+        refuse_replica_volumes(state, replace(app.spec, replicas=replicas))
 
 
 def _update_job(state: State, author: Author, command: commands.UpdateJob) -> None:
@@ -264,6 +271,7 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.CreateJob: _create,
     commands.UpdateJob: _update_job,
     commands.ScaleApp: _scale,
+    commands.StartApp: _start,
     commands.CreateDeployment: _create_deployment,
     commands.ExecuteDeployment: _execute,
     commands.RollbackDeployment: _roll_back,

@@ -4,6 +4,7 @@ changes.py    the operations that turn the stack that the cluster has into the w
 deploying.py  carries out what a stack or manifests ask for, as one change
 endpoints.py  adapts the names of services to clusters that cannot give them stable addresses
 free_ports.py chooses the ports of the nodes that a file leaves open
+fields.py     the fields that a plan changes, for people to read
 notes.py      what a file asks for and Hivemind does otherwise
 wanted.py     the objects that a stack or manifests ask for
 """

@@ -14,6 +14,7 @@ from api.formats.apply.notes import Note
 from api.formats.apply.wanted import HOOK, ComposeContent, Owner, Wanted
 from consensus.apply.naming import as_written
 from consensus.apply.rollout import target_spec
+from consensus.log.features import ENDING_APPS
 from consensus.model.anonymous_volume import upgraded
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -21,18 +22,20 @@ from consensus.model.config_file import ConfigFile
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.job import JobSpec
 from consensus.model.mount_passwords import hide_passwords
+from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting
 from consensus.model.versions import version_id, written
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
+from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.namespaces import map_homes
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 _POLICY, _POLICIES = "network-policy", "/security/network-policies"
 W = TypeVar("W", bound=WorkloadSpec)
-Verb = Literal["create", "update", "run", "delete", "none"]
+Verb = Literal["create", "update", "start", "run", "delete", "none"]
 
 
 class Planned(Struct, frozen=True):
@@ -43,6 +46,9 @@ class Planned(Struct, frozen=True):
         operation: None where nothing changes.
         spec: that of a created or updated app or job. It becomes the body of `operation` when its images are known.
         deployment_id: the running deployment that already leads to what is wanted.
+        before: the spec that an updated app or job has now, with its pins; or the row of another updated object.
+        after: what it becomes, without pins.
+        follow_ups: further operations of the same change, which come after those of all objects.
     """
 
     kind: str
@@ -51,6 +57,9 @@ class Planned(Struct, frozen=True):
     operation: Operation | None = None
     spec: AppSpec | JobSpec | None = None
     deployment_id: str | None = None
+    before: Struct | None = None
+    after: Struct | None = None
+    follow_ups: tuple[Operation, ...] = ()
 
     def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> Planned:
         """Return a copy whose operation has the result of `complete` for `spec` as its body."""
@@ -71,15 +80,18 @@ def plan_changes(
     owner: Owner | None = None,
     prune: bool = False,
     same_secrets: Collection[str] = (),
+    dismisses: bool = False,
 ) -> Iterator[Planned]:
     """Yield the changes in the order in which they are made.
 
-    An app whose secrets or configs change is updated, too, so that the user sees its rollout.
+    An app is compared with what it runs. So it is updated, too, if its secrets or configs change, and if it has older
+    versions of them since a rollback.
 
     Args:
         prune: whether to delete the apps and jobs of `owner` that are not wanted any more. Volumes, secrets and configs
             stay.
         same_secrets: the secrets that have the wanted value already.
+        dismisses: whether to dismiss the failed deployments of apps that are wanted as they are.
 
     Raises:
         Misplaced: an app or job of the same name does not belong to `owner`, or an external volume does not exist.
@@ -113,17 +125,54 @@ def plan_changes(
                 raise Misplaced(f"app {name!r} of namespace {namespace!r} does not belong to the {owner}")
             yield Planned("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
             continue
-        deployment, is_unsized = _find_running_deployment(state, app), name in wanted.unsized
-        coming = find_coming_spec(state, app)
-        if _is_present(state, coming, spec, is_unsized=is_unsized) and not _uses(spec, renewed):
-            yield Planned("app", name, "none", deployment_id=None if deployment is None else deployment.id)
-        elif deployment is not None and _is_present(state, app.spec, spec, is_unsized=is_unsized):
-            path = f"/deployments/{deployment.id}/rollback"
-            yield Planned("app", name, "update", _make_operation("POST", path, namespace))
-        else:
-            spec = replace(spec, replicas=coming.replicas) if is_unsized else spec
-            yield Planned("app", name, "update", _make_operation("PUT", f"/apps/{name}", namespace), spec)
+        planned = _plan_app(state, app, wanted, is_renewed=_uses(spec, renewed))
+        # A further deployment decides by itself whether the failure is over.
+        if dismisses and app.failed_rollout in state.deployments and not (planned.spec or planned.deployment_id):
+            dismissal = _make_operation("POST", f"/deployments/{app.failed_rollout}/dismiss", namespace)
+            planned = replace(planned, follow_ups=(*planned.follow_ups, dismissal))
+        yield planned
     yield from _plan_jobs(state, namespace, wanted, owner, prune=prune)
+
+
+def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Planned:
+    """Plan the change of an app that exists. `is_renewed`: whether one of its secrets or configs gets a new version."""
+    name, namespace = short(app.name), app.spec.namespace
+    spec, deployment, coming = wanted.apps[name], _find_running_deployment(state, app), find_coming_spec(state, app)
+    # The number of replicas of a global app follows from the nodes.
+    is_unsized = name in wanted.unsized or (spec.is_global and coming.is_global)
+    resumes = wanted.starts and is_stopped(state, app) and (is_unsized or spec.replicas > 0)
+    replicas = (count_replicas_at_start(state, app) or 1) if resumes else coming.replicas
+    starts = state.feature_level >= ENDING_APPS and (resumes or (wanted.starts and list_ended_replicas(state, app)))
+    start = _make_operation("POST", f"/apps/{name}/start", namespace)
+
+    def is_wanted(present: AppSpec) -> bool:
+        has_contents = not (is_renewed or any(_list_outdated_mounts(state, present)))
+        return has_contents and _is_present(state, present, spec, is_unsized=is_unsized)
+
+    # Without a record of the stop, a start might bring another number of replicas than the file's.
+    is_known = not resumes or app.name in state.stopped_apps
+    if starts and is_known and deployment is None and is_wanted(replace(coming, replicas=replicas)):
+        return Planned("app", name, "start", start)
+    if not resumes and is_wanted(coming):
+        return Planned("app", name, "none", deployment_id=None if deployment is None else deployment.id)
+    if not resumes and deployment is not None and is_wanted(app.spec):
+        rollback = _make_operation("POST", f"/deployments/{deployment.id}/rollback", namespace)
+        return Planned("app", name, "update", rollback, before=coming, after=as_written(state, app.spec))
+    if is_unsized and not spec.is_global:
+        spec = replace(spec, replicas=replicas)
+    update = _make_operation("PUT", f"/apps/{name}", namespace)
+    # An update that replaces no replicas, such as of routes, would leave the ended ones as they are.
+    follow_ups = (start,) if starts and spec.replicas else ()
+    return Planned("app", name, "update", update, spec, before=coming, after=spec, follow_ups=follow_ups)
+
+
+def _list_outdated_mounts(state: State, spec: AppSpec) -> Iterator[DataMount]:
+    """Yield the secrets and configs of a stored spec that should have their newest version, and have an older one."""
+    for table in data_uses.FIELDS:
+        for mount in data_uses.list_data_mounts(spec, table):
+            row = getattr(state, table).get(mount.name)
+            if row is not None and mount.on_change != "none" and not mount.version and 0 < mount.pinned < row.version:
+                yield mount
 
 
 def _find_running_deployment(state: State, app: App) -> Deployment | None:
@@ -175,7 +224,8 @@ def _plan_policies(
         elif existing is None:
             yield Planned(_POLICY, name, "create", Operation("POST", _POLICIES, _make_body(policy)))
         else:
-            yield Planned(_POLICY, name, "update", Operation("PUT", f"{_POLICIES}/{name}", _make_body(policy)))
+            update = Operation("PUT", f"{_POLICIES}/{name}", _make_body(policy))
+            yield Planned(_POLICY, name, "update", update, before=existing, after=policy)
     if not prune or owner is None:
         return
     for name, policy in state.network_policies.items():
@@ -203,7 +253,8 @@ def _plan_jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None
         if _is_same(as_written(state, job.spec), spec):
             yield Planned("job", name, "none")
             continue
-        yield Planned("job", name, "update", _make_operation("PUT", f"/jobs/{name}", namespace), spec)
+        update = _make_operation("PUT", f"/jobs/{name}", namespace)
+        yield Planned("job", name, "update", update, spec, before=job.spec, after=spec)
         if _is_same(replace(as_written(state, job.spec), service_links=spec.service_links), spec):
             # The job was stored before `service_links` existed, and must not run again for it.
             continue
@@ -271,7 +322,7 @@ def _plan_contents(state: State, namespace: str, wanted: Wanted, same_secrets: C
                 yield Planned(kind, name, "none")
             elif row is not None:
                 operation = _make_operation("PUT", f"{path}/{name}", namespace, value)
-                yield Planned(kind, name, "update", operation)
+                yield Planned(kind, name, "update", operation, before=row, after=content)
             else:
                 labels = {label: text or "" for label, text in content.labels.items()}
                 body = {"name": name, "namespace": namespace, "labels": labels, **value}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 
 import trio
 from msgspec import Struct
@@ -13,6 +14,7 @@ from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
 from api.formats.apply.endpoints import adapt_endpoints
+from api.formats.apply.fields import PlanFields
 from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Owner, Wanted
@@ -21,9 +23,12 @@ from api.specs import data_body, image_pins
 from api.specs.anonymous_data import warn_of_loss
 from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_settings
 from api.specs.secret_values import has_value
+from api.views.differences import FieldChange
 from api.views.guard_warnings import warn_of_placement
-from consensus.log.features import ANONYMOUS_VOLUMES, NAMES_PER_NAMESPACE
+from consensus.log.features import ANONYMOUS_VOLUMES, ENDING_APPS, NAMES_PER_NAMESPACE
 from consensus.model.anonymous_volume import downgraded
+from consensus.model.secret import SecretUnavailable
+from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_homes
 from consensus.store.names import find_or_make_key
@@ -31,19 +36,24 @@ from consensus.store.state import State
 
 _CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
 """Network policies belong to no namespace, so a role for a namespace lacks it."""
+_DISMISS = Need(Access.OPERATE, "deployments:update")
+_READ_FILES = Need(Access.VIEW, "config-files:read")
+_TABLES = {"secret": "secrets", "config-file": "config_files"}
 
 
 class DeployedObject(Struct, frozen=True, kw_only=True):
-    """An object, and what the deploy does with it: create, update, run, delete or none.
+    """An object, and what the deploy does with it: create, update, start, run, delete or none.
 
     Attributes:
         deployment_id: the deployment that carries out the update of an app; also one that runs already.
+        fields: in the answer to a dry run, what an update changes, compared with what runs.
     """
 
     kind: str
     name: str
     change: str
     deployment_id: str | None = None
+    fields: list[FieldChange] = []
 
 
 class Deployed(Struct, frozen=True):
@@ -97,10 +107,14 @@ async def deploy(
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
     wanted = adapt_endpoints(call.state, wanted)
     same_secrets = await _find_same_secrets(call, namespace, wanted)
+    dismisses = call.state.feature_level >= ENDING_APPS and call.identity.reach(_DISMISS).holds(namespace)
+    state = call.state
 
     def plan() -> list[Planned]:
         try:
-            found = plan_changes(call.state, namespace, wanted, owner=owner, prune=prune, same_secrets=same_secrets)
+            found = plan_changes(
+                state, namespace, wanted, owner=owner, prune=prune, same_secrets=same_secrets, dismisses=dismisses
+            )
             return [each for each in found if each.verb != "delete" or (each.kind, each.name) not in wanted.spared]
         except Misplaced as error:
             raise Conflict(str(error)) from None
@@ -117,7 +131,11 @@ async def deploy(
     if dry_run and (changing := [each for each in planned if each.operation is not None]):
         operations = [each.operation for each in changing if each.operation is not None]
         await rehearse(call, operations, [f"{each.kind} {each.name}" for each in changing], applied=not follows_hooks)
-    objects = list(map(_describe_object, planned)) if dry_run else await _carry_out(call, planned, more)
+    if dry_run:
+        fields = await _prepare_fields(call, state, namespace, wanted, planned)
+        objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields, pins) for each in planned])
+    else:
+        objects = await _carry_out(call, planned, more)
     specs = [each.spec for each in planned if each.spec is not None]
     # Networks that a file declares have a note; the other services are in the one of their stack.
     ignored = [
@@ -139,6 +157,38 @@ async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[
             if has_value(call, row, value):
                 same.add(name)
     return same
+
+
+async def _prepare_fields(
+    call: Call, state: State, namespace: str, wanted: Wanted, planned: Sequence[Planned]
+) -> PlanFields:
+    """Collect the contents that the changes of fields show, and those that they must hide."""
+    renewed = {(_TABLES[each.kind], each.name) for each in planned if each.kind in _TABLES and each.verb == "update"}
+    files = {
+        name: await data_body.read(f"configs.{name}", content.content or "", content.encoding)
+        for name, content in wanted.configs.items()
+        if ("config_files", name) in renewed
+    }
+    values: set[bytes] = set()
+    for name, content in wanted.secrets.items():
+        values.add(await data_body.read(f"secrets.{name}", content.content or "", content.encoding))
+        row = state.secrets.get(find_or_make_key(map_homes(state, "secrets"), namespace, name))
+        if row is None:
+            continue
+        for version in row.versions:
+            # A value that this node cannot open is none that it could recognise in other fields.
+            with suppress(SecretUnavailable):
+                values.add(call.deps.secret_values.open(state, row.name, version))
+    may_read = call.identity.reach(_READ_FILES).holds(namespace)
+    texts = {value.decode(errors="replace").strip() for value in values}
+    return PlanFields(state, renewed, files if may_read else None, texts)
+
+
+def _describe_plan(planned: Planned, fields: PlanFields, pins: image_pins.Pins) -> DeployedObject:
+    if isinstance(planned.after, WorkloadSpec) and planned.spec is not None:
+        # The tag of the image may have moved.
+        planned = replace(planned, after=pins.pin_spec(planned.after))
+    return replace(_describe_object(planned), fields=fields.describe(planned))
 
 
 async def delete(
@@ -176,7 +226,8 @@ def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection
 async def _carry_out(call: Call, planned: Sequence[Planned], more: Mapping[str, Operation]) -> list[DeployedObject]:
     operations = [each.operation for each in planned if each.operation is not None]
     titles = [f"{each.kind} {each.name}" for each in planned if each.operation is not None]
-    operations, titles = [*operations, *more.values()], [*titles, *more]
+    operations += [*(operation for each in planned for operation in each.follow_ups), *more.values()]
+    titles += [*(f"{each.kind} {each.name}" for each in planned for _ in each.follow_ups), *more]
     results = iter(await run_atomically(call, operations, titles=titles) if operations else ())
     return [_describe_object(each, None if each.operation is None else next(results).data) for each in planned]
 

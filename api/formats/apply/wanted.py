@@ -58,6 +58,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     Attributes:
         external: volumes that must exist already.
         repeated: the jobs that are deleted and created again by each deploy, so that they run again.
+        starts: whether the deploy starts apps that were stopped, and replicas that have ended, as docker compose does.
         unsized: the apps whose number of replicas the file leaves open.
         unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
             without `host_address`.
@@ -71,6 +72,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     external: frozenset[str] = frozenset()
     jobs: Mapping[str, JobSpec] = {}
     repeated: frozenset[str] = frozenset()
+    starts: bool = False
     unsized: frozenset[str]
     unnumbered_ports: Mapping[str, Sequence[Port]] = {}
     policies: Mapping[str, NetworkPolicy] = {}

@@ -17,7 +17,7 @@ from hivemind.cli.output.printing import warn
 from hivemind.cli.output.progress import Bar, show_bar
 from hivemind.cli.waits.diagnosis import explain, is_failing
 from hivemind.cli.waits.polling import look_on_events
-from hivemind.cli.waits.rollout_progress import wait_for_rollout
+from hivemind.cli.waits.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
 from hivemind.client import Client
 from hivemind.client.address import path_part
 
@@ -38,6 +38,7 @@ class _Result(Struct, frozen=True):
     Attributes:
         rollout: the deployment in progress.
         is_final: whether waiting does not help.
+        culprit: the app that this one waits for in vain.
         look_again_s: when the result may be another one without any event.
         running: the containers that run, each with the number of its restarts.
         warnings: about the app, once it runs. Only then may the cluster know the volumes of its images.
@@ -46,15 +47,17 @@ class _Result(Struct, frozen=True):
     problem: str | None
     rollout: str = ""
     is_final: bool = False
+    culprit: str = ""
     look_again_s: float = 0.0
     running: Running = frozenset()
     warnings: tuple[str, ...] = ()
 
 
-def wait_for_replicas(session: Session, name: str, timeout_s: float) -> None:
+def wait_for_replicas(session: Session, name: str, timeout_s: float, *, accepts_rollback: bool = False) -> None:
     """Return when exactly the wanted number of replicas runs and is healthy, or when the app is completed.
 
     Exits 1 after `timeout_s`, or when a replica ends again and again, with its last lines.
+    `accepts_rollback`: whether the app is wanted as a rollback that is under way leaves it.
     """
     full = name if session.namespace is None else f"{session.namespace}/{name}"
     with explain_interrupt(
@@ -65,12 +68,15 @@ def wait_for_replicas(session: Session, name: str, timeout_s: float) -> None:
         if result.problem is not None and not result.rollout:
             outcome = "fails" if result.is_final else f"is not ready after {timeout_s:g} s"
             click.echo(f"hivemind: {name} {outcome}: {result.problem}", err=True)
-            explain(session, name)
+            explain(session, result.culprit or name)
             sys.exit(Exit.GENERAL)
     for text in result.warnings if session.output == "table" else ():
         warn(text)
     if result.rollout:
-        wait_for_rollout(session, result.rollout, timeout_s)
+        if accepts_rollback and is_rolling_back(session, result.rollout):
+            wait_for_undo(session, result.rollout, timeout_s)
+        else:
+            wait_for_rollout(session, result.rollout, timeout_s)
         wait_for_replicas(session, name, timeout_s)
 
 
@@ -104,14 +110,17 @@ async def _look(client: Client, name: str, progress: Bar, proven: Running = froz
         return _Result(None)
     if app.get("deployment_id"):
         return _Result("a rollout is in progress", rollout=app["deployment_id"])
+    if culprit := app.get("failed_dependency"):
+        problem = f"it depends on {culprit}, which has exited or failed"
+        return _Result(problem, is_final=True, culprit=culprit if "/" in culprit else f"{app['namespace']}/{culprit}")
     unproven = {c["id"]: left_s for c in ready if _run(c) not in proven and (left_s := _compute_unproven_s(app, c)) > 0}
-    unplaced = app.get("mode") == "global" and not wanted
+    unplaced = app.get("mode") == "global" and not wanted and app["status"] != "scaled_down"
     is_complete = len(ready) == wanted == len(containers) and not (unplaced or outdated)
     if is_complete and not unproven:
         progress.update(done, wanted, f"{name}: {'running' if wanted else 'stopped'}")
         return _Result(None, warnings=tuple(app.get("warnings", ())) if wanted else ())
     progress.update(done, wanted, f"{name}: {waits_for}")
-    lost = any(_is_lost(c, app["restart"]) for c in containers)
+    lost = any(_is_lost(c, app["restart"]) for c in containers if not c.get("retired"))
     up = max(done - len(unproven), 0)
     return _Result(
         problem=f"{up} of {wanted} replicas are ready" + (f" ({'; '.join(messages)})" if messages else ""),

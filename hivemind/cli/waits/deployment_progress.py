@@ -6,9 +6,8 @@ import math
 
 from consensus.model.namespace import DEFAULT, qualified
 from hivemind.cli.connection.session import Session
-from hivemind.cli.output.progress import show_bar
 from hivemind.cli.waits.app_progress import wait_for_replicas
-from hivemind.cli.waits.rollout_progress import follow, wait_for_rollout
+from hivemind.cli.waits.rollout_progress import wait_for_rollout, wait_for_undo
 from hivemind.client import ApiError
 
 _ENDED = ("completed", "failed", "rolled_back")
@@ -39,9 +38,3 @@ def undo_deployment(session: Session, deployment_id: str) -> None:
             return
         raise
     wait_for_undo(session, deployment_id, math.inf)
-
-
-def wait_for_undo(session: Session, deployment_id: str, timeout_s: float) -> None:
-    """Wait until the deployment is rolled back."""
-    with show_bar(f"{deployment_id}: rolling back") as progress:
-        session.run(lambda client: follow(client, deployment_id, timeout_s, progress))

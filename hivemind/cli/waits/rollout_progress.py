@@ -39,6 +39,18 @@ def wait_for_rollout(session: Session, deployment_id: str, timeout_s: float) -> 
     return str(last["message"])
 
 
+def wait_for_undo(session: Session, deployment_id: str, timeout_s: float) -> None:
+    """Wait until the deployment is rolled back."""
+    with show_bar(f"{deployment_id}: rolling back") as progress:
+        session.run(lambda client: follow(client, deployment_id, timeout_s, progress))
+
+
+def is_rolling_back(session: Session, deployment_id: str) -> bool:
+    """Return whether the rollback of the deployment is under way, or has just ended."""
+    status = session.ask(lambda client: client.get(f"/deployments/{deployment_id}/status"))["status"]
+    return status in ("rolling_back", "rolled_back")
+
+
 async def follow(client: Client, deployment_id: str, timeout_s: float, progress: Bar) -> dict[str, Any]:
     status: dict[str, Any] = {"status": "unknown", "message": "no answer yet"}
 

@@ -34,6 +34,14 @@ class AsyncAppMethods(AsyncOperations):
         """Change the number of replicas of an app."""
         return typed(await self.post("/scale", {"name": name, "replicas": replicas}), models.Scaled)
 
+    async def stop_app(self, name: str) -> models.Scaled:
+        """Stop the containers of an app. The app keeps its settings, and its number of replicas for the next start."""
+        return typed(await self.post(f"/apps/{path_part(name)}/stop"), models.Scaled)
+
+    async def start_app(self, name: str) -> models.Scaled:
+        """Start a stopped app with as many replicas as before, or replace the replicas that have exited or failed."""
+        return typed(await self.post(f"/apps/{path_part(name)}/start"), models.Scaled)
+
     async def restart(self, name: str) -> models.Done:
         """Replace the replicas of an app one after the other."""
         return typed(await self.post("/restart", {"name": name}), models.Done)

@@ -66,6 +66,10 @@ class AsyncDeploymentMethods(AsyncOperations):
         """Roll a deployment back."""
         return typed(await self.post(f"/deployments/{path_part(deployment_id)}/rollback"), models.Done)
 
+    async def dismiss_deployment(self, deployment_id: str) -> models.Done:
+        """Dismiss the failure of a deployment. Its app stays as it is, and the alert `rollout-failed` ends."""
+        return typed(await self.post(f"/deployments/{path_part(deployment_id)}/dismiss"), models.Done)
+
     async def promote_deployment(self, deployment_id: str, *, variant: str | None = None) -> models.Done:
         """Continue a deployment that waits for promotion. An A/B test needs the name of the winning `variant`."""
         body = given({"variant": variant})

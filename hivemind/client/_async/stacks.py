@@ -35,7 +35,8 @@ class AsyncStackMethods(AsyncOperations):
     ) -> models.Stack:
         """Deploy a compose project: create what is missing, update what differs, delete what is gone.
 
-        All objects change together, or none does. Updates of apps then proceed by their strategies.
+        All objects change together, or none does. Updates of apps then proceed by their strategies. Services that
+        were stopped, or have exited or failed, start again.
         """
         body = given({"compose": compose, "source": source, "prune": prune, "dry_run": dry_run})
         return typed(await self.put(f"/stacks/{path_part(name)}", body), models.Stack)
@@ -55,6 +56,18 @@ class AsyncStackMethods(AsyncOperations):
             {"file": file, "variables": variables, "environment": environment, "overrides": overrides, "files": files}
         )
         return typed(await self.post(f"/stacks/{path_part(name)}/compose", body), models.Compose)
+
+    async def stop_stack(self, name: str) -> models.Stack:
+        """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start."""
+        return typed(await self.post(f"/stacks/{path_part(name)}/stop"), models.Stack)
+
+    async def start_stack(self, name: str) -> models.Stack:
+        """Start the apps of a stack that were stopped, or have exited or failed, in the order of their dependencies."""
+        return typed(await self.post(f"/stacks/{path_part(name)}/start"), models.Stack)
+
+    async def restart_stack(self, name: str) -> models.Stack:
+        """Replace the replicas of all apps of a stack, and start the apps that were stopped."""
+        return typed(await self.post(f"/stacks/{path_part(name)}/restart"), models.Stack)
 
     async def stack_file(self, name: str) -> models.ComposeFiles:
         """Get the compose file of a stack's last deploy, with the files and variables that came with it."""

@@ -34,6 +34,14 @@ class SyncAppMethods(SyncOperations):
         """Change the number of replicas of an app."""
         return typed(self.post("/scale", {"name": name, "replicas": replicas}), models.Scaled)
 
+    def stop_app(self, name: str) -> models.Scaled:
+        """Stop the containers of an app. The app keeps its settings, and its number of replicas for the next start."""
+        return typed(self.post(f"/apps/{path_part(name)}/stop"), models.Scaled)
+
+    def start_app(self, name: str) -> models.Scaled:
+        """Start a stopped app with as many replicas as before, or replace the replicas that have exited or failed."""
+        return typed(self.post(f"/apps/{path_part(name)}/start"), models.Scaled)
+
     def restart(self, name: str) -> models.Done:
         """Replace the replicas of an app one after the other."""
         return typed(self.post("/restart", {"name": name}), models.Done)

@@ -234,6 +234,7 @@ from hivemind.client.models.stacks import (
     Compose,
     ComposeFiles,
     DeployedObject,
+    FieldChange,
     Stack,
     StackDetail,
 )
@@ -302,6 +303,7 @@ __all__ = [
     "ExportTest",
     "FailedReplica",
     "FailingPart",
+    "FieldChange",
     "GossipKey",
     "GossipKeyChanged",
     "Group",

@@ -161,6 +161,7 @@ class AppContainer(Struct, frozen=True, kw_only=True):
         message: why it does not run.
         revision: the revision of the app's history that it runs; null for the one that a rollout brings.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
+        retired: whether it is being removed; left out if not.
     """
 
     id: str
@@ -172,6 +173,7 @@ class AppContainer(Struct, frozen=True, kw_only=True):
     started_at: datetime | None = None
     revision: int | None = None
     standby: bool = False
+    retired: bool = False
 
 
 class Severities(Struct, frozen=True, kw_only=True):
@@ -248,6 +250,7 @@ class AppDetail(App, frozen=True, kw_only=True):
     revision: int = 0
     generation: int = 0
     outdated_replicas: int = 0
+    failed_dependency: str | None = None
     entrypoint: list[str] | None = None
     working_dir: str | None = None
     user: str | None = None
@@ -399,6 +402,9 @@ class Revision(Struct, frozen=True, kw_only=True):
 
     Attributes:
         number: counts from 1.
+        summary: what has changed since the revision before, such as ``changed image to nginx:2, env.DEBUG``.
+        config_versions: the versions of config files and secrets that its replicas get, by name.
+        secret_versions: the versions of config files and secrets that its replicas get, by name.
         spec: a body of ``PUT /apps/{name}`` that restores the revision.
     """
 
@@ -409,6 +415,9 @@ class Revision(Struct, frozen=True, kw_only=True):
     current: bool
     spec: dict[str, Any]
     image_digest: str | None = None
+    summary: str = ""
+    config_versions: dict[str, int] = field(default_factory=dict)
+    secret_versions: dict[str, int] = field(default_factory=dict)
 
 
 class ContainerHealth(Struct, frozen=True, kw_only=True):

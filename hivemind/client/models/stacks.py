@@ -11,17 +11,33 @@ from msgspec import Struct, field
 from hivemind.client.models.apps import App
 
 
+class FieldChange(Struct, frozen=True, kw_only=True):
+    """A value that a deploy changes.
+
+    Attributes:
+        field: such as ``image``, ``env.DEBUG``, ``routes[shop.example.com]``, or ``line 12`` of a config file.
+        old: the value in use, as text or JSON; null if there is none. Secret values are ``<hidden>``.
+        new: the value after the deploy; null if the deploy removes it.
+    """
+
+    field: str
+    old: str | None
+    new: str | None
+
+
 class DeployedObject(Struct, frozen=True, kw_only=True):
-    """An object, and what the deploy does with it: create, update, run, delete or none.
+    """An object, and what the deploy does with it: create, update, start, run, delete or none.
 
     Attributes:
         deployment_id: the deployment that carries out the update of an app; also one that runs already.
+        fields: in the answer to a dry run, what an update changes, compared with what runs.
     """
 
     kind: str
     name: str
     change: str
     deployment_id: str | None = None
+    fields: list[FieldChange] = field(default_factory=list)
 
 
 class Stack(Struct, frozen=True, kw_only=True):

@@ -25,10 +25,11 @@ from runtime.tasks.inputs import (
 from tests.runtime.tasks.test_transitions import SPEC, Bench, container, died
 
 ON_FAILURE = AppSpec(name="web", image="busybox:local", restart=RestartPolicy(policy="on-failure", max_attempts=5))
+NEVER = AppSpec(name="web", image="busybox:local", restart=RestartPolicy(policy="no"))
 STOPPED = died(0, interrupted=True)
 
 
-@pytest.mark.parametrize("spec", [SPEC, ON_FAILURE])
+@pytest.mark.parametrize("spec", [SPEC, ON_FAILURE, NEVER])
 @pytest.mark.parametrize("exit_code", [0, 137, 255])
 def test_a_container_stopped_with_its_engine_continues_its_run(spec: AppSpec, exit_code: int) -> None:
     bench = Bench(spec)
@@ -59,8 +60,8 @@ def test_a_new_daemon_starts_containers_stopped_with_the_machine() -> None:
 
 
 def test_a_jobs_attempt_fails_if_its_engine_stops() -> None:
-    never = AppSpec(name="web", image="busybox:local", restart=RestartPolicy(policy="no"))
-    bench = Bench(never)
+    bench = Bench(NEVER)
+    bench.task = replace(bench.task, run="run-1")
     bench.running()
     bench.give(Seen(STOPPED))
     assert (bench.status.state, bench.status.final, bench.status.message) == (TaskState.FAILED, True, INTERRUPTED)

@@ -140,6 +140,13 @@ def promote(session: Session, deployment_id: str, variant: str | None) -> None:
 
 add_request(
     deployment,
+    "dismiss",
+    "POST",
+    "/deployments/{deployment_id}/dismiss",
+    "Keep an app as it is after a failed deployment, and end the alert.",
+)
+add_request(
+    deployment,
     "rollback",
     "POST",
     "/deployments/{deployment_id}/rollback",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -30,7 +30,13 @@ _timeout = click.option(
 @pass_session
 def scale(session: Session, name: Sequence[str], detach: bool, timeout: float) -> None:
     """Set the number of replicas of apps."""
-    _scale(session, _parse_numbers(name), detach, timeout)
+    numbers = _parse_numbers(name)
+    typed = {app: f"{app}={number}" for app, number in numbers.items()}
+
+    async def send(client: AsyncRequests, app: str) -> Any:
+        return await _scale(client, app, numbers[app])
+
+    _resize(session, list(numbers), send, detach=detach, timeout_s=timeout, typed=typed)
 
 
 def _parse_numbers(words: Sequence[str]) -> dict[str, int]:
@@ -42,19 +48,29 @@ def _parse_numbers(words: Sequence[str]) -> dict[str, int]:
     return {name: int(number) for name, number in pairs}
 
 
-def _scale(
-    session: Session, numbers: Mapping[str, int], detach: bool, timeout_s: float, message: str | None = None
+def _resize(
+    session: Session,
+    names: Sequence[str],
+    send: Callable[[AsyncRequests, str], Coroutine[Any, Any, Any]],
+    *,
+    detach: bool,
+    timeout_s: float,
+    typed: Mapping[str, str] = {},
+    message: str | None = None,
 ) -> None:
-    """Scale apps. `message`: what people get as the API's message."""
+    """Call `send` for each app, and wait for the replicas.
+
+    Args:
+        typed: what the user typed for an app, if not its name.
+        message: what people get as the API's message.
+    """
+    from hivemind.cli.connection.own_namespace import change_own
 
     changed: list[str] = []
 
-    from hivemind.cli.connection.own_namespace import change_own
-
     async def work(client: AsyncRequests, name: str) -> Any:
-        body = {"name": name, "replicas": numbers[name]}
-        typed = "" if message else f"{name}={numbers[name]}"
-        answer = await change_own(client, f"/apps/{path_part(name)}", lambda: client.post("/scale", body), typed=typed)
+        path = f"/apps/{path_part(name)}"
+        answer = await change_own(client, path, lambda: send(client, name), typed=typed.get(name, ""))
         changed.append(name)
         return answer if message is None or session.output != "table" else {**answer, "message": message}
 
@@ -64,7 +80,7 @@ def _scale(
         for name in changed:
             wait_for_replicas(session, name, timeout_s)
 
-    run_for_each(session, list(numbers), work, before_output=(lambda: None) if detach else wait)
+    run_for_each(session, names, work, before_output=(lambda: None) if detach else wait)
 
 
 def _add_name_arguments(command: Any) -> Any:
@@ -93,7 +109,7 @@ def _choose_apps(session: Session, names: Sequence[str], every: bool) -> Sequenc
 @pass_session
 def stop(session: Session, name: Sequence[str], every: bool, detach: bool, timeout: float) -> None:
     """Stop the containers of apps, until `app start`. The apps keep their settings."""
-    _scale(session, dict.fromkeys(_choose_apps(session, name, every), 0), detach, timeout, "Stopped")
+    _resize(session, _choose_apps(session, name, every), _stop, detach=detach, timeout_s=timeout, message="Stopped")
 
 
 @click.command()
@@ -102,23 +118,43 @@ def stop(session: Session, name: Sequence[str], every: bool, detach: bool, timeo
 @_timeout
 @pass_session
 def start(session: Session, name: Sequence[str], every: bool, detach: bool, timeout: float) -> None:
-    """Start stopped apps, with as many replicas as before."""
-    names = _choose_apps(session, name, every)
+    """Start stopped apps, with as many replicas as before. Replicas that have exited or failed start again."""
+    _resize(session, _choose_apps(session, name, every), _start, detach=detach, timeout_s=timeout, message="Started")
 
-    async def before(client: AsyncRequests) -> dict[str, int]:
-        return {each: await _fetch_replicas_before_stop(client, each) for each in names}
 
-    _scale(session, session.ask(before), detach, timeout, "Started")
+async def _stop(client: AsyncRequests, name: str) -> Any:
+    return await _post_if_known(client, f"/apps/{path_part(name)}/stop") or await _scale(client, name, 0)
+
+
+async def _start(client: AsyncRequests, name: str) -> Any:
+    answer = await _post_if_known(client, f"/apps/{path_part(name)}/start")
+    return answer or await _scale(client, name, await _fetch_replicas_before_stop(client, name))
+
+
+async def _scale(client: AsyncRequests, name: str, replicas: int) -> Any:
+    return await client.post("/scale", {"name": name, "replicas": replicas})
+
+
+async def _post_if_known(client: AsyncRequests, path: str) -> Any:
+    """Return the answer; None from a node of an earlier version, which lacks the operation."""
+    from hivemind.client import ApiError
+
+    try:
+        return await client.post(path)
+    except ApiError as error:
+        if error.status == 404 and "nothing at this path" in error.message:
+            return None
+        raise
 
 
 async def _fetch_replicas_before_stop(client: AsyncRequests, name: str) -> int:
-    """Return the current number if the app is not stopped."""
+    """Ask a node of an earlier version, which has no record of it. Returns the current number of a running app."""
     path = f"/apps/{path_part(name)}"
     if (running := (await client.get(path))["replicas"]) > 0:
         return int(running)
-    scaled = (await client.get("/events", types="app_scaled", resources=f"app/{name}", limit=1))["events"]
-    if scaled:
-        return int(scaled[0]["data"]["previous_replicas"])
+    scaled = (await client.get("/events", types="app_scaled", resources=f"app/{name}"))["events"]
+    if before := next(filter(None, (event["data"]["previous_replicas"] for event in reversed(scaled))), 0):
+        return int(before)
     # Nodes forget old events, but not the revision that was deployed.
     revisions = (await client.get(f"{path}/history"))["revisions"]
     return next((int(each["spec"].get("replicas", 1)) for each in revisions if each["current"]), 1) or 1

@@ -33,7 +33,7 @@ _COLUMNS = {
     "DIGEST": "digest",
     "CREATED": "created_at",
     "CURRENT": "current",
-    "REASON": "reason",
+    "REASON": "summary",
 }
 _SHOWN_DIGITS = 12
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deployment to finish.")
@@ -135,9 +135,9 @@ def history(session: Session, name: str) -> None:
 
 
 def _add_digest(revision: dict[str, Any]) -> dict[str, Any]:
-    """Add the image digest in the short form that container engines print."""
+    """Add the image digest in the short form that container engines print. Earlier versions give no summary."""
     _, _, digits = (revision.get("image_digest") or "").partition(":")
-    return {**revision, "digest": digits[:_SHOWN_DIGITS]}
+    return {"summary": revision["reason"], **revision, "digest": digits[:_SHOWN_DIGITS]}
 
 
 @click.command()
@@ -158,8 +158,14 @@ def diff(session: Session, name: str, old: int | None, new: int | None, file: Pa
         raise click.UsageError(f"app {name!r} has only one revision; --file compares it with a file")
     newest = revisions[0]["number"] if new is None else new
     before = newest - 1 if old is None else old
-    specs = [_fetch_revision(session, name, number)["spec"] for number in (before, newest)]
+    specs = [_add_versions(_fetch_revision(session, name, number)) for number in (before, newest)]
     show_changes(specs[0], f"revision {before}", specs[1], f"revision {newest}")
+
+
+def _add_versions(revision: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the spec of a revision, with the versions of config files and secrets that its replicas get."""
+    versions = {key: revision[key] for key in ("config_versions", "secret_versions") if revision.get(key)}
+    return {**drop_defaults(revision["spec"]), **versions}
 
 
 def show_changes(old: Mapping[str, Any], old_name: str, new: Mapping[str, Any], new_name: str) -> None:
@@ -236,7 +242,7 @@ def rollback(session: Session, name: str, to: int | None, detach: bool, timeout:
         answer = {**answer, "message": wait_for_deployment(session, started, timeout)}
     elif not detach:
         from hivemind.cli.waits.app_progress import wait_for_replicas
-        from hivemind.cli.waits.deployment_progress import wait_for_undo
+        from hivemind.cli.waits.rollout_progress import wait_for_undo
 
         wait_for_undo(session, answer["id"], timeout)
         wait_for_replicas(session, name, timeout)

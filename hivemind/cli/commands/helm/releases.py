@@ -17,7 +17,7 @@ from hivemind.cli.commands.helm import repositories as helm_charts
 from hivemind.cli.commands.helm.flags import GoFlags, HelmCommands, add_helm_flags
 from hivemind.cli.commands.helm.progress import follow, wait_for_apps
 from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values, make_source, send
-from hivemind.cli.commands.stacks.stack import CHANGES, format_changes
+from hivemind.cli.commands.stacks.stack import show_changes
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.exits import Exit
@@ -491,7 +491,7 @@ def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -
     if session.output != "table":
         show(session.output, answer)
         return
-    show(session.output, format_changes(answer), CHANGES)
+    show_changes(session, answer)
     if answer["notes"] and not options.get("hide_notes"):
         click.echo(f"\n{answer['notes']}")
 

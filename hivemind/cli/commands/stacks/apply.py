@@ -10,11 +10,10 @@ import click
 from msgspec.structs import replace
 
 from api.formats.text_files import decode_file
-from hivemind.cli.commands.stacks.stack import CHANGES, format_changes, wait_for
+from hivemind.cli.commands.stacks.stack import show_changes, wait_for
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.inputs.spec_file import URLS, download, read
-from hivemind.cli.output.printing import show
 
 _ENDINGS = (".yaml", ".yml", ".json")
 
@@ -57,7 +56,7 @@ def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, t
         own = replace(session, namespace=answer["namespace"])
         for change in answer["objects"]:
             wait_for(own, change, timeout)
-    show(session.output, format_changes(answer) if session.output == "table" else answer, CHANGES)
+    show_changes(session, answer)
 
 
 @click.command()
@@ -72,7 +71,7 @@ def delete(session: Session, files: Sequence[str], volumes: bool) -> None:
     answer = session.ask(lambda client: client.post("/manifests/delete", body))
     if not answer["objects"]:
         click.echo(f"nothing to delete in namespace {answer['namespace']!r}", err=True)
-    show(session.output, format_changes(answer) if session.output == "table" else answer, CHANGES)
+    show_changes(session, answer)
 
 
 def _read_documents(given: str) -> Iterator[Any]:

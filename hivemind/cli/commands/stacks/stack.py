@@ -40,7 +40,7 @@ _APP_COLUMNS = {
     "RUNNING": "running_replicas",
     "REPLICAS": "replicas",
 }
-CHANGES = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
+_CHANGES = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
 
 
 @click.group()
@@ -131,7 +131,7 @@ def deploy(
     if not detach:
         for change in answer["objects"]:
             wait_for(own, change, timeout)
-    show(session.output, answer if session.output != "table" else format_changes(answer), CHANGES)
+    show_changes(session, answer)
 
 
 stack.add_command(run)
@@ -182,14 +182,35 @@ def diff(
     prune: bool,
     build: bool | None,
 ) -> None:
-    """Show what a deploy would change."""
+    """Show what a deploy would change in what runs, with the old and new values of fields."""
     from hivemind.cli.commands.stacks.builds import add_images, find_outdated, list_builds
 
     project, _ = _read_project(name, files, profiles, env_files)
     builds = [] if build is False else list_builds(project)
     pending = list(find_outdated(replace(session, namespace=project.name), builds, again=bool(build)))
     answer = _put(session, add_images(project, pending), prune=prune, dry_run=True)
-    show(session.output, answer if session.output != "table" else format_changes(answer), CHANGES)
+    show_changes(session, answer)
+
+
+def _add_verb(verb: str, path: str, text: str) -> None:
+    """Add the command that stops, starts or restarts the services of a stack."""
+
+    @stack.command(verb, help=f"{text} NAME is by default that of the compose file here.")
+    @click.argument("name", required=False)
+    @click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
+    @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for each one.")
+    @pass_session
+    def command(session: Session, name: str | None, detach: bool, timeout: float) -> None:
+        name = resolve_stack(name or ".")
+        answer = session.ask(lambda client: client.post(path.format(name=path_part(name))))
+        for change in () if detach else answer["objects"]:
+            wait_for(replace(session, namespace=name), change, timeout)
+        show_changes(session, answer)
+
+
+_add_verb("stop", "/stacks/{name}/stop", "Stop the services of a stack, until `stack start` or a deploy.")
+_add_verb("start", "/stacks/{name}/start", "Start the services of a stack that were stopped, or have exited.")
+_add_verb("restart", "/stacks/{name}/restart", "Replace the containers of all services of a stack.")
 
 
 add_list(stack, "/stacks", "stacks", _COLUMNS, "List the stacks.")
@@ -329,9 +350,20 @@ def _put(
     return dict(answer)
 
 
-def format_changes(answer: dict[str, Any]) -> list[dict[str, Any]]:
-    words = {"none": "unchanged"}
-    return [{**item, "change": words.get(item["change"], item["change"])} for item in answer["objects"]]
+def show_changes(session: Session, answer: dict[str, Any]) -> None:
+    """Print a table of the objects, and after it the changed fields that a dry run has found."""
+    if session.output != "table":
+        show(session.output, answer, _CHANGES)
+        return
+    rows = [{**item, "change": "unchanged"} if item["change"] == "none" else item for item in answer["objects"]]
+    show("table", rows, _CHANGES)
+    # Nodes of older versions do not report fields.
+    for item in (each for each in answer["objects"] if each.get("fields")):
+        click.echo(f"\n{item['kind']} {item['name']}")
+        for field in item["fields"]:
+            for sign, value in (("-", field["old"]), ("+", field["new"])):
+                for line in () if value is None else value.split("\n"):
+                    click.echo(f"  {sign} {field['field']}: {line}")
 
 
 def wait_for(session: Session, change: dict[str, Any], timeout_s: float) -> None:
@@ -342,4 +374,4 @@ def wait_for(session: Session, change: dict[str, Any], timeout_s: float) -> None
     if change.get("deployment_id"):
         wait_for_deployment(session, change["deployment_id"], timeout_s)
     elif change["kind"] == "app" and change["change"] != "delete":
-        wait_for_replicas(session, change["name"], timeout_s)
+        wait_for_replicas(session, change["name"], timeout_s, accepts_rollback=True)

@@ -37,6 +37,16 @@ func (c *Client) Scale(ctx context.Context, name string, replicas int) (*types.S
 	return one[types.ScaleResult](ctx, c, post, "/scale", body)
 }
 
+// StopApp stops the containers of an app. The app keeps its settings, and its number of replicas for the next start.
+func (c *Client) StopApp(ctx context.Context, name string) (*types.ScaleResult, error) {
+	return one[types.ScaleResult](ctx, c, post, "/apps/"+part(name)+"/stop", nil)
+}
+
+// StartApp starts a stopped app with as many replicas as before, or replace the replicas that have exited or failed.
+func (c *Client) StartApp(ctx context.Context, name string) (*types.ScaleResult, error) {
+	return one[types.ScaleResult](ctx, c, post, "/apps/"+part(name)+"/start", nil)
+}
+
 // Restart replaces the replicas of an app one after the other.
 func (c *Client) Restart(ctx context.Context, name string) (*types.Done, error) {
 	body := struct {

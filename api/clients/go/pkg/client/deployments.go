@@ -41,6 +41,11 @@ func (c *Client) RollbackDeployment(ctx context.Context, id string) (*types.Done
 	return one[types.Done](ctx, c, post, "/deployments/"+part(id)+"/rollback", nil)
 }
 
+// DismissDeployment dismisses the failure of a deployment. Its app stays as it is, and the alert rollout-failed ends.
+func (c *Client) DismissDeployment(ctx context.Context, deploymentID string) (*types.Done, error) {
+	return one[types.Done](ctx, c, post, "/deployments/"+part(deploymentID)+"/dismiss", nil)
+}
+
 // PromoteDeployment continues a deployment that waits for promotion. An A/B test needs the name of the winning variant.
 func (c *Client) PromoteDeployment(ctx context.Context, id, variant string) (*types.Done, error) {
 	body := struct {

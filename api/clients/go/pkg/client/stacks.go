@@ -29,6 +29,22 @@ func (c *Client) ReadComposeFile(ctx context.Context, name string, stack *types.
 	return one[types.Compose](ctx, c, post, "/stacks/"+part(name)+"/compose", stack)
 }
 
+// StopStack stops all apps of a stack. They keep their settings, and their numbers of replicas for the next start.
+func (c *Client) StopStack(ctx context.Context, name string) (*types.Stack, error) {
+	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/stop", nil)
+}
+
+// StartStack starts the apps of a stack that were stopped, or have exited or failed, in the order of their
+// dependencies.
+func (c *Client) StartStack(ctx context.Context, name string) (*types.Stack, error) {
+	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/start", nil)
+}
+
+// RestartStack replaces the replicas of all apps of a stack, and start the apps that were stopped.
+func (c *Client) RestartStack(ctx context.Context, name string) (*types.Stack, error) {
+	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/restart", nil)
+}
+
 // StackFile gets the compose file of a stack's last deploy, with the files and variables that came with it.
 func (c *Client) StackFile(ctx context.Context, name string) (*types.ComposeFiles, error) {
 	return one[types.ComposeFiles](ctx, c, get, "/stacks/"+part(name)+"/file", nil)

@@ -742,6 +742,7 @@ type AppDetail struct {
 	Revision           int               `json:"revision"`
 	Generation         int               `json:"generation"`
 	OutdatedReplicas   int               `json:"outdated_replicas"`
+	FailedDependency   string            `json:"failed_dependency"`
 	Entrypoint         []string          `json:"entrypoint"`
 	WorkingDir         string            `json:"working_dir"`
 	User               string            `json:"user"`
@@ -811,6 +812,8 @@ type AppContainer struct {
 	Revision *int `json:"revision"`
 	// Standby: whether it belongs to the set of a blue-green deployment that gets no requests.
 	Standby bool `json:"standby"`
+	// Retired: whether it is being removed; left out if not.
+	Retired bool `json:"retired"`
 }
 
 // Autoscaled is a change of the number of replicas by autoscaling.

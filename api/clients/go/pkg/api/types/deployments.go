@@ -118,7 +118,13 @@ type Revision struct {
 	ImageDigest string    `json:"image_digest"`
 	CreatedAt   time.Time `json:"created_at"`
 	Reason      string    `json:"reason"`
-	Current     bool      `json:"current"`
+	// Summary: what has changed since the revision before, such as changed image to nginx:2, env.DEBUG.
+	Summary string `json:"summary"`
+	Current bool   `json:"current"`
+	// ConfigVersions: the versions of config files and secrets that its replicas get, by name.
+	ConfigVersions map[string]int `json:"config_versions"`
+	// SecretVersions: the versions of config files and secrets that its replicas get, by name.
+	SecretVersions map[string]int `json:"secret_versions"`
 	// Spec: a body of PUT /apps/{name} that restores the revision.
 	Spec map[string]any `json:"spec"`
 }

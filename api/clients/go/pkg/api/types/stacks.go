@@ -63,13 +63,25 @@ type LocalFile struct {
 	rest string // of a newer server
 }
 
-// DeployedObject is an object, and what the deploy does with it: create, update, run, delete or none.
+// DeployedObject is an object, and what the deploy does with it: create, update, start, run, delete or none.
 type DeployedObject struct {
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
 	Change string `json:"change"`
 	// DeploymentID: the deployment that carries out the update of an app; also one that runs already.
 	DeploymentID string `json:"deployment_id"`
+	// Fields: in the answer to a dry run, what an update changes, compared with what runs.
+	Fields []FieldChange `json:"fields"`
+}
+
+// FieldChange is a value that a deploy changes.
+type FieldChange struct {
+	// Field: such as image, env.DEBUG, routes[shop.example.com], or line 12 of a config file.
+	Field string `json:"field"`
+	// Old: the value in use, as text or JSON; null if there is none. Secret values are <hidden>.
+	Old string `json:"old"`
+	// New: the value after the deploy; null if the deploy removes it.
+	New string `json:"new"`
 }
 
 // Compose is the project in a compose file. Compose and Source are those of PUT /stacks/{stack_name}.

@@ -1,0 +1,111 @@
+"""The fields that a plan changes, for people to read. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from api.formats.apply.changes import Planned
+from api.views.differences import FieldChange, compare_files, compare_values
+from consensus.apply.naming import as_written
+from consensus.model.anonymous_volume import upgraded
+from consensus.model.app_spec import AppSpec
+from consensus.model.config_file import ConfigFile
+from consensus.model.container import HIDDEN
+from consensus.model.namespace import short
+from consensus.model.versions import version_id
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.store.state import State
+
+_SHORTEST_PART = 8
+"""A shorter value of a secret may be part of another text by chance."""
+
+
+class PlanFields:
+    """Describes the changes of one plan.
+
+    Args:
+        renewed: the tables and names of the secrets and config files that the plan gives a new version.
+        files: the wanted contents of config files by their names; None if the user may not read config files.
+        secret_values: what no field may show. Charts, for example, repeat passwords in variables and config files.
+    """
+
+    def __init__(
+        self,
+        state: State,
+        renewed: Collection[tuple[str, str]],
+        files: Mapping[str, bytes] | None,
+        secret_values: Collection[str],
+    ) -> None:
+        self._state = state
+        self._renewed = renewed
+        self._files = files
+        self._secret_values = frozenset(secret_values)
+        parts = {part for value in secret_values for part in (value, *value.splitlines())}
+        # The changed lines of a file may have a part of a value, and JSON has it with escapes.
+        parts |= {msgspec.json.encode(part).decode()[1:-1] for part in parts}
+        self._secret_parts = sorted((part for part in parts if len(part) >= _SHORTEST_PART), key=len, reverse=True)
+
+    def describe(self, planned: Planned) -> list[FieldChange]:
+        """Return the changed fields of an updated object; nothing for others."""
+        changes = self._compare(planned) if planned.verb == "update" else ()
+        return [replace(each, old=self._hide(each.old), new=self._hide(each.new)).shorten() for each in changes]
+
+    def _compare(self, planned: Planned) -> Iterator[FieldChange]:
+        before, after = planned.before, planned.after
+        if isinstance(before, WorkloadSpec) and isinstance(after, WorkloadSpec):
+            yield from _compare_specs(as_written(self._state, before), after)
+            if isinstance(before, AppSpec) and planned.spec is not None:
+                yield from self._compare_versions(before, after)
+        elif isinstance(before, ConfigFile) and self._files is not None:
+            yield from compare_files(self._read(before.name, before.version), self._files[planned.name])
+        elif planned.kind in ("secret", "config-file", "certificate"):
+            yield FieldChange("value", HIDDEN, HIDDEN)
+        else:
+            yield from compare_values(before, after)
+
+    def _compare_versions(self, before: AppSpec, after: WorkloadSpec) -> Iterator[FieldChange]:
+        """Yield the secrets and config files of which the app gets another version."""
+        for table, field in data_uses.FIELDS.items():
+            kept = {mount.name for mount in data_uses.list_data_mounts(after, table) if mount.version is None}
+            pins = {mount.name: mount.pinned for mount in data_uses.list_data_mounts(before, table) if mount.pinned}
+            for key, pinned in pins.items():
+                name, row = short(key), getattr(self._state, table).get(key)
+                if row is None or name not in kept:
+                    continue
+                is_renewed = (table, name) in self._renewed
+                if (version := row.version + is_renewed) != pinned:
+                    yield FieldChange(f"{field}[{name}]", f"version {pinned}", f"version {version}")
+                # After a rollback, the config file's own change is not the one that the app sees.
+                if table == "config_files" and pinned != row.version and self._files is not None:
+                    new = self._files[name] if is_renewed else self._read(key, row.version)
+                    for change in compare_files(self._read(key, pinned), new):
+                        yield replace(change, field=f"{field}[{name}], {change.field}")
+
+    def _read(self, key: str, version: int) -> bytes:
+        return self._state.config_versions[version_id(key, version)].content
+
+    def _hide(self, text: str | None) -> str | None:
+        if not text:
+            return text
+        if text in self._secret_values:
+            return HIDDEN
+        for part in self._secret_parts:
+            text = text.replace(part, HIDDEN)
+        return text
+
+
+def _compare_specs(before: WorkloadSpec, after: WorkloadSpec) -> Iterator[FieldChange]:
+    """Yield the differences, without those in what the cluster adds to a spec."""
+    if isinstance(before, AppSpec) and isinstance(after, AppSpec):
+        before, after = (
+            upgraded(before),
+            upgraded(replace(after, replicas=before.replicas) if after.is_global else after),
+        )
+    for change in compare_values(before, after):
+        last = change.field.rpartition(".")[2]
+        if last != "image_architectures" and (last != "image_digest" or (change.old and change.new)):
+            yield change

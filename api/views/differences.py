@@ -1,0 +1,110 @@
+"""The differences between two specs or two texts, as people read them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from difflib import SequenceMatcher
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from consensus.model.app_spec import Port
+from consensus.model.http_route import HttpRoute
+
+_NAMING_FIELDS = ("name", "app", "mount_path", "key")
+_MOST_COMPARED_LINES = 500
+"""The time to match lines grows with the square of their number. More lines are shown as one change."""
+_MOST_CHARACTERS = 2000
+
+
+class FieldChange(Struct, frozen=True):
+    """A value that a deploy changes.
+
+    Attributes:
+        field: such as ``image``, ``env.DEBUG``, ``routes[shop.example.com]``, or ``line 12`` of a config file.
+        old: the value in use, as text or JSON; null if there is none. Secret values are ``<hidden>``.
+        new: the value after the deploy; null if the deploy removes it.
+    """
+
+    field: str
+    old: str | None
+    new: str | None
+
+    def shorten(self) -> FieldChange:
+        """Return a copy without the ends of very long values."""
+        old, new = (
+            text if text is None or len(text) <= _MOST_CHARACTERS else f"{text[:_MOST_CHARACTERS]}…"
+            for text in (self.old, self.new)
+        )
+        return FieldChange(self.field, old, new)
+
+
+def compare_values(old: Any, new: Any, path: str = "") -> Iterator[FieldChange]:
+    """Yield the differences between two Structs or parts of them. Items of lists are matched by their names."""
+    if old == new:
+        return
+    if isinstance(old, Struct) and type(old) is type(new):
+        old, new = msgspec.structs.asdict(old), msgspec.structs.asdict(new)
+    if isinstance(old, Mapping) and isinstance(new, Mapping):
+        for key in {**old, **new}:
+            yield from compare_values(old.get(key), new.get(key), f"{path}.{key}" if path else str(key))
+        return
+    before, after = _map_items(old), _map_items(new)
+    # Lists with the same items differ in their order.
+    if before is not None and after is not None and before != after:
+        for name in {**before, **after}:
+            yield from compare_values(before.get(name), after.get(name), f"{path}[{name}]")
+    else:
+        yield FieldChange(path, _format(old), _format(new))
+
+
+def _map_items(items: Any) -> dict[str, Struct] | None:
+    """Return the items of a list by their names; None for other values, and unless each has a name of its own."""
+    if not isinstance(items, list):
+        return None
+    named = {_name_item(item): item for item in items}
+    return named if len(named) == len(items) and "" not in named else None
+
+
+def _name_item(item: Any) -> str:
+    if isinstance(item, HttpRoute):
+        return f"{item.domain}{item.path}".removesuffix("/")
+    if isinstance(item, Port):
+        return f"{item.container_port}/{item.protocol}"
+    return next((str(name) for field in _NAMING_FIELDS if (name := getattr(item, field, None))), "")
+
+
+def _format(value: Any) -> str | None:
+    return value if value is None or isinstance(value, str) else msgspec.json.encode(value).decode()
+
+
+def compare_files(old: bytes, new: bytes) -> Iterator[FieldChange]:
+    """Yield the runs of changed lines, each under the number of its first line in `new`; for other data, the sizes."""
+    if old == new:
+        return
+    try:
+        before, after = old.decode().splitlines(), new.decode().splitlines()
+    except UnicodeDecodeError:
+        before = after = []
+    if before == after or b"\0" in old or b"\0" in new:
+        yield FieldChange("content", f"{len(old)} bytes", f"{len(new)} bytes")
+        return
+    start = _count_same(before, after)
+    end = _count_same(before[start:][::-1], after[start:][::-1])
+    before, after = before[start : len(before) - end], after[start : len(after) - end]
+    runs = [(0, len(before), 0, len(after))]
+    if max(len(before), len(after)) <= _MOST_COMPARED_LINES:
+        runs = [run[1:] for run in SequenceMatcher(None, before, after).get_opcodes() if run[0] != "equal"]
+    for old_from, old_to, new_from, new_to in runs:
+        yield FieldChange(f"line {start + new_from + 1}", _join(before[old_from:old_to]), _join(after[new_from:new_to]))
+
+
+def _count_same(one: Sequence[str], other: Sequence[str]) -> int:
+    """Count the lines at the beginning that are the same."""
+    pairs = enumerate(zip(one, other, strict=False))
+    return next((number for number, (left, right) in pairs if left != right), min(len(one), len(other)))
+
+
+def _join(lines: Sequence[str]) -> str | None:
+    return "\n".join(lines) if lines else None

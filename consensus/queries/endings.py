@@ -1,0 +1,152 @@
+"""Apps that are stopped, replicas that have ended, and what that means for the apps that depend on them."""
+
+from __future__ import annotations
+
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.dependency import Dependency
+from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.namespace import short
+from consensus.model.task import Task, TaskState
+from consensus.model.wait import AwaitedApp
+from consensus.store.state import State
+
+_MOST_RESTARTS = 8
+"""With the default pauses, a program has then failed for half a minute. Some fail until their database is there."""
+
+
+def is_stopped(state: State, app: App) -> bool:
+    """Return whether the app has no replicas by a user's wish, and no deployment is about to give it some."""
+    if app.spec.is_global:
+        return app.name in state.stopped_apps
+    deployment = _find_forward_deployment(state, app)
+    return not app.spec.replicas and (deployment is None or not deployment.replicas)
+
+
+def count_replicas_at_start(state: State, app: App) -> int:
+    """Return the number of replicas from before the app was stopped; 0 if there is no record of it."""
+    stopped = state.stopped_apps.get(app.name)
+    return 0 if stopped is None else stopped.replicas
+
+
+def has_ended(task: Task) -> bool:
+    """Return whether waiting for the replica is in vain: it has ended for good, cannot start, or keeps crashing."""
+    status = task.status
+    is_stuck = status.started_at_s is None or status.restart_count >= _MOST_RESTARTS
+    return status.final or (status.state is TaskState.FAILED and is_stuck)
+
+
+def list_ended_replicas(state: State, app: App) -> list[Task]:
+    """Return the replicas that a start replaces. None while a deployment replaces all of them."""
+    deployment = _find_forward_deployment(state, app)
+    if deployment is not None and not deployment.in_place:
+        return []
+    return [task for task in _list_replicas(state, app) if has_ended(task)]
+
+
+def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
+    """Return whether the replicas of `spec`, the app's next one, may end, and the old ones must not run again.
+
+    The restart policy does not tell: most compose files have none, for servers too. So an app counts as a one-shot if
+    none of its replicas is left running, or if another app waits for its completion.
+    """
+    if spec.restart.policy == "always":
+        return False
+    runs = any(task.node_id is not None and not has_ended(task) for task in _list_replicas(state, app))
+    return not runs or must_complete(state, app)
+
+
+def must_complete(state: State, app: App) -> bool:
+    """Return whether another app waits for the completion of this one."""
+    return any(
+        dependency.app == app.name and dependency.condition == "completed"
+        for other in state.apps.values()
+        for dependency in _get_spec(state, other, _get_coming_revision(state, other)).depends_on
+    )
+
+
+def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
+    """Return the dependencies that keep replicas of this revision from getting a node.
+
+    Only the start waits. Once a replica of a revision serves, others get a node even if a dependency has failed since.
+    """
+    app = state.apps.get(name)
+    spec = state.specs.get((name, revision)) if app is None else _get_spec(state, app, revision)
+    if spec is None or not spec.depends_on:
+        return []
+    if any(task.revision == revision and state.serves(task) for task in state.list_app_tasks(name)):
+        return []
+    return [awaited for dependency in spec.depends_on if (awaited := _measure(state, dependency)) is not None]
+
+
+def find_failed_dependency(state: State, name: str, revision: int) -> Task | None:
+    """Return an ended replica of another app for which this revision waits in vain, directly or through other apps."""
+    waiting, seen = [(name, revision)], {name}
+    while waiting:
+        name, revision = waiting.pop()
+        tasks = [task for task in state.list_app_tasks(name) if task.wanted and task.revision == revision]
+        if tasks and all(task.node_id is not None for task in tasks):
+            continue
+        for awaited in list_awaited(state, name, revision):
+            app = state.apps.get(awaited.name)
+            # A deployment may yet repair the dependency, or be rolled back.
+            if app is None or app.rollout:
+                continue
+            current = (task for task in _list_replicas(state, app) if not state.is_outdated(task))
+            failed = [task for task in current if has_ended(task) and not _meets(state, task, awaited.condition)]
+            if failed and app.spec.replicas - len(failed) < awaited.needed:
+                return failed[0]
+            if app.name not in seen:
+                seen.add(app.name)
+                waiting.append((app.name, app.revision))
+    return None
+
+
+def describe_failed_dependency(task: Task) -> str:
+    """Return the message for an app that waits in vain for `task`."""
+    verb = "has ended" if task.has_completed else "has failed"
+    return f"{short(task.app)}, which it depends on, {verb}: {task.message or task.status.state.word}"
+
+
+def _measure(state: State, dependency: Dependency) -> AwaitedApp | None:
+    """Return the dependency with its progress; None if it is up."""
+    app = state.apps.get(dependency.app)
+    if app is None:
+        return AwaitedApp(dependency.app)
+    tasks, needed = _list_replicas(state, app), app.spec.least_available
+    if dependency.condition == "completed":
+        # The run of the last migration says nothing about the next one.
+        revision = _get_coming_revision(state, app)
+        tasks = [task for task in tasks if task.revision == revision and task.generation == app.generation]
+    if not app.spec.replicas and (deployment := _find_forward_deployment(state, app)) is not None:
+        needed = min(1, deployment.replicas)
+    ready = sum(_meets(state, task, dependency.condition) for task in tasks)
+    return None if ready >= needed else AwaitedApp(app.name, ready, needed, dependency.condition)
+
+
+def _meets(state: State, task: Task, condition: str) -> bool:
+    match condition:
+        case "started":
+            return task.status.state >= TaskState.RUNNING
+        case "completed":
+            return task.status.state is TaskState.COMPLETED
+    return state.serves(task)
+
+
+def _list_replicas(state: State, app: App) -> list[Task]:
+    return [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]
+
+
+def _find_forward_deployment(state: State, app: App) -> Deployment | None:
+    deployment = state.find_deployment(app)
+    return None if deployment is None or deployment.status is DeploymentStatus.ROLLING_BACK else deployment
+
+
+def _get_coming_revision(state: State, app: App) -> int:
+    deployment = _find_forward_deployment(state, app)
+    return app.revision if deployment is None else deployment.new_revision
+
+
+def _get_spec(state: State, app: App, revision: int) -> AppSpec:
+    # Changes that do not replace the replicas, such as of `depends_on`, make no new revision.
+    return app.spec if app.revision == revision else state.specs[app.name, revision]

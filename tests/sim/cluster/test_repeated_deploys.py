@@ -1,0 +1,257 @@
+"""Stacks whose services end, and deploys that are repeated, by the command line, as with docker compose."""
+
+from __future__ import annotations
+
+import json
+import time
+from pathlib import Path
+
+import pytest
+import trio
+import yaml
+
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.waiting import wait_until
+
+STORY: list[str] = []
+"""What the containers have told since the test began."""
+AT_ONCE_S = 45
+"""Simulated. The waits that these tests exclude take five or ten minutes."""
+AFTER_MIGRATION = {"migrate": {"condition": "service_completed_successfully"}}
+
+
+async def tell(process):
+    STORY.append(" ".join(process.argv[1:]))
+    process.print(STORY[-1])
+    return 0
+
+
+async def told(process):
+    return int(" ".join(process.argv[1:]) not in STORY)
+
+
+async def await_story(process):
+    before = len(STORY)
+    while process.argv[1] not in STORY[before:]:  # noqa: ASYNC110
+        await trio.sleep(0.5)
+    return 0
+
+
+async def check_files(process):
+    """Fail if a config file or a secret has the word `broken`."""
+    files = [Path(mount.source) for mount in process.spec.mounts if mount.kind == "bind"]
+    files = [each for path in files for each in ([path] if path.is_file() else path.rglob("*")) if each.is_file()]
+    assert files
+    return int(any("broken" in each.read_text() for each in files))
+
+
+PROGRAMS = {"tell": tell, "told": told, "await": await_story, "check-files": check_files}
+
+
+def service(script, **keys):
+    return {"image": "busybox:local", "pull_policy": "never", "command": ["sh", "-c", script], **keys}
+
+
+class Stack:
+    def __init__(self, cluster, folder, name):
+        self.cluster, self.folder, self.name = cluster, folder, name
+        self.file = str(folder / "compose.yaml")
+        STORY.clear()
+
+    def write(self, services, **more):
+        Path(self.file).write_text(yaml.safe_dump({"name": self.name, "services": services, **more}))
+
+    def run(self, *words, code=0):
+        began = time.monotonic()
+        done = self.cluster.cli(1, *words)
+        assert done.returncode == code, done.stdout + done.stderr
+        assert time.monotonic() - began < AT_ONCE_S, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def deploy(self, code=0):
+        return self.run("stack", "deploy", "-f", self.file, code=code)
+
+    def diff(self):
+        return self.run("stack", "diff", "-f", self.file)
+
+    def get(self, path):
+        with self.cluster.client(1) as client:
+            return client.get(f"/api{path}", params={"namespace": self.name}).raise_for_status().json()["data"]
+
+    def count_running(self):
+        return {app["name"]: app["running_replicas"] for app in self.get("/apps")["apps"]}
+
+    def list_alerts(self):
+        time.sleep(1)  # simulated, for a round of the leader
+        return sorted(each["id"] for each in self.get("/alerts")["alerts"] if self.name in each["message"])
+
+    def list_deployments(self, app):
+        wait_until(lambda: not self.get(f"/apps/{app}")["deployment_id"], AT_ONCE_S, "the end of the deployment")
+        return [each["status"] for each in self.get("/deployments")["deployments"] if each["app_name"] == app][::-1]
+
+
+@pytest.fixture(scope="module")
+def one(tmp_path_factory):
+    with SimulatedCluster(nodes=1, programs=PROGRAMS, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def stack(one, tmp_path):
+    made = Stack(one, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
+    yield made
+    one.cli(1, "stack", "rm", made.name)
+
+
+def test_the_update_of_a_one_shot_runs_once_and_a_failed_one_does_not_bring_the_old_version_back(stack):
+    for version, exit_code in (1, 0), (2, 0), (3, 1), (3, 1), (2, 0):
+        stack.write(
+            {"buckets": service(f"tell made {version}; exit {exit_code}", volumes=["data:/data"])},
+            volumes={"data": None},
+        )
+        stack.deploy(code=exit_code)
+    assert STORY == ["made 1", "made 2", "made 3", "made 3", "made 2"]
+    assert stack.list_deployments("buckets") == ["completed", "failed", "completed"]
+    assert stack.list_alerts() == []
+
+
+def test_a_server_without_a_restart_policy_is_rolled_back_if_its_new_version_exits_with_0(stack):
+    stack.write({"web": service("tell web 1; sleep 9999")})
+    stack.deploy()
+    stack.write({"web": service("tell usage")})
+    assert "was rolled back" in stack.deploy(code=1)
+    assert (STORY, stack.count_running()) == (["web 1", "usage"], {"web": 1})
+
+
+def test_a_second_deploy_starts_a_failed_migration_again(stack):
+    migrate = service("told tried && exit 0; tell tried; sleep 5; echo no database yet; exit 1")
+    stack.write({"migrate": migrate, "app": service("tell app; sleep 9999", depends_on=AFTER_MIGRATION)})
+    text = stack.deploy(code=1)
+    assert ("exited with code 1" in text, "no database yet" in text) == (True, True), text
+    assert ["start", "app", "migrate"] in map(str.split, stack.deploy().splitlines())
+    assert STORY == ["tried", "app"]
+
+
+def test_a_deploy_and_a_start_bring_back_what_has_crashed(stack):
+    stack.write({"app": service("tell up; await crash; exit 1")})
+    stack.deploy()
+    for words in (
+        ("stack", "deploy", "-f", stack.file),
+        ("start", "app", "-n", stack.name),
+        ("stack", "start", stack.name),
+    ):
+        STORY.append("crash")
+        wait_until(lambda: stack.get("/apps/app")["status"] == "failed", AT_ONCE_S, "the crash")
+        stack.run(*words)
+        assert (STORY[-1], stack.count_running()) == ("up", {"app": 1}), words
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        pytest.param({"volumes": ["data:/data"]}, id="one writer"),
+        pytest.param({"deploy": {"update_config": {"order": "stop-first"}}}, id="stop first"),
+    ],
+)
+def test_a_failed_migration_fails_the_deploy_and_the_old_app_stays(stack, keys):
+    def deploy(release, exit_code):
+        migrate = service(f"sleep 4; tell migration {release}; exit {exit_code}", volumes=["data:/data"])
+        seed = service(f"tell seed {release}", depends_on=AFTER_MIGRATION)
+        after_seed = {"seed": AFTER_MIGRATION["migrate"]}
+        app = service(f"tell app {release}; sleep 9999", restart="always", depends_on=after_seed, **keys)
+        stack.write({"app": app, "seed": seed, "migrate": migrate}, volumes={"data": None})
+        STORY.clear()
+        return stack.deploy(code=int(exit_code > 0))
+
+    deploy(1, 0)
+    for _ in range(2):
+        text = deploy(2, 7)
+        assert ("exited with code 7" in text, "migration 2" in text) == (True, True), text
+        assert stack.list_deployments("app")[-1] == "rolled_back"
+        assert (STORY, stack.count_running()["app"]) == (["migration 2"], 1)
+    assert stack.list_deployments("migrate") == ["failed"]
+    (last, *_) = (each for each in stack.get("/deployments")["deployments"] if each["app_name"] == "app")
+    assert last["message"] == "migrate, which it depends on, has failed: exited with code 7"
+    assert stack.get(f"/deployments/{last['id']}")["failed_replicas"][0]["logs"] == "migration 2\n"
+    deploy(3, 0)
+    assert (STORY, stack.list_alerts()) == (["migration 3", "seed 3", "app 3"], [])
+
+
+def test_a_changed_app_of_a_stopped_stack_waits_for_its_new_migration(stack):
+    for release in 1, 2:
+        app = service(f"tell app {release}; sleep 9999", depends_on=AFTER_MIGRATION)
+        stack.write({"app": app, "migrate": service(f"sleep 4; tell migration {release}")})
+        stack.deploy()
+        stack.run("stack", "stop", stack.name)
+    assert STORY == ["migration 1", "app 1", "migration 2", "app 2"]
+
+
+@pytest.mark.parametrize("kind", ["configs", "secrets"])
+def test_a_failed_change_of_a_file_fails_again(stack, kind):
+    file = stack.folder / "web.conf"
+    stack.write(
+        {"web": service("check-files && sleep 9999", **{kind: ["conf"]})}, **{kind: {"conf": {"file": file.name}}}
+    )
+    file.write_text("first line\nworking value\n")
+    stack.deploy()
+    file.write_text("first line\nbroken value\n")
+    for _ in range(2):
+        text = stack.diff()
+        assert f"app web\n  - {kind}[conf]: version 1\n  + {kind}[conf]: version 2\n" in text
+        assert ("line 2: working value" in text, "line 2: broken value" in text) == (kind == "configs",) * 2
+        assert "was rolled back" in stack.deploy(code=1)
+    file.write_text("first line\nmended value\n")
+    stack.deploy()
+    assert stack.list_alerts() == []
+    noun = "config file" if kind == "configs" else "secret"
+    assert f"changed {noun} conf to version 3" in stack.run("app", "history", "web", "-n", stack.name)
+    assert "-  conf: 1\n+  conf: 3\n" in stack.run("app", "diff", "web", "-n", stack.name)
+
+
+def test_a_failed_change_of_a_config_map_fails_again(stack):
+    container = {"name": "web", "image": "busybox:local", "command": ["sh", "-c", "test $WORD != broken && sleep 9999"]}
+    pod = {"containers": [{**container, "envFrom": [{"configMapRef": {"name": "words"}}]}]}
+    web = {
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": "web"},
+        "spec": {"template": {"spec": pod}},
+    }
+    for word, code in ("good", 0), ("broken", 1), ("broken", 1):
+        words = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "words"}, "data": {"WORD": word}}
+        Path(stack.file).write_text(yaml.safe_dump_all([web, words]))
+        stack.run("apply", "-f", stack.file, "-n", stack.name, code=code)
+    stack.run("delete", "-f", stack.file, "-n", stack.name)
+
+
+@pytest.mark.parametrize("action", ["rollback", "pause"])
+def test_the_alert_ends_when_the_file_is_reverted(stack, action):
+    keys = {"deploy": {"update_config": {"failure_action": action, "order": "start-first"}}}
+    for script, code in ("tell web; sleep 9999", 0), ("exit 1", 1), ("exit 1", 1), ("tell web; sleep 9999", 0):
+        stack.write({"web": service(script, **keys)})
+        stack.deploy(code=code)
+        assert any("rollout-failed" in each for each in stack.list_alerts()) == bool(code)
+    assert STORY == ["web"]
+
+
+def test_a_start_brings_back_the_replicas_from_before_the_first_stop(stack):
+    idle = service("sleep 9999")
+    services = {"web": idle, "agent": {**idle, "deploy": {"mode": "global"}}, "off": {**idle, "scale": 0}}
+    stack.write(services)
+    stack.deploy()
+    stack.run("scale", "web=3", "-n", stack.name)
+    for words in (
+        ("stack", "start", stack.name),
+        ("stack", "deploy", "-f", stack.file),
+        ("stack", "restart", stack.name),
+    ):
+        stack.run("stop", "web", "web", "-n", stack.name)
+        stack.run("stack", "stop", stack.name)
+        assert set(stack.count_running().values()) == {0}
+        stack.run(*words)
+        assert stack.count_running() == {"web": 3, "agent": 1, "off": 0}, words
+    before = {each["id"] for each in stack.get("/containers")["containers"]}
+    answer = json.loads(stack.run("-o", "json", "stack", "start", stack.name).partition("\n}")[0] + "}")
+    assert {each["change"] for each in answer["objects"]} == {"none"}
+    stack.run("stack", "restart", stack.name)
+    assert before.isdisjoint(each["id"] for each in stack.get("/containers")["containers"])
