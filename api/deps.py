@@ -103,6 +103,10 @@ class ImageUnresolved(Exception):
     """An image's name could not be resolved to a digest; the text says why."""
 
 
+class ImageMissing(ImageUnresolved):
+    """The registry has answered that it has no such image."""
+
+
 ResolveImage = Callable[[str, str], Awaitable[ImageFound | None]]
 """Resolves an image's name to the digest that its registry has now; None if the image is not from a registry. The
 second argument is the namespace whose logins to registries are used.

@@ -18,7 +18,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deps import ImageUnresolved, ResolveImage
+from api.deps import ImageMissing, ImageUnresolved, ResolveImage
 from api.dispatch.call import Call
 from consensus.log.features import FIELDS_SINCE
 from consensus.model.app_spec import AppSpec
@@ -92,13 +92,13 @@ async def resolve(call: Call, images: Iterable[str], namespace: str, before: Wor
     `before`: the spec that is replaced; its digests serve if a registry fails.
     """
     resolved: dict[str, ImageFound] = {}
-    failures: dict[str, str] = {}
+    failures: dict[str, ImageUnresolved] = {}
 
     async def resolve_one(resolver: ResolveImage, image: str) -> None:
         try:
             digest = await resolver(image, namespace)
         except ImageUnresolved as error:
-            failures[image] = str(error)
+            failures[image] = error
         else:
             if digest is not None:
                 resolved[image] = digest
@@ -110,12 +110,14 @@ async def resolve(call: Call, images: Iterable[str], namespace: str, before: Wor
             for image in dict.fromkeys(images):
                 nursery.start_soon(resolve_one, resolver, image)
     if resolved and call.state.feature_level < FIELDS_SINCE[AppSpec, "image_digest"]:
-        failures |= dict.fromkeys(resolved, "not all nodes are upgraded")
+        failures |= dict.fromkeys(resolved, ImageUnresolved("not all nodes are upgraded"))
         resolved = {}
     return _make_pins(resolved, failures, before)
 
 
-def _make_pins(resolved: dict[str, ImageFound], failures: dict[str, str], before: WorkloadSpec | None) -> Pins:
+def _make_pins(
+    resolved: dict[str, ImageFound], failures: dict[str, ImageUnresolved], before: WorkloadSpec | None
+) -> Pins:
     warnings = []
     containers: list[WorkloadSpec | SideContainer] = [] if before is None else [*before.side_containers, before]
     known = {one.image: one for one in containers if one.image_digest}
@@ -124,6 +126,8 @@ def _make_pins(resolved: dict[str, ImageFound], failures: dict[str, str], before
             digest = known[image].image_digest
             resolved = {**resolved, image: ImageFound(digest, known[image].image_architectures)}
             warnings.append(f"image {image} stays at {digest}: {reason}")
+        elif isinstance(reason, ImageMissing):
+            warnings.append(f"image not found: the registry has no {image}; check its name and tag")
         else:
             warnings.append(f"image {image} is not pinned to a digest, and nodes may run different ones: {reason}")
     return Pins(resolved, warnings)

@@ -8,11 +8,11 @@ from contextlib import suppress
 import structlog
 import trio
 
-from api.deps import ImageUnresolved
+from api.deps import ImageMissing, ImageUnresolved
 from consensus.model.image import ImageFound
 from consensus.store.state import State
 from runtime.engine.base import Engine
-from runtime.engine.errors import EngineError, RegistryRefused
+from runtime.engine.errors import EngineError, ImageNotFound, RegistryRefused
 from runtime.engine.registry_login import RegistryLogins, host_of, refusal
 from runtime.tasks.image_pulls import ImagePulls
 
@@ -67,6 +67,8 @@ class ImageResolver:
         except trio.TooSlowError:
             self._silent_until_s[host] = self._now_s() + SILENCE_S
             raise ImageUnresolved(f"registry {host} did not answer within {ANSWER_TIMEOUT_S:g} s") from None
+        except ImageNotFound as error:
+            raise ImageMissing(str(error)) from error
         except RegistryRefused as error:
             raise ImageUnresolved(refusal(image, namespace, login, str(error))) from error
         except EngineError as error:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from api.deps import ImageUnresolved
+from api.deps import ImageMissing, ImageUnresolved
 from consensus.commands import AdvanceDeployment
 from consensus.log.features import LEVEL
 from consensus.model.deployment import Move
@@ -109,6 +109,14 @@ async def test_an_unavailable_registry_causes_a_warning_but_no_failed_deploy(wor
             " registry docker.io did not answer within 5 s"
         ]
     assert (await admin.get("/apps/web"))["image_digest"] is None
+
+
+async def test_a_plan_names_a_missing_image(world: Any, admin: Any) -> None:
+    world.registry.images = {"web:1": ImageMissing("manifest unknown: manifest unknown")}
+    stack = {"compose": {"services": {"web": {"image": "web:1"}}}, "dry_run": True}
+    for request in (("POST", "/deploy?dry_run=true", APP), ("PUT", "/stacks/shop", stack)):
+        _, answer = await admin.send(*request)
+        assert "image not found: the registry has no web:1; check its name and tag" in answer["warnings"]
 
 
 async def test_a_dry_run_shows_the_digest(world: Any, admin: Any) -> None:

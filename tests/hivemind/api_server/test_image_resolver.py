@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from api.deps import ImageUnresolved
+from api.deps import ImageMissing, ImageUnresolved
 from consensus.model.image import ImageFound
 from consensus.store.state import State
 from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S, SILENCE_S, ImageResolver
@@ -33,8 +33,9 @@ async def test_the_engines_answer_is_passed_on(engine: FakeEngine, resolver: Ima
     assert await resolver("web:1", "default") == FOUND
     for error in (ImageNotFound("manifest unknown"), EngineUnavailable("no answer")):
         engine.registry["web:1"] = error
-        with pytest.raises(ImageUnresolved, match=str(error)):
+        with pytest.raises(ImageUnresolved, match=str(error)) as raised:
             await resolver("web:1", "default")
+        assert isinstance(raised.value, ImageMissing) == isinstance(error, ImageNotFound)
 
 
 async def test_only_the_first_call_waits_for_a_silent_registry(
