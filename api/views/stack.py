@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from api.views.app import AppItem, app_item
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
+from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.namespace import short
+from consensus.model.secret import Secret
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 LABEL = "hivemind.stack"
@@ -20,6 +25,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not.
+        failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
     """
 
     name: str
@@ -27,15 +33,24 @@ class StackItem(Struct, frozen=True, kw_only=True):
     running_apps: int
     status: str
     updated_at: str
+    failed_updates: list[str] = field(default_factory=list)
 
 
 class StackDetail(StackItem, frozen=True, kw_only=True):
-    """A stack with its apps, by name."""
+    """A stack with its apps, by name.
+
+    Attributes:
+        deployed_at: when the last deploy began that changed its files, or created or updated an app.
+        deployment_ids: the newest deployment of each app since the files of the stack were last changed.
+    """
 
     services: list[AppItem]
+    deployed_at: str | None = None
+    deployment_ids: list[str] = field(default_factory=list)
 
 
 _WELL = ("running", "completed", "scaled_down")
+_UNDER_WAY = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
 def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
@@ -49,7 +64,38 @@ def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
     return stacks
 
 
+def find_files_secret(state: State, stack: str) -> Secret | None:
+    """Return the secret with the files of the stack's last deploy; None if that came without them."""
+    row = state.secrets.get(find_or_make_key(map_homes(state, "secrets"), stack, LABEL))
+    return None if row is None or row.labels.get(LABEL) != stack else row
+
+
+def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float) -> list[Deployment]:
+    """Return the newest deployment of each app, unless it was for files older than those of `stored_at_s`.
+
+    A deploy that takes back a failed change starts no deployment, but it ends the failure.
+    """
+    by_key = {app.name: app for app in apps}
+    started = (each for each in state.deployments.values() if each.status is not DeploymentStatus.PENDING)
+    own = [each for each in started if each.app in by_key and each.created_at_s >= by_key[each.app].created_at_s]
+    newest = {each.app: each for each in sorted(own, key=lambda each: (each.created_at_s, each.status.active))}
+
+    def is_current(deployment: Deployment) -> bool:
+        if deployment.created_at_s >= stored_at_s or deployment.status in _UNDER_WAY:
+            return True
+        # A deploy leaves a running deployment alone if it leads to what the new files want, too.
+        ended_later = deployment.completed_at_s is None or deployment.completed_at_s > stored_at_s
+        return ended_later and deployment.id == by_key[deployment.app].failed_rollout
+
+    return [each for _, each in sorted(newest.items()) if is_current(each)]
+
+
 def stack_detail(state: State, name: str, apps: Sequence[App]) -> StackDetail:
+    files = find_files_secret(state, name)
+    stored_at_s = 0.0 if files is None else files.updated_at_s
+    deployments = _list_last_deployments(state, apps, stored_at_s)
+    ids = [each.id for each in deployments]
+    deployed_at_s = max(stored_at_s, *(each.created_at_s for each in deployments), *(app.created_at_s for app in apps))
     services = [app_item(state, app) for app in apps]
     well = [service for service in services if service.status in _WELL]
     return StackDetail(
@@ -59,9 +105,12 @@ def stack_detail(state: State, name: str, apps: Sequence[App]) -> StackDetail:
         status=next((service.status for service in services if service.status not in _WELL), "running"),
         updated_at=format_utc(max(app.updated_at_s for app in apps)),
         services=services,
+        failed_updates=[short(app.name) for app in apps if app.failed_rollout in ids],
+        deployed_at=format_utc(deployed_at_s),
+        deployment_ids=ids,
     )
 
 
 def stack_item(state: State, name: str, apps: Sequence[App]) -> StackItem:
     detail = stack_detail(state, name, apps)
-    return StackItem(**{field: getattr(detail, field) for field in StackItem.__struct_fields__})
+    return StackItem(**{each: getattr(detail, each) for each in StackItem.__struct_fields__})

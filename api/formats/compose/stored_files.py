@@ -15,12 +15,10 @@ from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.http.errors import Unavailable
 from api.specs.secret_values import has_value
-from api.views.stack import LABEL
+from api.views.stack import LABEL, find_files_secret
 from consensus.model.namespace import short
-from consensus.model.secret import Secret, SecretUnavailable
+from consensus.model.secret import SecretUnavailable
 from consensus.model.versions import MAX_BYTES
-from consensus.queries.namespaces import map_homes
-from consensus.store.names import find_or_make_key
 
 NAME = LABEL
 """Of the secret."""
@@ -28,17 +26,12 @@ _EXTERNAL = "hivemind.external-volumes"
 """Label of the secret: the names of the volumes that the stack created, and that its file now declares external."""
 
 
-def _find_secret(call: Call, stack: str) -> Secret | None:
-    row = call.state.secrets.get(find_or_make_key(map_homes(call.state, "secrets"), stack, NAME))
-    return None if row is None or row.labels.get(LABEL) != stack else row
-
-
 async def load_files(call: Call, stack: str) -> ComposeFiles | None:
     """Return the files of the last deploy; None if it came without them.
 
     Raises Unavailable if this node cannot open them.
     """
-    row = _find_secret(call, stack)
+    row = find_files_secret(call.state, stack)
     if row is None:
         return None
     try:
@@ -50,7 +43,7 @@ async def load_files(call: Call, stack: str) -> ComposeFiles | None:
 
 def list_own_volumes(call: Call, stack: str) -> list[str]:
     """Return the keys of the volumes that the stack created, without those that its last deploy declared external."""
-    row = _find_secret(call, stack)
+    row = find_files_secret(call.state, stack)
     external = [] if row is None else row.labels.get(_EXTERNAL, "").split()
     return [key for key in _list_created_volumes(call, stack) if short(key) not in external]
 
@@ -68,7 +61,7 @@ async def plan_storage(
     `external`: the names of the volumes that the files declare external.
     """
     given_up = " ".join(short(key) for key in _list_created_volumes(call, stack) if short(key) in external)
-    before, path = _find_secret(call, stack), f"/security/secrets/{NAME}?namespace={stack}"
+    before, path = find_files_secret(call.state, stack), f"/security/secrets/{NAME}?namespace={stack}"
     data = b"" if files is None else await trio.to_thread.run_sync(_pack, files)
     problem = ""
     if len(data) > MAX_BYTES:

@@ -45,6 +45,7 @@ class Stack(Struct, frozen=True, kw_only=True):
 
     Attributes:
         status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not.
+        failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
         warnings: what the stack does otherwise than its author may expect.
     """
 
@@ -53,20 +54,29 @@ class Stack(Struct, frozen=True, kw_only=True):
     running_apps: int
     status: str
     updated_at: datetime
+    failed_updates: list[str] = field(default_factory=list)
     message: str
     objects: list[DeployedObject]
     warnings: list[str]
 
 
 class StackDetail(Struct, frozen=True, kw_only=True):
-    """A stack with its apps, by name."""
+    """A stack with its apps, by name.
+
+    Attributes:
+        deployed_at: when the last deploy began that changed its files, or created or updated an app.
+        deployment_ids: the newest deployment of each app since the files of the stack were last changed.
+    """
 
     name: str
     apps: int
     running_apps: int
     status: str
     updated_at: datetime
+    failed_updates: list[str] = field(default_factory=list)
     services: list[App]
+    deployed_at: datetime | None = None
+    deployment_ids: list[str] = field(default_factory=list)
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

@@ -12,6 +12,8 @@ type Stack struct {
 	// Status: running if all apps run or have ended well; otherwise the status of the first app that does not.
 	Status    string     `json:"status,omitempty"`
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
+	// FailedUpdates: the apps whose update by the last deploy has failed. They may well run, in their old version.
+	FailedUpdates []string `json:"failed_updates,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
 	// Source: the files that it was read from. The cluster keeps them for the next change, encrypted.
@@ -30,12 +32,17 @@ type Stack struct {
 
 // StackDetail is a stack with its apps, by name.
 type StackDetail struct {
-	Name        string    `json:"name"`
-	Apps        int       `json:"apps"`
-	RunningApps int       `json:"running_apps"`
-	Status      string    `json:"status"`
-	UpdatedAt   time.Time `json:"updated_at"`
-	Services    []App     `json:"services"`
+	Name          string    `json:"name"`
+	Apps          int       `json:"apps"`
+	RunningApps   int       `json:"running_apps"`
+	Status        string    `json:"status"`
+	UpdatedAt     time.Time `json:"updated_at"`
+	FailedUpdates []string  `json:"failed_updates"`
+	Services      []App     `json:"services"`
+	// DeployedAt: when the last deploy began that changed its files, or created or updated an app.
+	DeployedAt *time.Time `json:"deployed_at"`
+	// DeploymentIDs: the newest deployment of each app since the files of the stack were last changed.
+	DeploymentIDs []string `json:"deployment_ids"`
 }
 
 // ComposeFiles is a compose file as it is written.

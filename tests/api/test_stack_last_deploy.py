@@ -1,0 +1,79 @@
+"""What a stack tells about its last deploy."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from consensus.commands import AdvanceDeployment
+from consensus.log.features import LEVEL
+from consensus.model.deployment import Move
+
+
+@pytest.fixture
+async def world(make_world: Any) -> Any:
+    made = make_world()
+    await made.found(feature_level=LEVEL)
+    return made
+
+
+async def deploy(admin: Any, world: Any, image: str, comment: str = "") -> Any:
+    """Deploy a stack whose service `cache` has `image`, and return the id of its deployment."""
+    world.clock.now_s += 1
+    compose = {"services": {"web": {"image": "web"}, "cache": {"image": image}}}
+    status, answer = await admin.send("PUT", "/stacks/shop", {"compose": compose, "source": {"file": image + comment}})
+    assert status == 200, answer
+    world.clock.now_s += 1
+    return next(each["deployment_id"] for each in answer["objects"] if each["name"] == "cache")
+
+
+async def advance(world: Any, deployment_id: str, *moves: Move) -> None:
+    for move in moves:
+        await world.propose(AdvanceDeployment(deployment_id, world.fsm.state.deployments[deployment_id].version, move))
+
+
+async def read_result(admin: Any) -> tuple[list[str], list[str]]:
+    stack, (item,) = await admin.get("/stacks/shop"), (await admin.get("/stacks"))["stacks"]
+    assert item["failed_updates"] == stack["failed_updates"]
+    return stack["deployment_ids"], stack["failed_updates"]
+
+
+async def test_a_failure_stays_until_the_file_is_deployed_again_or_taken_back(admin: Any, world: Any) -> None:
+    await deploy(admin, world, "redis")
+    assert await read_result(admin) == ([], [])
+    times = [(await admin.get("/stacks/shop"))["deployed_at"]]
+    for _ in range(2):
+        attempt = await deploy(admin, world, "redsi")
+        assert await read_result(admin) == ([attempt], [])
+        await advance(world, attempt, Move.FAIL, Move.ROLLED_BACK)
+        assert await read_result(admin) == ([attempt], ["cache"])
+        times.append((await admin.get("/stacks/shop"))["deployed_at"])
+    assert await deploy(admin, world, "redis") is None
+    assert await read_result(admin) == ([], [])
+    assert len({*times, (await admin.get("/stacks/shop"))["deployed_at"]}) == 4
+
+
+async def test_a_deployment_that_newer_files_leave_alone_still_counts(admin: Any, world: Any) -> None:
+    await deploy(admin, world, "redis")
+    attempt = await deploy(admin, world, "redsi")
+    assert await deploy(admin, world, "redsi", " # again") == attempt
+    assert await read_result(admin) == ([attempt], [])
+    await advance(world, attempt, Move.FAIL, Move.ROLLED_BACK)
+    assert await read_result(admin) == ([attempt], ["cache"])
+
+
+async def test_a_deployment_that_newer_files_cancel_is_no_failure(admin: Any, world: Any) -> None:
+    await deploy(admin, world, "redis")
+    await deploy(admin, world, "redsi")
+    await deploy(admin, world, "redis")
+    assert await read_result(admin) == ([], [])
+
+
+async def test_a_new_stack_of_the_same_name_has_no_deployments(admin: Any, world: Any) -> None:
+    await deploy(admin, world, "redis")
+    await deploy(admin, world, "redsi")
+    assert (await admin.send("DELETE", "/stacks/shop"))[0] == 200
+    world.clock.now_s += 1
+    await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"cache": {"image": "redis"}}}})
+    assert await read_result(admin) == ([], [])
