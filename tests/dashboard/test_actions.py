@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.browser import load
+from tests.dashboard.conftest import MARKUP
+from tests.support.browser import faults, load
 
 pytestmark = pytest.mark.browser
 
@@ -50,7 +51,7 @@ def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
 
     page.get_by_role("button", name="Restart", exact=True).click()
     page.get_by_role("dialog").get_by_role("button", name="Restart").click()
-    expect(page.get_by_text("shop restarts")).to_be_visible()
+    expect(page.get_by_text("Restarting shop")).to_be_visible()
 
     page.get_by_role("link", name="Edit").click()
     expect(page.get_by_label("Replicas")).to_have_value("2")
@@ -78,7 +79,7 @@ def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
     expect(page.get_by_text("blue")).to_have_count(0)
 
     tabs.get_by_role("link", name="Revisions").click()
-    page.get_by_label("Show the values of variables").check()
+    page.get_by_label("Show variable values").check()
     expect(page.get_by_text("+ env.COLOUR: blue")).to_be_visible()
     page.get_by_role("button", name="Roll back").click()
     page.get_by_role("dialog").get_by_role("button", name="Roll back").click()
@@ -99,6 +100,8 @@ def test_a_compose_file_with_its_plan(open_page: Any) -> None:
     file.fill("services:\n  web: {image: hivemind/whoami}\n  bad: {volumes: ['./x.conf:/x.conf'], image: x}\n")
     page.get_by_role("button", name="Show the plan").click()
     expect(page.get_by_role("alert")).to_contain_text("services.bad.volumes[0]")
+    page.get_by_role("button", name="Go to line 3").click()
+    assert file.evaluate("(area) => area.value.slice(area.selectionStart, area.selectionEnd)").startswith("  bad:")
     file.fill("")
     file.press_sequentially("services:\nweb: {image: hivemind/whoami}")
     expect(file).to_have_value("services:\n  web: {image: hivemind/whoami}")
@@ -121,6 +124,53 @@ def test_a_compose_file_with_its_plan(open_page: Any) -> None:
     expect(page.get_by_text("No stacks yet.")).to_be_visible()
 
 
+def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: Any, cluster: Any) -> None:
+    good = "services:\n  db: {image: busybox, command: [sleep, '600'], volumes: ['rows:/rows']}\n"
+    good += "  api: {image: busybox, command: [sleep, '601']}\nvolumes: {rows: {}}\n"
+    bad = good.replace("[sleep, '601']", f"[sh, -c, \"echo '{MARKUP}'; exit 3\"]")
+    page = open_page("deploy/compose")
+    file, tabs = page.get_by_label("File", exact=True), page.get_by_role("navigation", name="Parts of this page")
+    result = page.locator(".rollout")
+
+    def deploy(text: str) -> None:
+        file.fill(text)
+        page.get_by_role("button", name="Show the plan").click()
+        page.get_by_role("button", name="Deploy", exact=True).click()
+
+    page.get_by_role("textbox", name="Stack").fill("wiki")
+    deploy(good)
+    expect(result).to_contain_text("Deploy succeeded")
+    with cluster.client(1) as client:
+        job = {"name": "dump", "namespace": "wiki", "image": "busybox", "schedule": "@yearly"}
+        client.post("/api/jobs", json=job).raise_for_status()
+    expect(page.get_by_role("table", name="volumes").get_by_role("link").first).to_have_text("rows")
+    expect(page.get_by_role("table", name="jobs").get_by_role("link")).to_have_text(["dump"])
+
+    page.get_by_role("table", name="services").get_by_role("link", name="api").click()
+    expect(page.locator(".about").get_by_role("link")).to_have_text("wiki")
+    page.get_by_role("link", name="Edit", exact=True).click()
+    expect(page.get_by_role("note")).to_contain_text("next deploy undoes changes made here")
+    page.get_by_role("link", name="edit the compose file").click()
+    deploy(bad)
+    expect(result).to_contain_text("Deploy failed")
+    load(page, page.url)
+    for text in ("Deploy failed", "exited with code 3", MARKUP, "The previous version is running", "Next step"):
+        expect(result).to_contain_text(text)
+    expect(page.locator(".deploy-log")).to_contain_text("api  deployment failed")
+    expect(page.locator("header.page")).to_contain_text("deploy failed")
+    assert not faults(page)
+
+    tabs.get_by_role("link", name="Compose file").click()
+    expect(page.get_by_role("note")).to_contain_text("This file is not what is running: the update of api")
+    expect(file).to_have_value(bad)
+    deploy(good)
+    expect(result).to_contain_text("Deploy succeeded")
+    expect(page.locator("header.page")).not_to_contain_text("deploy failed")
+    with cluster.client(1) as client:
+        client.delete("/api/jobs/dump?namespace=wiki").raise_for_status()
+        client.delete("/api/stacks/wiki?volumes=true").raise_for_status()
+
+
 def test_a_node_is_drained_and_another_one_can_join(open_page: Any, cluster: Any) -> None:
     name = cluster.node(2).name
     page = open_page("nodes")
@@ -130,7 +180,7 @@ def test_a_node_is_drained_and_another_one_can_join(open_page: Any, cluster: Any
     page.get_by_role("link", name=name).click()
     page.get_by_role("button", name="Drain").click()
     page.get_by_role("dialog").get_by_role("button", name="Drain").click()
-    expect(page.get_by_text("All containers are gone")).to_be_visible()
+    expect(page.get_by_text("The node is drained")).to_be_visible()
     page.get_by_role("button", name="Activate").click()
     expect(page.locator("header .status")).to_have_text("ready")
 
@@ -149,7 +199,7 @@ def test_the_page_goes_on_when_its_node_dies(open_page: Any, cluster: Any) -> No
     try:
         page.get_by_role("button", name="Show the plan").click()
         expect(page.get_by_text("1 of 1 replicas would be placed")).to_be_visible()
-        expect(page.get_by_text(f"Live from {cluster.node(3).name}")).to_have_count(0)
+        expect(page.get_by_text(f"Connected to {cluster.node(3).name}")).to_have_count(0)
         expect(page.get_by_label("Name", exact=True)).to_have_value("survivor")
         page.get_by_role("button", name="Deploy", exact=True).click()
         expect(page.locator("header .status")).to_have_text("running")

@@ -63,7 +63,7 @@ def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> N
         search.fill("")
 
     def sort() -> None:
-        page.get_by_role("button", name="Changed").click()
+        page.get_by_role("button", name="Updated").click()
         page.get_by_role("button", name="App", exact=True).click()
 
     def scroll() -> None:
@@ -78,12 +78,12 @@ def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> N
 
     def overview() -> None:
         navigation.get_by_role("link", name="Overview").click()
-        expect(page.get_by_text("of 1,002 well")).to_be_visible()
+        expect(page.get_by_text("of 1,002 healthy")).to_be_visible()
 
     def older_events() -> None:
         navigation.get_by_role("link", name="Events").click()
         expect(page.get_by_text("1,000 events")).to_be_visible()
-        page.get_by_role("button", name="Load older ones").click()
+        page.get_by_role("button", name="Load older entries").click()
         expect(page.get_by_text("2,000 events")).to_be_visible()
 
     steps = {

@@ -87,7 +87,7 @@ def test_late_answers_leave_the_user_alone(open_page: Any) -> None:
     navigation = page.get_by_role("navigation", name="Pages")
     navigation.get_by_role("link", name="Apps").click()
     held.let_go(page, then="POST /scale")
-    expect(page.get_by_text("slow is deployed")).to_be_visible()
+    expect(page.get_by_text("Deploying slow")).to_be_visible()
     expect(page.get_by_role("heading", name="Apps")).to_be_visible()
 
     page.get_by_role("link", name="slow").click()
@@ -133,7 +133,7 @@ def test_a_form_does_not_undo_newer_changes(open_page: Any, cluster: Any) -> Non
         colour.fill("COLOUR=blue")
         page.get_by_role("button", name="Show the plan").click()
         page.get_by_role("button", name="Update").click()
-        expect(page.get_by_role("alert")).to_contain_text("Somebody has changed replicas")
+        expect(page.get_by_role("alert")).to_contain_text("Someone changed replicas")
         expect(colour).to_have_value("COLOUR=blue")
 
         page.get_by_role("link", name="Jobs").click()
@@ -143,7 +143,7 @@ def test_a_form_does_not_undo_newer_changes(open_page: Any, cluster: Any) -> Non
         dialog.get_by_label("Time limit").fill("30m")
         client.put("/api/jobs/report", json=job | {"schedule": "@daily"}).raise_for_status()
         dialog.get_by_role("button", name="Save").click()
-        expect(dialog.get_by_role("alert")).to_contain_text("Somebody has changed schedule")
+        expect(dialog.get_by_role("alert")).to_contain_text("Someone changed schedule")
         page.keyboard.press("Escape")
 
         client.post("/api/groups", json={"name": "ops", "roles": ["viewer"], "members": []}).raise_for_status()
@@ -153,11 +153,11 @@ def test_a_form_does_not_undo_newer_changes(open_page: Any, cluster: Any) -> Non
         edit.click()
         dialog.get_by_label("admin").last.check()
         dialog.get_by_role("button", name="Save").click()
-        expect(page.get_by_text("ops is saved")).to_be_visible()
+        expect(page.get_by_text("ops saved")).to_be_visible()
         edit.click()
         client.put("/api/groups/ops", json={"roles": ["viewer"], "members": []}).raise_for_status()
         dialog.get_by_role("button", name="Save").click()
-        expect(dialog.get_by_role("alert")).to_contain_text("Somebody has changed members")
+        expect(dialog.get_by_role("alert")).to_contain_text("Someone changed members")
 
 
 def test_contents_are_edited_once_they_are_there(open_page: Any, cluster: Any) -> None:
@@ -174,7 +174,7 @@ def test_contents_are_edited_once_they_are_there(open_page: Any, cluster: Any) -
         expect(dialog.get_by_label("Contents")).to_have_value("hello")
         client.put("/api/config-files/banner", json={"content": "hello, world"}).raise_for_status()
         dialog.get_by_role("button", name="Save").click()
-        expect(dialog.get_by_role("alert")).to_contain_text("Somebody has changed it")
+        expect(dialog.get_by_role("alert")).to_contain_text("Someone changed it")
 
 
 def test_a_form_stays_until_the_user_closes_it(open_page: Any, cluster: Any) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import click
 
+from api.auth.access import NAMESPACED, RESOURCES, VERBS
 from api.catalog import all_routes
 from consensus.model.alert import AlertKind
 from hivemind.cli.main import cli
@@ -30,6 +31,21 @@ def test_operations_exist() -> None:
 
 def test_all_alerts_have_a_remedy() -> None:
     assert [kind for kind in AlertKind if f'"{kind}": [' not in SCRIPTS["/parts/alerts.js"]] == []
+
+
+def test_all_permissions_can_be_chosen() -> None:
+    script = SCRIPTS["/pages/users/permissions.js"]
+    lists = {name: set(words.split()) for name, words in re.findall(r'const (\w+) = "([^"]*)"\.split', script)}
+    assert lists == {"NAMESPACED": NAMESPACED, "OF_CLUSTER": set(RESOURCES) - NAMESPACED}
+    assert [verb for verb in VERBS if f' {verb}: "' not in script] == []
+
+
+def test_texts_avoid_phrases_that_read_like_a_translation() -> None:
+    phrases = r"""["`>]Of (the|a) |\bEmpty: |[Oo]ne (rule )?a line|\b[Tt]hat of |\b(is|are|not|\}) well\b|has begun"""
+    phrases += r"|goes on\b|\bgossip|\bpresent (settings|password)|>To the |\bleads? (to|nowhere)"
+    # Without comments.
+    texts = {path: re.sub(r"(?s)/\*.*?\*/|(?<![:\\])//[^\n]*", "", text) for path, text in SCRIPTS.items()}
+    assert [(path, found.group()) for path, text in texts.items() for found in re.finditer(phrases, text)] == []
 
 
 def expressions(text: str) -> Iterator[str]:

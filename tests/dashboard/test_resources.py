@@ -34,15 +34,18 @@ def act(page: Page, button: str, fields: dict[str, str] | None = None) -> None:
 
 def test_a_job_runs_and_has_logs(open_page: Any) -> None:
     page = open_page("jobs")
-    act(page, "New job", {"Name": "count", "Image": "busybox", "Schedule": "@yearly", "Arguments": "echo six by nine"})
+    job = {"Name": "count", "Image": "busybox", "Schedule": "@yearly", "Arguments": "echo six by nine"}
+    act(page, "New job", job | {"Volumes": "sums:/sums"})
     expect(page.get_by_role("heading", name="count")).to_be_visible()
     page.get_by_role("button", name="Run now").click()
     expect(page.get_by_role("row", name="#1").get_by_text("succeeded")).to_be_visible()
     page.get_by_role("link", name="#1").click()
     expect(page.get_by_role("log")).to_contain_text("six by nine")
     page.get_by_role("link", name="count").click()
+    page.get_by_role("navigation", name="Parts of this page").get_by_role("link", name="Settings").click()
+    expect(page.locator("pre")).to_contain_text('"mount_path": "/sums"')
     act(page, "Delete")
-    expect(page.get_by_text("count is deleted")).to_be_visible()
+    expect(page.get_by_text("count deleted")).to_be_visible()
 
 
 def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_path: Any) -> None:
@@ -53,7 +56,7 @@ def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_pa
         wait_until(lambda: client.get("/api/volumes/files").json()["data"]["used_by"], 30)
     page = open_page("volumes/files")
     page.get_by_role("button", name="Schedule backups").click()
-    page.get_by_label("Where to").select_option("directory")
+    page.get_by_label("Destination").select_option("directory")
     page.get_by_label("Directory", exact=True).fill(str(tmp_path))
     page.get_by_role("dialog").get_by_role("button", name="Schedule backups").click()
     page.get_by_role("button", name="Back up now").click()
@@ -62,9 +65,9 @@ def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_pa
         client.post("/api/scale", json={"name": "files", "replicas": 0}).raise_for_status()
     expect(page.get_by_text("no container")).to_be_visible()
     page.get_by_role("row", name="files").get_by_role("button", name="Restore").click()
-    expect(page.get_by_role("dialog").get_by_label("Backup")).to_contain_text("the newest")
+    expect(page.get_by_role("dialog").get_by_label("Backup")).to_contain_text("latest")
     page.get_by_role("dialog").get_by_role("button", name="Restore").click()
-    expect(page.get_by_text("files is restored")).to_be_visible()
+    expect(page.get_by_text("files restored")).to_be_visible()
 
 
 def test_missing_data_is_reset_and_its_copy_is_restored(open_page: Any, cluster: Any, tmp_path: Any) -> None:
@@ -90,7 +93,7 @@ def test_missing_data_is_reset_and_its_copy_is_restored(open_page: Any, cluster:
         page.get_by_role("table", name="kept copies").get_by_role("button", name="Restore").click()
         page.get_by_role("dialog").get_by_label("Volume").fill("old-rows")
         page.get_by_role("dialog").get_by_role("button", name="Restore").click()
-        expect(page.get_by_text("old-rows has the data of the copy")).to_be_visible()
+        expect(page.get_by_text("old-rows restored from the copy")).to_be_visible()
         assert client.get("/api/volumes/old-rows/usage").json()["data"]["files"] == 1
     expect(open_page("kept-copies").get_by_text("No kept copies.")).to_be_visible()
 
@@ -125,6 +128,41 @@ def test_users_keys_and_tenants(open_page: Any) -> None:
     expect(page.get_by_role("img", name="CPU: 0 of 8")).to_be_visible()
     act(page, "Delete")
     expect(page.get_by_text("No tenants yet.")).to_be_visible()
+
+
+def test_a_domain_and_a_role_are_chosen_from_lists(open_page: Any, cluster: Any) -> None:
+    with cluster.client(1) as client:
+        app = {"name": "cart", "namespace": "market", "image": "hivemind/whoami", "replicas": 0, "env": {"A": "b"}}
+        client.post("/api/deploy", json=app).raise_for_status()
+        page = open_page("domains")
+        dialog = page.get_by_role("dialog")
+        page.get_by_role("button", name="Add a domain").click()
+        dialog.get_by_label("Domain", exact=True).fill("cart.test")
+        dialog.get_by_label("App", exact=True).select_option(label="cart (market)")
+        dialog.get_by_label("Container port").fill("8080")
+        dialog.get_by_label("HTTPS").uncheck()
+        dialog.get_by_role("button", name="Add", exact=True).click()
+        expect(page.get_by_role("row", name="cart.test")).to_contain_text("plain HTTP")
+        now = client.get("/api/apps/cart?namespace=market").json()["data"]
+        assert (now["routes"][0]["port"], now["env"], now["replicas"]) == (8080, {"A": "b"}, 0)
+
+        page.get_by_role("link", name="Users").click()
+        page.get_by_role("link", name="Roles").click()
+        page.get_by_role("button", name="New role").click()
+        dialog.get_by_label("Name", exact=True).fill("seller")
+        dialog.get_by_label("Stack or namespace").select_option(label="market")
+        dialog.get_by_role("button", name="Add a permission").click()
+        dialog.get_by_label("Stack or namespace").last.select_option(label="Another namespace…")
+        dialog.get_by_label("Namespace name").fill("later")
+        dialog.get_by_label("Access").last.select_option(label="View")
+        dialog.get_by_label("Resources").last.select_option("logs")
+        dialog.get_by_role("button", name="Create").click()
+        expect(page.get_by_role("row", name="seller")).to_contain_text("Full access in market, View (logs) in later")
+        assert client.get("/api/roles/seller").json()["data"]["permissions"] == [
+            {"resource": "*", "verb": "*", "scope": "namespace/market"},
+            {"resource": "logs", "verb": "read", "scope": "namespace/later"},
+        ]
+        client.delete("/api/apps/cart?namespace=market").raise_for_status()
 
 
 @pytest.mark.parametrize("keeps_keys", [True, False])
@@ -183,10 +221,13 @@ def test_a_setting_is_validated(open_page: Any) -> None:
 def test_an_alert_is_silenced(open_page: Any) -> None:
     page = open_page("alerts")
     expect(page.get_by_text("exited with code 3").first).to_be_visible()
+    expect(page.get_by_role("navigation", name="Pages").get_by_role("link", name="Alerts")).to_have_text(
+        re.compile(r"Alerts [1-9]")
+    )
     act(page, "Silence")
     page.get_by_role("link", name="Silences").click()
     expect(page.get_by_role("row", name="app-failing")).to_contain_text(re.compile("in [12] h"))
-    page.get_by_role("button", name="End", exact=True).click()
+    page.get_by_role("button", name="Expire", exact=True).click()
     expect(page.get_by_text("No silences.")).to_be_visible()
 
 
@@ -195,7 +236,7 @@ def test_who_gets_alerts_is_edited_by_a_form(open_page: Any, cluster: Any) -> No
     page = open_page("alerts/receivers")
     page.get_by_role("button", name="New receiver").click()
     page.get_by_label("To", exact=True).fill("given up")
-    page.get_by_label("By", exact=True).select_option("webhook")
+    page.get_by_label("Type", exact=True).select_option("webhook")
     page.get_by_role("dialog").get_by_label("URL").fill(url)
     page.get_by_label("Name", exact=True).fill("on-call")
     page.get_by_role("dialog").get_by_role("button", name="Create").click()
@@ -207,13 +248,13 @@ def test_who_gets_alerts_is_edited_by_a_form(open_page: Any, cluster: Any) -> No
     expect(row).to_contain_text("shop, blog")
     row.get_by_role("button", name="Delete").click()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
-    expect(page.get_by_text("Alerts are sent to no one yet.")).to_be_visible()
+    expect(page.get_by_text("No receivers yet.")).to_be_visible()
 
 
 def test_a_pipeline_that_cannot_run_says_why(open_page: Any) -> None:
     page = open_page("pipelines")
     act(page, "New pipeline", {"Name": "blog", "Repository": "https://git.example.com/blog"})
-    expect(page.get_by_text("It has not run yet.")).to_be_visible()
+    expect(page.get_by_text("No runs yet.")).to_be_visible()
     act(page, "Run")
     expect(page.get_by_role("alert")).to_contain_text("nodes with a Docker engine")
 

@@ -26,6 +26,7 @@ APP: dict[str, Any] = {
 }
 ENV = {"FORMAT": "%d\\n", "PROMPT": "> ", "KEY": "a\r\nb", "LEVEL": "1"}
 JOB = {"name": "count", "image": "busybox", "schedule": "@daily"}
+MODULES = ["/pages/deploy/spec.js", "/pages/deploy/compose-files.js"]
 NEW = ("--name", "a", "--image", "b")
 
 CASES: list[tuple[str, dict[str, Any], dict[str, Any], dict[str, Any], list[str]]] = [
@@ -44,7 +45,7 @@ def load_modules(page: Page) -> None:
 
     def loaded() -> bool:
         try:
-            page.evaluate("Promise.all([import('/pages/deploy/spec.js'), import('/parts/settings.js')]).then(() => {})")
+            page.evaluate("(paths) => Promise.all(paths.map((path) => import(path))).then(() => {})", MODULES)
         except PlaywrightError:
             page.reload()
             raise
@@ -74,8 +75,29 @@ def test_ports_that_only_domains_name_are_added(open_page: Any) -> None:
     routes = [{"domain": "a.test", "port": 80}, {"domain": "b.test", "port": 81}, {"domain": "c.test", "port": "http"}]
     assert page.evaluate(change, {"ports": ports, "routes": routes})["ports"] == [*ports, {"container_port": 81}]
     assert page.evaluate(change, APP) == APP
-    with pytest.raises(PlaywrightError, match="expected the port of the container, too, as in a"):
+    with pytest.raises(PlaywrightError, match="expected a container port, as in a"):
         page.evaluate(change, {"routes": [{"domain": "a.test"}]})
+
+
+def test_errors_are_found_in_the_files(open_page: Any) -> None:
+    page = open_page()
+    load_modules(page)
+    text = "#\nservices:\n  web.1:\n    labels:\n      ports: x\n\n    ports: [x]\n  web:\n    image: a\n  db: {}\n"
+    places = {
+        "file: compose.yaml: line 4: duplicate key 'a'": ("", 4),
+        "file: .env: line 2: expected NAME=VALUE": (".env", 2),
+        "file: services.web.env_file: web.env: line 3: expected NAME=VALUE": ("web.env", 3),
+        "services.web.1.ports[0]: expected a port": ("", 7),
+        "services.web.image: expected a name": ("", 9),
+        "services.web.ports: expected a list": ("", 8),
+        "services.db.image: missing": ("", 10),
+        "volumes.data: external, but there is none": None,
+        "no leader": None,
+    }
+    locate = "async (given) => (await import('/pages/deploy/compose-files.js')).locateError(...given)"
+    for message, place in places.items():
+        found = page.evaluate(locate, [{"file": text, "files": {"web.env": {}}}, message])
+        assert (found and (found["name"], found["line"])) == place, message
 
 
 def test_events_lead_to_pages_that_exist(open_page: Any) -> None:
@@ -92,13 +114,13 @@ def test_a_policy_is_written_as_text(open_page: Any, cluster: Any) -> None:
     page.get_by_role("button", name="New policy").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Name", exact=True).fill("db")
-    dialog.get_by_label("For", exact=True).fill("app=db and tier=back")
-    dialog.get_by_label("May be reached by").fill("app=web in shop, 10.0.0.0/8 at 5432, 53/udp")
+    dialog.get_by_label("Applies to", exact=True).fill("app=db and tier=back")
+    dialog.get_by_label("Allow inbound from").fill("app=web in shop, 10.0.0.0/8 at 5432, 53/udp")
     dialog.get_by_role("button", name="Create").click()
     row = page.get_by_role("row", name="app=web in shop, 10.0.0.0/8 at 5432, 53/udp")
     row.get_by_role("button", name="Edit").click()
-    dialog.get_by_role("button", name="All settings as JSON").click()
+    dialog.get_by_role("button", name="Edit as JSON").click()
     dialog.get_by_role("button", name="Save").click()
     row.get_by_role("button", name="Delete").click()
     dialog.get_by_role("button", name="Delete").click()
-    page.get_by_text("No policies: all containers reach each other.").wait_for()
+    page.get_by_text("No network policies yet.").wait_for()

@@ -6,6 +6,7 @@ import { html, render, useEffect, useErrorBoundary, useState } from "./core/html
 import { place, subjectOf } from "./core/router.js";
 import { expired, greeting, may, setToken, token } from "./core/session.js";
 import { useStore } from "./core/store.js";
+import { AlertCount } from "./parts/alerts.js";
 import { Dialog, Notes } from "./parts/dialog.js";
 import { Finder } from "./parts/finder.js";
 import { Icon } from "./parts/icon.js";
@@ -30,7 +31,7 @@ function Navigation({ here }) {
           ${title && html`<p>${title}</p>`}
           ${shown.map(
             ({ path, name, icon }) =>
-              html`<a key=${path} href=${path || "./"} aria-current=${path === here ? "page" : null}><${Icon} name=${icon} />${name}</a>`,
+              html`<a key=${path} href=${path || "./"} aria-current=${path === here ? "page" : null}><${Icon} name=${icon} />${name}${path === "alerts" && html` <${AlertCount} />`}</a>`,
           )}
         </div>`
       );
@@ -54,8 +55,8 @@ function Connection() {
   }, [now]);
   const seen = useStore(greeting);
   const lost = now !== "open" && late;
-  return html`<p class=${lost ? "connection lost" : "connection"} role="status">
-    ${lost ? "Connecting to another node…" : seen ? `Live from ${seen.node}` : ""}
+  return html`<p class=${lost ? "connection lost" : "connection"} role="status" title=${seen?.node}>
+    ${lost ? "Connecting to another node…" : seen ? `Connected to ${seen.node}` : ""}
   </p>`;
 }
 
@@ -110,11 +111,12 @@ function Frame() {
         </button>
         <a class="brand" href="./"><img src="icon.svg" alt="" width="22" height="22" />Hivemind</a>
         <button type="button" class="icon find" aria-label="Go to…" onClick=${() => setFinding(true)}><${Icon} name="search" /></button>
+        <a class="alarm" href="alerts"><${Icon} name="alerts" /><span class="unseen">Alerts</span> <${AlertCount} key=${user?.user_id} /></a>
       </header>
       <div class="side" id="side">
         <a class="brand" href="./"><img src="icon.svg" alt="" width="22" height="22" />Hivemind</a>
         <button type="button" class="find" onClick=${() => setFinding(true)}><${Icon} name="search" /><span>Go to…</span><kbd>${KEYS}</kbd></button>
-        <${Navigation} here=${entry?.under ?? path[0] ?? ""} />
+        <${Navigation} key=${user?.user_id} here=${entry?.under ?? path[0] ?? ""} />
         <footer>
           <${Connection} />
           <div class="user">
@@ -131,9 +133,9 @@ function Frame() {
         ${!user
           ? html`<${Loading} />`
           : !entry
-            ? html`<${Empty} title="There is no such page."><p><a href="./">To the overview</a></p><//>`
+            ? html`<${Empty} title="Page not found."><p><a href="./">Go to the overview</a></p><//>`
             : !allowed(entry)
-              ? html`<${Empty} title=${`Your role may not see ${entry.name.toLowerCase()}.`}><p>It lacks the permission for ${entry.needs}.</p><//>`
+              ? html`<${Empty} title=${`You do not have access to ${entry.name.toLowerCase()}.`}><p>Your role lacks the permission for ${entry.needs}.</p><//>`
               : html`<${Guarded} key=${`${user.user_id} ${subjectOf(here)}`} entry=${entry} path=${path.slice(1)} />`}
       </main>
     </div>

@@ -40,7 +40,8 @@ export function described({ type, data }) {
   const [about, namespace = data.namespace ?? ""] = alert ? [reference] : reference.split("/").reverse();
   const ended = type === "container_stopped" && (data.exit_code ?? null) !== null && `exited with code ${data.exit_code}`;
   const where = type.startsWith("container_") && data.node_id && `${data.name} on ${data.node_id}`;
-  const detail = [where, data.message || ended].filter(Boolean).join(": ") || (data.new_replicas ?? data.replicas) || data.reason || data.image || "";
+  const step = type === "deployment_step" && data.total_steps && `${data.current_step} of ${data.total_steps}`;
+  const detail = [where, step, data.message || ended].filter(Boolean).join(": ") || (data.new_replicas ?? data.replicas) || data.reason || data.image || "";
   const state = `${type} ${data.new_status ?? ""} ${type === "container_stopped" ? data.status : ""}`;
   const tone = /failed|missing|lost|left|unhealthy|alert_created/.test(state) ? "bad" : /completed|succeeded|resolved|joined|issued|healthy/.test(state) ? "good" : "quiet";
   const gone = /deleted|left/.test(type);

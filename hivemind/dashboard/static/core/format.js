@@ -16,6 +16,9 @@ export function number(value) {
   return value.toLocaleString(undefined, { maximumFractionDigits: value >= 100 ? 0 : value >= 1 ? 1 : 2 });
 }
 
+/** CPU usage as `docker stats` shows it: 100 % is one core. @param {number | null | undefined} cores */
+export const cpuPercent = (cores) => (cores === null || cores === undefined ? "–" : `${number(100 * cores)} %`);
+
 /** @param {number} part @param {number} whole */
 export const percent = (part, whole) => (whole ? `${Math.round((100 * part) / whole)} %` : "–");
 
@@ -64,8 +67,8 @@ export const exactly = (time) => (time ? DATE.format(new Date(time)) : "");
 /** The time of the day. @param {string} time */
 export const timeOfDay = (time) => TIME.format(new Date(time));
 
-/** A status as words: "scaled_down" → "scaled down". @param {string} status */
-export const words = (status) => status.replaceAll("_", " ");
+/** A status as words: "rolled_back" → "rolled back". An app without replicas is "stopped". @param {string} status */
+export const words = (status) => (status === "scaled_down" ? "stopped" : status.replaceAll("_", " "));
 
 /** @param {number} count @param {string} one @param {string} [more] */
 export const plural = (count, one, more = `${one}s`) => `${count.toLocaleString()} ${count === 1 ? one : more}`;

@@ -39,7 +39,7 @@ export function AddMachine({ kind = "primary" }) {
   return html`<button type="button" class=${`button ${kind}`} onClick=${start}><${Icon} name="deploy" />Add a machine</button>
     ${open &&
     html`<${Dialog} title="Add a machine" wide close=${() => setOpen(false)}>
-      <p>Run this as root on the new machine. It installs the program and the container engine, and joins the cluster. The token is for one machine, and ends in an hour.</p>
+      <p>Run this as root on the new machine. It installs the program and the container engine, and joins the cluster. The token is valid for one machine and expires in an hour.</p>
       <${Problem} error=${error} />
       ${line &&
       html`<div class="secret"><code>${line}</code></div>`}

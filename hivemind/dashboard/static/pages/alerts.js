@@ -25,8 +25,8 @@ function Active() {
   return html`<${Problem} error=${error} />
     ${active.length
       ? html`<${Panel} title="Active alerts" kind="warns"><${Rows} rows=${active} /><//>`
-      : html`<${Empty} title="No alerts: all is well.">
-          <p>The cluster raises them by itself, and resolves them.</p>
-          ${may("POST /alert-receivers") && html`<a class="button" href="alerts/receivers">Who gets them</a>`}
+      : html`<${Empty} title="No active alerts.">
+          <p>Alerts are raised and resolved automatically.</p>
+          ${may("POST /alert-receivers") && html`<a class="button" href="alerts/receivers">Set up notifications</a>`}
         <//>`}`;
 }

@@ -9,6 +9,7 @@ import { inNamespace } from "../parts/command.js";
 import { Action, Delete } from "../parts/dialog.js";
 import { Field } from "../parts/form.js";
 import { Page, Waiting } from "../parts/page.js";
+import { StackNote, findStack } from "../parts/stack-note.js";
 import { Problem, Status } from "../parts/state.js";
 import { AppLogs } from "./app/logs.js";
 import { AppOverview } from "./app/overview.js";
@@ -36,7 +37,8 @@ export function App({ path: [name, open = ""] }) {
     href: to("apps", name, one.path, namespace),
     here: one === tab,
   }));
-  const about = html`<code>${app.image}</code>${namespace !== "default" && html` in namespace ${namespace}`}`;
+  const stack = findStack(app);
+  const about = html`<code>${app.image}</code>${stack ? html` in stack <a href=${to("stacks", stack)}>${stack}</a>` : namespace !== "default" && ` in namespace ${namespace}`}`;
   const command = tab.command && ["app", tab.command, name, ...inNamespace(namespace)];
   return html`<${Page} title=${name} up=${up} tabs=${tabs} about=${about} command=${command || undefined}
     state=${html`<${Status} of=${app.status} />`} actions=${html`<${Actions} app=${app} />`}>
@@ -61,17 +63,20 @@ function Actions({ app }) {
   const query = { namespace };
   return html`
     <${Action} needs="POST /scale" namespace=${namespace} label="Scale" title=${`Scale ${name}`} opened=${() => setReplicas(String(app.replicas))}
-      command=${["app", "scale", name, replicas || "0", ...where]} done=${`${name} is scaled to ${replicas}`}
+      command=${["app", "scale", name, replicas || "0", ...where]} done=${`${name} scaled to ${replicas}`}
       run=${() => post("/scale", { name, replicas: Number(replicas) }, query)}>
+      <${StackNote} of=${app} effect="resets the number of replicas if the file sets one" />
       <${Field} label="Replicas" type="number" value=${replicas} set=${setReplicas} required more=${{ min: 0, autofocus: true }}
-        hint="0 stops the app; its settings stay." />
+        hint="0 stops the app and keeps its settings." />
     <//>
     <${Action} needs="POST /restart" namespace=${namespace} label="Restart" title=${`Restart ${name}`} command=${["app", "restart", name, ...where]}
-      about="Its replicas are replaced one after the other." done=${`${name} restarts`} run=${() => post("/restart", { name }, query)} />
+      about="Its replicas are replaced one at a time." done=${`Restarting ${name}`} run=${() => post("/restart", { name }, query)} />
     ${may("PUT /apps/{app_name}", namespace) && html`<a class="button" href=${`deploy?app=${part(name)}&namespace=${part(namespace)}`}>Edit</a>`}
     <${Delete} needs="DELETE /apps/{app_name}" namespace=${namespace} name=${name}
       command=${["app", "delete", name, ...where]}
-      about="Its containers stop and its history is lost. Volumes and secrets stay."
-      path=${`/apps/${part(name)}`} parameters=${query} back="apps" />
+      about="Its containers and revisions are removed. Volumes and secrets are kept."
+      path=${`/apps/${part(name)}`} parameters=${query} back="apps">
+      <${StackNote} of=${app} effect="creates it again" />
+    <//>
   `;
 }

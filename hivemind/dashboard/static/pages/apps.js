@@ -1,6 +1,7 @@
 // The apps.
 
 import { pageUrl } from "../core/connection.js";
+import { words } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useRows } from "../core/live.js";
 import { portRanges } from "../core/ranges.js";
@@ -42,7 +43,7 @@ export const COLUMNS = [
   },
   { title: "Address", value: (app) => addressesOf(app).join(" "), show: (app) => html`<${Addresses} app=${app} />` },
   code("Image", "image", { width: "18%", wide: true }),
-  { ...since("Changed", "updated_at"), wide: true },
+  { ...since("Updated", "updated_at"), wide: true },
 ];
 
 /** The name, with the namespace where that is not the usual one. @type {import("../parts/table.js").Column} */
@@ -63,7 +64,7 @@ function List() {
   return html`<${Page} title="Apps" actions=${deploy} command=${["app", "ls"]}>
     <${Table} sorted label="apps" rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ app) => `${app.namespace}/${app.name}`}
       href=${(/** @type {any} */ app) => to("apps", app.name, "", app.namespace)}
-      filters=${{ Status: (/** @type {any} */ app) => app.status, Namespace: (/** @type {any} */ app) => app.namespace }}
+      filters=${{ Status: (/** @type {any} */ app) => words(app.status), Namespace: (/** @type {any} */ app) => app.namespace }}
       empty=${html`<${Empty} title="No apps yet."><p>An app is an image that runs in one or more containers.</p>${deploy}<//>`} />
   <//>`;
 }

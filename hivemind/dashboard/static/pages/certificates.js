@@ -18,9 +18,9 @@ const COLUMNS = [
   { title: "Certificate", value: (one) => one.name, width: "20%" },
   status("Status", "status", "reason"),
   { title: "Domains", value: (one) => one.domains.join(", ") },
-  { title: "From", value: (one) => one.issuer || one.source },
+  { title: "Issuer", value: (one) => one.issuer || one.source },
   since("Expires", "expires_at"),
-  { ...since("Renewed", "renews_at"), wide: true },
+  { ...since("Renewal", "renews_at"), wide: true },
   NAMESPACE,
 ];
 
@@ -53,9 +53,9 @@ function Upload() {
     await goAfter(post("/certificates", { name, namespace, certificate: form.certificate, key: form.key }), to("certificates", name, "", namespace));
   };
   return html`<${Action} needs="POST /certificates" label="Upload a certificate" kind="primary" icon="deploy" wide command=${["certificate", "add", form.name || "NAME", "fullchain.pem", "privkey.pem", ...inNamespace(form.namespace)]}
-    about="It is used for all domains of apps for which it is valid." opened=${() => reset()} run=${save}>
+    about="It is used for every domain that it covers." opened=${() => reset()} run=${save}>
     <div class="pair">${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("namespace", "Namespace", { required: true })}</div>
-    ${field("certificate", "Certificate", { ...pem, required: true, hint: "In PEM, with those between it and the root." })} ${field("key", "Private key", { ...pem, hint: "In PEM, without a passphrase. It is stored encrypted and not shown again." })}
+    ${field("certificate", "Certificate", { ...pem, required: true, hint: "In PEM format, including intermediate certificates." })} ${field("key", "Private key", { ...pem, hint: "In PEM format, without a passphrase. It is stored encrypted and not shown again." })}
   <//>`;
 }
 
@@ -78,12 +78,12 @@ function Certificate({ name }) {
   const actions = html`
     ${uploaded
       ? html`<${Action} needs="PUT /certificates/{certificate_name}" namespace=${namespace} label="Replace" kind="primary" title=${`Replace ${name}`} wide command=${["certificate", "update", name, "fullchain.pem", "privkey.pem", ...where]}
-          opened=${opened} run=${() => put(path + query, { certificate: chain, key })} done=${`${name} is replaced on all nodes`}>
-          <${Pem} label="Certificate" value=${chain} set=${setChain} hint="In PEM, with those between it and the root." required /> <${Pem} label="Private key" value=${key} set=${setKey} hint="In PEM, without a passphrase." />
+          opened=${opened} run=${() => put(path + query, { certificate: chain, key })} done=${`${name} replaced`}>
+          <${Pem} label="Certificate" value=${chain} set=${setChain} hint="In PEM format, including intermediate certificates." required /> <${Pem} label="Private key" value=${key} set=${setKey} hint="In PEM format, without a passphrase." />
         <//>`
-      : html`<${Action} needs="POST /certificates/{certificate_name}/renew" namespace=${namespace} label=${data.expires_at ? "Renew now" : "Try again"} kind="primary" run=${() => post(`${path}/renew${query}`)} done="A new certificate is requested" />`}
+      : html`<${Action} needs="POST /certificates/{certificate_name}/renew" namespace=${namespace} label=${data.expires_at ? "Renew now" : "Try again"} kind="primary" run=${() => post(`${path}/renew${query}`)} done="New certificate requested" />`}
     <${Delete} needs="DELETE /certificates/{certificate_name}" namespace=${namespace} name=${name} command=${["certificate", "rm", name, ...where]}
-      about=${uploaded ? "The cluster obtains one for domains of apps that have no other." : "A new one is obtained if an app still has the domain."}
+      about=${uploaded ? "The cluster obtains new certificates for the domains that it covered." : "A new one is obtained if an app still has the domain."}
       path=${path + query} back="certificates" />
   `;
   return html`<${Page} title=${name} up=${up} actions=${actions} state=${html`<${Status} of=${data.status} />`} command=${["certificate", "info", name, ...where]}>
@@ -95,8 +95,8 @@ function Certificate({ name }) {
         ["Source", data.source],
         ["Issuer", data.issuer],
         ["Expires", data.expires_at && html`<${Ago} at=${data.expires_at} />`],
-        [data.expires_at ? "Renewed" : "Next attempt", data.renews_at && html`<${Ago} at=${data.renews_at} />`],
-        ["Changed", html`<${Ago} at=${data.updated_at} />`],
+        [data.expires_at ? "Renewal" : "Next attempt", data.renews_at && html`<${Ago} at=${data.renews_at} />`],
+        ["Updated", html`<${Ago} at=${data.updated_at} />`],
       ]} />
     <//>
     ${data.chain && html`<${Panel} title="Certificate"><pre tabindex="0">${data.chain}</pre><//>`}

@@ -1,7 +1,7 @@
 // The domains of apps, with their certificates and what keeps clients from an answer.
 
 import { part } from "../core/api.js";
-import { exactly } from "../core/format.js";
+import { exactly, plural } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useLive, useRows } from "../core/live.js";
 import { to } from "../core/router.js";
@@ -10,13 +10,14 @@ import { Facts, Page, Panel, Waiting } from "../parts/page.js";
 import { Empty, Problem, Status, prose } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { tabs } from "./certificates.js";
+import { AddDomain } from "./domains/add.js";
 
 /** Whether the message is only a remark on a certificate that works, such as one of the cluster's own CA. @param {any} domain */
 const isRemark = ({ message, certificate }) => certificate?.status === "valid" && message === `certificate: ${certificate.reason}`;
 /** @param {any} domain */
-const stateOf = (domain) => (!domain.message || isRemark(domain) ? "answers" : domain.answering_nodes ? "limited" : "silent");
+const stateOf = (domain) => (!domain.message || isRemark(domain) ? "online" : domain.answering_nodes ? "degraded" : "offline");
 /** @type {Record<string, string>} */
-const TONES = { answers: "good", limited: "busy", silent: "bad" };
+const TONES = { online: "good", degraded: "busy", offline: "bad" };
 
 /** @param {{domain: any}} props */
 export const DomainState = ({ domain }) => html`<${Status} of=${stateOf(domain)} tone=${TONES[stateOf(domain)]} why=${domain.message} />`;
@@ -44,11 +45,10 @@ export const Domains = ({ path }) => (path.length ? html`<${Domain} key=${path[0
 
 function List() {
   const { rows, error } = useRows("/domains", { every: 10 });
-  return html`<${Page} title="Domains" tabs=${tabs(false)} command=${["domain", "ls"]}>
+  return html`<${Page} title="Domains" tabs=${tabs(false)} actions=${html`<${AddDomain} />`} command=${["domain", "ls"]}>
     <${Table} label="domains" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ domain) => domain.name} href=${(/** @type {any} */ domain) => to("domains", domain.name)}
       empty=${html`<${Empty} title="No domains yet.">
-        <p>Every node answers the domains of an app on ports 80 and 443, with a certificate. Set them when you deploy or edit the app.</p>
-        <a class="button" href="apps">To the apps</a>
+        <p>Add a domain to an app, and every node serves it on ports 80 and 443, with automatic HTTPS.</p>
       <//>`} />
   <//>`;
 }
@@ -68,7 +68,7 @@ function Domain({ name }) {
         ["Status", html`<${Status} of=${certificate.status} />`],
         ["Certificate", certificate.name && html`<a href=${to("certificates", certificate.name, "", domain.routes[0]?.namespace ?? domain.namespace)}>${certificate.name}</a>`],
         ["Valid until", exactly(certificate.expires_at)],
-        [certificate.status === "valid" ? "Remark" : "Reason", prose(certificate.reason)],
+        [certificate.status === "valid" ? "Note" : "Reason", prose(certificate.reason)],
       ]} />
     <//>`}
     <${Panel} title="Routes">
@@ -78,7 +78,7 @@ function Domain({ name }) {
           (/** @type {any} */ route) => html`<li key=${`${route.url} ${route.app}`}>
             <span class="grow"><${Outside} url=${route.url} /></span>
             <a href=${to("apps", route.app, "", route.namespace)}>${route.app}</a>
-            <span class="faint">${route.serving_replicas === null ? `redirects to ${route.settings.redirect.to || route.settings.redirect}` : `${route.serving_replicas} replicas answer`}</span>
+            <span class="faint">${route.serving_replicas === null ? `redirects to ${route.settings.redirect.to || route.settings.redirect}` : `${plural(route.serving_replicas, "replica")} serving`}</span>
           </li>`,
         )}
       </ul>
@@ -87,7 +87,7 @@ function Domain({ name }) {
       <ul class="rows">
         ${domain.by_node.map(
           (/** @type {any} */ node) =>
-            html`<li key=${node.node_id}><${Status} of=${node.answers ? "answers" : "silent"} tone=${node.answers ? "good" : "bad"} /><span class="grow">${node.node_id} <span class="faint">${node.reason || node.address}</span></span></li>`,
+            html`<li key=${node.node_id}><${Status} of=${node.answers ? "online" : "offline"} tone=${node.answers ? "good" : "bad"} /><span class="grow">${node.node_id} <span class="faint">${node.reason || node.address}</span></span></li>`,
         )}
       </ul>
     <//>

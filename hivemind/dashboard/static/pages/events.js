@@ -56,14 +56,14 @@ function Older({ left, load }) {
   const { attempt, busy, error } = useAttempt();
   return html`<div class="older">
     <${Problem} error=${error} />
-    <button type="button" class="button" disabled=${busy} onClick=${() => attempt(load)}>Load older ones (${left.toLocaleString()})</button>
+    <button type="button" class="button" disabled=${busy} onClick=${() => attempt(load)}>Load older entries (${left.toLocaleString()})</button>
   </div>`;
 }
 
 /** @type {import("../parts/table.js").Column[]} */
 const EVENTS = [
-  { title: "Event", value: (event) => event.what, show: (event) => html`<${Status} of=${event.what} tone=${event.tone} />` },
-  { title: "About", value: (event) => event.about, show: (event) => (event.href && event.about ? html`<a href=${event.href}>${event.about}</a>` : event.about) },
+  { title: "Event", wraps: true, value: (event) => event.what, show: (event) => html`<${Status} of=${event.what} tone=${event.tone} />` },
+  { title: "Resource", value: (event) => event.about, show: (event) => (event.href && event.about ? html`<a href=${event.href}>${event.about}</a>` : event.about) },
   { title: "Details", value: (event) => event.detail, width: "40%" },
   { title: "Namespace", value: (event) => event.namespace },
   { ...since("Time", "at"), small: true },
@@ -76,13 +76,19 @@ function List() {
   const { rows, error, older } = useNewest("/events", eventsOf, true);
   return html`<${Table} label="events" rows=${rows} error=${error} columns=${EVENTS} id=${(/** @type {any} */ event) => event.id}
     filters=${{ Kind: (/** @type {any} */ event) => event.kind, Result: (/** @type {any} */ event) => ({ good: "good", bad: "problem" })[/** @type {string} */ (event.tone)] }}
-    empty=${html`<${Empty} title="Nothing has happened yet." />`} />
+    empty=${html`<${Empty} title="No events yet." />`} />
     ${older}`;
+}
+
+/** The target of a record is a path, or for several changes at once a list of methods with paths. @param {any} record */
+function describeRequest({ action, target }) {
+  if (!target) return action;
+  return /^[A-Z]+ /.test(target) ? target : `${action.split(" ")[0]} ${target}`;
 }
 
 /** @type {import("../parts/table.js").Column[]} */
 const RECORDS = [
-  { title: "Action", value: (record) => (record.target ? `${record.action.split(" ")[0]} ${record.target}` : record.action) },
+  { title: "Action", value: describeRequest, show: (record) => html`<span title=${describeRequest(record)}>${describeRequest(record)}</span>` },
   { title: "Outcome", value: (record) => record.outcome, show: (record) => html`<${Status} of=${record.outcome} why=${record.message} tone=${record.outcome === "done" ? "good" : "bad"} />` },
   { title: "User", value: (record) => record.user_id },
   { title: "Address", value: (record) => record.address },

@@ -16,7 +16,7 @@ import { Table } from "../parts/table.js";
 const Actions = () => html`<${Pull} /><${Prune} />`;
 
 const TABS = [
-  { path: "", name: "Held by the cluster", needs: "GET /images/held", show: Held, add: Actions, command: ["image", "held"] },
+  { path: "", name: "Cluster registry", needs: "GET /images/held", show: Held, add: Actions, command: ["image", "held"] },
   { path: "nodes", name: "On the nodes", needs: "GET /images", show: OnNodes, add: Actions, command: ["image", "ls"] },
 ];
 
@@ -28,19 +28,19 @@ const HELD = [
   { title: "Image", value: (image) => image.name, width: "26%" },
   { title: "Size", value: (image) => image.size, show: (image) => bytes(image.size), number: true },
   { title: "Nodes", value: (image) => image.nodes.join(", ") },
-  { title: "For", value: (image) => image.architectures.join(", ") },
+  { title: "Platforms", value: (image) => image.architectures.join(", ") },
   NAMESPACE,
   since("Pushed", "pushed_at"),
   actions(
     (image) => html`<${Action} needs="POST /images/remove" namespace=${image.namespace} label="Delete" kind="danger" title=${`Delete ${image.name}?`} command=${["image", "rm", image.name, ...inNamespace(image.namespace)]}
-      about="New replicas can no longer get it. Earlier images that revisions of apps use stay." run=${() => post("/images/remove", { image: image.name, namespace: image.namespace }, { namespace: image.namespace })} done=${`${image.name} is deleted`} />`,
+      about="New replicas can no longer pull it. Older versions that app revisions use are kept." run=${() => post("/images/remove", { image: image.name, namespace: image.namespace }, { namespace: image.namespace })} done=${`${image.name} deleted`} />`,
   ),
 ];
 
 function Held() {
   const { rows, error } = useRows("/images/held");
   return html`<${Table} label="images" rows=${rows} error=${error} columns=${HELD} id=${(/** @type {any} */ image) => `${image.namespace}/${image.name}`} filters=${{ Namespace: (/** @type {any} */ image) => image.namespace }}
-    empty=${html`<${Empty} title="The cluster holds no images yet."><p>Build or push one from a machine with its files. All nodes then get it without a registry.</p><br /><code>hivemind image build -t web:1 .</code><//>`} />`;
+    empty=${html`<${Empty} title="No images in the cluster registry yet."><p>Build or push an image, and every node can pull it without an external registry.</p><br /><code>hivemind image build -t web:1 .</code><//>`} />`;
 }
 
 /** @type {import("../parts/table.js").Column[]} */
@@ -49,7 +49,7 @@ const ON_NODES = [
   NODE,
   { title: "Size", value: (image) => image.size, show: (image) => bytes(image.size), number: true },
   { title: "Containers", value: (image) => image.containers, show: (image) => image.containers || html`<span class="faint">unused</span>`, number: true },
-  { title: "From", value: (image) => (image.pulled ? "Hivemind" : "others") },
+  { title: "Pulled by", value: (image) => (image.pulled ? "Hivemind" : "others") },
   since("Last used", "last_used"),
 ];
 
@@ -66,7 +66,7 @@ function OnNodes() {
     <//>`}
     ${missing.length > 0 && html`<p class="warning">${missing.join(", ")} did not answer.</p><br />`}
     <${Table} label="images" rows=${rows} error=${error} columns=${ON_NODES} id=${(/** @type {any} */ image) => `${image.node_id} ${image.id}`}
-      filters=${{ Node: (/** @type {any} */ image) => image.node_id, Use: (/** @type {any} */ image) => (image.containers ? "used" : "unused") }} empty=${html`<${Empty} title="No images on the nodes."><p>Nodes pull them for their containers.</p><//>`} />`;
+      filters=${{ Node: (/** @type {any} */ image) => image.node_id, Use: (/** @type {any} */ image) => (image.containers ? "used" : "unused") }} empty=${html`<${Empty} title="No images on the nodes."><p>Nodes pull images when containers need them.</p><//>`} />`;
 }
 
 /** The problems of some nodes, after an action on all. @param {{problems: {node_id: string, message: string}[], message: string}} answer */
@@ -82,8 +82,8 @@ function Pull() {
 
 function Prune() {
   const [all, setAll] = useState(false);
-  return html`<${Action} needs="POST /images/prune" label="Free space" title="Remove unused images?" kind="danger quiet" command=${["image", "prune", ...(all ? ["--all"] : [])]} about="Images that no container uses are removed from all nodes. Apps that need one again pull it."
+  return html`<${Action} needs="POST /images/prune" label="Prune" title="Remove unused images?" kind="danger quiet" command=${["image", "prune", ...(all ? ["--all"] : [])]} about="Images that no container uses are removed from all nodes. Apps that need one again pull it."
     opened=${() => setAll(false)} run=${async () => report(await post("/images/prune", { all }))}>
-    <${Check} label="Also images that Hivemind did not pull" value=${all} set=${setAll} />
+    <${Check} label="Include images that Hivemind did not pull" value=${all} set=${setAll} />
   <//>`;
 }

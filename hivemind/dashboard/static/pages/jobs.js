@@ -12,7 +12,7 @@ import { Job, stateOf } from "./jobs/job.js";
 import { Run } from "./jobs/run.js";
 
 /** @type {import("../parts/table.js").Column[]} */
-const COLUMNS = [
+export const COLUMNS = [
   { title: "Job", value: (job) => job.name, width: "20%" },
   { title: "Status", value: stateOf, show: (job) => html`<${RunStatus} of=${stateOf(job)} why=${job.skipped} />` },
   since("Last run", "last_run_at"),
@@ -31,6 +31,6 @@ function List() {
   return html`<${Page} title="Jobs" actions=${html`<${NewJob} />`} command=${["job", "ls"]}>
     <${Table} sorted label="jobs" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ job) => `${job.namespace}/${job.name}`}
       href=${(/** @type {any} */ job) => to("jobs", job.name, "", job.namespace)} filters=${{ Status: stateOf, Namespace: (/** @type {any} */ job) => job.namespace }}
-      empty=${html`<${Empty} title="No jobs yet."><p>A job runs a container to its end: once, or by a schedule.</p><//>`} />
+      empty=${html`<${Empty} title="No jobs yet."><p>A job runs a container to completion, once or on a schedule.</p><//>`} />
   <//>`;
 }

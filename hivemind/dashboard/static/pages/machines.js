@@ -42,10 +42,10 @@ function List() {
   const providers = useRows(may("GET /cloud/providers") ? "/cloud/providers" : null).rows;
   const next = providers?.length
     ? html`<p>A new machine joins the cluster by itself.</p>`
-    : html`<p>Add the account at a cloud provider, and the cluster creates machines there, which join by themselves.</p><a class="button" href="machines/providers">To the cloud providers</a>`;
+    : html`<p>Add a cloud provider account to create machines that join the cluster automatically.</p><a class="button" href="machines/providers">Go to cloud providers</a>`;
   return html`<${Table} label="machines" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => `${one.provider}/${one.name}/${one.id}`}
     filters=${{ State: (/** @type {any} */ one) => one.state, Provider: (/** @type {any} */ one) => one.provider, "Made by": (/** @type {any} */ one) => (one.managed ? "the cluster" : "others") }}
-    empty=${html`<${Empty} title="No machines at cloud providers yet.">${next}<//>`} />`;
+    empty=${html`<${Empty} title="No cloud machines yet.">${next}<//>`} />`;
 }
 
 /** @param {{machine: any}} props */
@@ -54,8 +54,8 @@ function RowActions({ machine }) {
   const path = `/cloud/instances/${part(name)}`;
   return html`
     ${state === "stopped"
-      ? html`<${Action} needs="POST /cloud/instances/{machine_name}/start" label="Start" run=${() => post(`${path}/start`)} done=${`${name} starts`} />`
-      : html`<${Action} needs="POST /cloud/instances/{machine_name}/stop" label="Stop" disabled=${state !== "running"} title=${`Stop ${name}?`} about="Its containers start on other nodes. The provider may still charge for the disk." command=${["cloud", "stop", name]} run=${() => post(`${path}/stop`)} done=${`${name} stops`} />`}
+      ? html`<${Action} needs="POST /cloud/instances/{machine_name}/start" label="Start" run=${() => post(`${path}/start`)} done=${`Starting ${name}`} />`
+      : html`<${Action} needs="POST /cloud/instances/{machine_name}/stop" label="Stop" disabled=${state !== "running"} title=${`Stop ${name}?`} about="Its containers start on other nodes. The provider may still charge for the disk." command=${["cloud", "stop", name]} run=${() => post(`${path}/stop`)} done=${`Stopping ${name}`} />`}
     <${Delete} needs="DELETE /cloud/instances/{machine_name}" name=${name} about="Its containers move to other nodes first. Then the machine is deleted with its disk." command=${["cloud", "delete", name]} path=${path} done=${`${name} is being deleted`} />
   `;
 }
@@ -66,9 +66,9 @@ function NewMachine() {
   if (!providers.length) return null;
   const provider = form.provider || providers[0].name;
   return html`<${Action} needs="POST /cloud/instances" label="New machine" kind="primary" icon="deploy" command=${["cloud", "create", form.name || "NAME", "--provider", provider, "--type", form.type || "TYPE", ...(form.zone ? ["--zone", form.zone] : [])]}
-    about="It joins the cluster by itself, in a few minutes." opened=${() => reset({ provider: providers[0].name })}
+    about="It joins the cluster automatically within a few minutes." opened=${() => reset({ provider: providers[0].name })}
     run=${() => post("/cloud/instances", { name: form.name.trim(), provider, instance_type: form.type.trim(), ...(form.zone && { zone: form.zone.trim() }) })} done=${`${form.name} is being created`}>
     ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("provider", "Provider", { type: "choice", options: providers.map((one) => one.name) })}
-    ${field("type", "Type", { as: Types, provider })} ${field("zone", "Zone", { hint: "Empty: the provider chooses." })}
+    ${field("type", "Type", { as: Types, provider })} ${field("zone", "Zone", { hint: "Leave empty to let the provider choose." })}
   <//>`;
 }

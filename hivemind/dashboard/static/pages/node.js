@@ -60,12 +60,12 @@ export function Node({ id }) {
         ["Engine", `${node.engine}, ${node.architecture}`],
         ["Version", node.version],
         ["Joined", html`<${Ago} at=${node.joined_at} />`],
-        ["Network between the nodes", `${network.overlay_status}${network.overlay_message && `: ${network.overlay_message}`}`],
+        ["Overlay network", `${network.overlay_status}${network.overlay_message && `: ${network.overlay_message}`}`],
         ["Labels", labels.join(", ")],
         ["Taints", node.taints.map((/** @type {any} */ taint) => `${taint.key}=${taint.value}:${taint.effect}`).join(", ")],
       ]} />
     <//>
-    ${may("GET /history") && html`<${Usage} parameters=${{ by: "node", node: id }} title="Load" />`}
+    ${may("GET /history") && html`<${Usage} parameters=${{ by: "node", node: id }} title="Usage" />`}
     ${may("GET /containers") &&
     html`<${Panel} title="Containers">
       <${Table} plain label="containers" rows=${containers.rows} error=${containers.error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.id}
@@ -77,8 +77,8 @@ export function Node({ id }) {
 /** @param {{drain: any}} props */
 const Drain = ({ drain }) =>
   html`<${Panel} title="Drain" kind="rollout">
-    <progress max=${Math.max(1, drain.total)} value=${drain.done} aria-label="Containers that are gone"></progress>
-    <p>${drain.remaining.length ? `${drain.done} of ${drain.total} containers are gone.` : "All containers are gone: the machine can be switched off."}</p>
+    <progress max=${Math.max(1, drain.total)} value=${drain.done} aria-label="Drained containers"></progress>
+    <p>${drain.remaining.length ? `${drain.done} of ${drain.total} containers drained.` : "The node is drained. You can switch the machine off."}</p>
     <ul class="rows">
       ${drain.remaining.map(
         (/** @type {any} */ one) => html`<li key=${one.id}><a href=${to("apps", one.app.split("/").at(-1), "", one.app.includes("/") ? one.app.split("/")[0] : "default")}>${one.id}</a>
@@ -95,13 +95,13 @@ function Actions({ node }) {
   const [lockOut, setLockOut] = useState(false);
   const out = node.maintenance || node.draining;
   return html`
-    ${out && html`<${Action} needs=${needs} label="Activate" kind="primary" run=${set({ enable: false })} done=${`${id} takes containers again`} />`}
+    ${out && html`<${Action} needs=${needs} label="Activate" kind="primary" run=${set({ enable: false })} done=${`${id} activated`} />`}
     ${!out &&
-    html`<${Action} needs=${needs} label="Maintenance" title=${`Maintenance of ${id}`} about="It gets no new containers. Those that it has keep running."
+    html`<${Action} needs=${needs} label="Maintenance" title=${`Maintenance of ${id}`} about="No new containers are placed on it. Its current containers keep running."
       command=${["node", "maintenance", id]} run=${set({ enable: true })} />`}
     ${!node.draining &&
     html`<${Action} needs=${needs} label="Drain" title=${`Drain ${id}`} command=${["node", "drain", id]} run=${set({ enable: true, drain: true })}
-      about="All containers move to other nodes. If possible, replacements start before the old ones stop." />`}
+      about="Containers move to other nodes; if possible, replacements start before the old ones stop. Apps with a volume on this node stay until you stop them or move the volume." />`}
     <${Action} needs="DELETE /nodes/{node_id}" label="Remove" kind="danger" title=${`Remove ${id} from the cluster?`} command=${["node", "rm", id, ...(lockOut ? ["--force", "--rotate-keys"] : [])]}
       about="Drain it first, so that nothing is interrupted. Its machine keeps the join token, the cluster's keys and all secrets."
       opened=${() => setLockOut(false)} run=${() => goAfter(lockOut ? post(`/nodes/${part(id)}/lock-out`, { force: true }) : del(`/nodes/${part(id)}`), "nodes")}>

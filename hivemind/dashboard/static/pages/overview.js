@@ -15,7 +15,7 @@ import { Usage, useUsageColumns } from "../parts/usage.js";
 import { AddMachine } from "./add-machine.js";
 import { NAME } from "./apps.js";
 
-const WELL = ["running", "completed", "scaled_down"];
+const HEALTHY = ["running", "completed"];
 const SHOWN = 12;
 const BUSIEST = 8;
 
@@ -29,28 +29,30 @@ export function Overview() {
   const alerts = useRows(allowed("GET /alerts", "/alerts")).rows?.filter((alert) => alert.status !== "resolved");
   const events = useLive(allowed("GET /events", `/events?types=${CHANGES}&limit=${SHOWN}`)).data?.events;
   const health = useLive("/health", { every: 10 }).data;
-  const unwell = apps?.filter((app) => !WELL.includes(app.status)) ?? [];
+  const started = apps?.filter((app) => app.status !== "scaled_down") ?? [];
+  const unhealthy = started.filter((app) => !HEALTHY.includes(app.status));
   // The others are in the list of alerts.
-  const unnamed = unwell.filter((app) => !alerts?.some((alert) => alert.subject === (app.namespace === "default" ? app.name : `${app.namespace}/${app.name}`)));
+  const unnamed = unhealthy.filter((app) => !alerts?.some((alert) => alert.subject === (app.namespace === "default" ? app.name : `${app.namespace}/${app.name}`)));
   const state = health && html`<${Status} of=${health.status} tone=${health.status === "healthy" ? "good" : health.status === "degraded" ? "busy" : "bad"} />`;
   return html`<${Page} title="Overview" state=${state} command=${["status"]}>
     <${Problem} error=${error} />
     <div class="tiles">
       ${nodes && html`<${NodeTiles} nodes=${nodes} />`}
       ${apps &&
-      html`<a class="tile" href="apps"><span>Apps</span><b>${(apps.length - unwell.length).toLocaleString()}<small> of ${apps.length.toLocaleString()} well</small></b>
-          <${Meter} part=${apps.length - unwell.length} whole=${apps.length} label="Apps that are well" text=${plural(sum(apps, "running_replicas"), "replica")} /></a>`}
+      html`<a class="tile" href="apps"><span>Apps</span><b>${(started.length - unhealthy.length).toLocaleString()}<small> of ${started.length.toLocaleString()} healthy</small></b>
+          <${Meter} part=${started.length - unhealthy.length} whole=${started.length} label="Healthy apps"
+            text=${apps.length > started.length ? `${apps.length - started.length} stopped` : plural(sum(apps, "running_replicas"), "replica")} /></a>`}
     </div>
     ${alerts && alerts.length > 0 && html`<${Panel} title=${plural(alerts.length, "alert")} kind="warns"><${Alerts} rows=${alerts} /><//>`}
     ${apps?.length === 0 &&
-    html`<${Empty} title="Nothing runs yet.">
+    html`<${Empty} title="Nothing is running yet.">
         <p>Run an image, or paste a compose file.${nodes?.length === 1 && " With two more machines, the cluster survives the loss of one."}</p>
         ${may("POST /deploy") && html`<a class="button primary" href="deploy">Deploy</a>`} ${nodes?.length === 1 && html`<${AddMachine} kind="" />`}
       <//><br />`}
-    ${may("GET /history") && html`<${Usage} parameters=${{ by: nodes ? "node" : "app" }} title=${nodes ? "Load of the nodes" : "Usage of your apps"} />`}
+    ${may("GET /history") && html`<${Usage} parameters=${{ by: nodes ? "node" : "app" }} title=${nodes ? "Node usage" : "App usage"} />`}
     <div class="columns">
       ${unnamed.length > 0 &&
-      html`<${Panel} title="Apps that are not well">
+      html`<${Panel} title="Apps that need attention">
         <ul class="rows">
           ${unnamed.slice(0, SHOWN).map(
             (app) => html`<li key=${`${app.namespace}/${app.name}`}>
@@ -62,10 +64,10 @@ export function Overview() {
       <//>`}
       <${Busiest} apps=${apps} />
       ${events &&
-      html`<${Panel} title="Latest changes" actions=${html`<a class="more" href="events">All events</a>`}>
+      html`<${Panel} title="Recent events" actions=${html`<a class="more" href="events">All events</a>`}>
         ${events.length
           ? html`<ul class="rows">${[...events].reverse().map((event) => html`<${Change} key=${event.id} event=${event} />`)}</ul>`
-          : html`<p class="nothing">Nothing has changed yet.</p>`}
+          : html`<p class="nothing">No events yet.</p>`}
       <//>`}
     </div>
     ${!nodes && !apps && html`<${Empty} title=${`${user?.username} has no permission to see apps or nodes.`}><p>An administrator can grant a role.</p><//>`}

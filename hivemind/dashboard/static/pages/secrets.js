@@ -40,18 +40,18 @@ function List({ kind }) {
   /** @type {import("../parts/table.js").Column[]} */
   const columns = [
     { title: kind.title, value: (one) => one.name, width: "26%" },
-    { title: "Description", value: (one) => (one.type === "registry" ? `login to ${one.host}` : one.description) },
+    { title: "Description", value: (one) => (one.type === "registry" ? `credentials for ${one.host}` : one.description) },
     { title: "Version", value: (one) => one.version, number: true },
     NAMESPACE,
-    since("Changed", "updated_at"),
-    { title: "Changed by", value: (one) => one.updated_by },
+    since("Updated", "updated_at"),
+    { title: "Updated by", value: (one) => one.updated_by },
     ...(secret ? [since("Last used", "last_accessed")] : []),
   ];
   return html`<${Page} title=${secret ? "Secrets" : "Config files"} tabs=${tabs} actions=${html`<${New} kind=${kind} />`} command=${[kind.command, "ls"]}>
     <${Table} sorted label=${`${kind.noun}s`} rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`}
       href=${(/** @type {any} */ one) => to(kind.page, one.name, "", one.namespace)} filters=${{ Namespace: (/** @type {any} */ one) => one.namespace }}
       empty=${html`<${Empty} title=${`No ${kind.noun}s yet.`}>
-        <p>${secret ? "Containers get passwords and keys as files or variables. The cluster stores them encrypted and shows no value." : "Containers get them as files, and all replicas the same."}</p>
+        <p>${secret ? "Containers get passwords and keys as files or variables. The cluster stores them encrypted and never shows their values." : "Config files are mounted into containers, and are the same in all replicas."}</p>
       <//>`} />
   <//>`;
 }
@@ -85,9 +85,9 @@ function New({ kind }) {
   };
   return html`<${Action} needs=${`POST ${kind.create}`} label=${`New ${kind.noun}`} icon="deploy" kind="primary" command=${command} opened=${opened} run=${create}>
     ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("namespace", "Namespace", { required: true })}
-    ${secret && field("registry", "Login to an image registry")}
+    ${secret && field("registry", "Credentials for an image registry")}
     ${login && html`${field("host", "Registry", { required: true, hint: "Such as ghcr.io." })} ${field("username", "User name")}`}
-    ${!file && field("text", login ? "Password or token" : kind.contents, { type: login ? "password" : "area", required: true, more: login ? { autocomplete: "new-password" } : { rows: secret ? 3 : 10 } })}
+    ${!file && field("text", login ? "Password or token" : kind.contents, { type: login ? "password" : secret ? "area" : "code", required: true, more: login ? { autocomplete: "new-password" } : { rows: secret ? 3 : 10 } })}
     <${FileField} file=${file} set=${setFile} line=${secret} /> ${field("description", "Description")}
   <//>`;
 }

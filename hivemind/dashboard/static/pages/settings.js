@@ -25,7 +25,7 @@ export function Settings() {
   }
   // First what most clusters set.
   const ordered = [...sections].sort(([one], [other]) => Number(FINE.includes(one)) - Number(FINE.includes(other)) || one.localeCompare(other));
-  return html`<${Page} title="Settings" about="Of the whole cluster. They take effect at once." command=${["admin", "config", "get"]}>
+  return html`<${Page} title="Settings" about="These apply to the whole cluster, and changes take effect immediately." command=${["admin", "config", "get"]}>
     <${Problem} error=${error} />
     ${rows
       ? html`<div class="tools"><label class="search"><${Icon} name="search" /><input type="search" value=${search} placeholder="Search settings" aria-label="Search settings" onInput=${(/** @type {any} */ event) => setSearch(event.target.value)} /><kbd>/</kbd></label></div>`
@@ -39,8 +39,16 @@ export function Settings() {
   <//>`;
 }
 
+const ACRONYMS = /\b(acme|api|ca|cpu|dns|hsts|https?|ip|mtu|otlp|tls|ttl|url)\b/g;
+
+/** The label of a setting in its section: "scheduler.cpu_overcommit" → "CPU overcommit". @param {string} key */
+function labelOf(key) {
+  const text = key.slice(key.indexOf(".") + 1).replace(/_s$/, "").replace(/[._]/g, " ").replace(ACRONYMS, (word) => word.toUpperCase());
+  return text[0].toUpperCase() + text.slice(1);
+}
+
 /** @param {any} value @param {string} key that of times in seconds ends with _s */
-const shownValue = (value, key) => (key.endsWith("_s") && value >= 60 ? exactDuration(value) : value === true ? "on" : value === false ? "off" : value === null || value === "" ? "none" : String(value));
+const shownValue = (value, key) => (key.endsWith("_s") && typeof value === "number" ? exactDuration(value) : value === true ? "on" : value === false ? "off" : value === null || value === "" ? "none" : String(value));
 
 /** The value that a text means, of the same type as the present one. @param {string | boolean} text @param {any} present */
 function settingOf(text, present) {
@@ -57,15 +65,15 @@ function Setting({ setting }) {
   const path = `/config/${part(key)}`;
   return html`<li>
     <div>
+      <p><b>${labelOf(key)}</b> <code class="faint">${key}</code></p>
       <p class="meaning">${prose(description)}</p>
-      <code class="faint">${key}</code>
     </div>
     <div class="actions">
       <span class=${setting.set_at ? "value changed" : "value"}>${shownValue(value, key)}</span>
       ${setting.set_at &&
-      html`<${Action} needs="DELETE /config/{key}" label="Reset" title=${`Reset ${key}?`} about=${`It becomes ${shownValue(setting.default, key)}, the default.`} command=${["admin", "config", "unset", key]} run=${() => del(path)} done=${`${key} has its default`} />`}
+      html`<${Action} needs="DELETE /config/{key}" label="Reset" title=${`Reset ${key}?`} about=${`The default is ${shownValue(setting.default, key)}.`} command=${["admin", "config", "unset", key]} run=${() => del(path)} done=${`${key} reset`} />`}
       <${Action} needs="PUT /config/{key}" label="Change" title=${key} about=${prose(description)} command=${["admin", "config", "set", key, yesNo ? String(text) : text || '""']} opened=${() => setText(yesNo ? value : String(value ?? ""))}
-        run=${() => put(path, { value: settingOf(text, value) })} done=${`${key} is changed`}>
+        run=${() => put(path, { value: settingOf(text, value) })} done=${`${key} updated`}>
         ${yesNo ? html`<${Check} label="On" value=${text} set=${setText} />` : html`<${Field} label="Value" value=${text} set=${setText} hint=${`Expected: ${expected}`} more=${{ autofocus: true }} />`}
       <//>
     </div>

@@ -5,7 +5,7 @@ import { html, useState } from "../core/html.js";
 import { useLive, useRows } from "../core/live.js";
 import { to } from "../core/router.js";
 import { may } from "../core/session.js";
-import { since, status } from "../parts/columns.js";
+import { since } from "../parts/columns.js";
 import { Delete } from "../parts/dialog.js";
 import { Check } from "../parts/form.js";
 import { Icon } from "../parts/icon.js";
@@ -13,19 +13,23 @@ import { Logs } from "../parts/logs.js";
 import { Page, Waiting } from "../parts/page.js";
 import { Empty, Meter, Problem, Status } from "../parts/state.js";
 import { Table } from "../parts/table.js";
-import { COLUMNS as APPS } from "./apps.js";
 import { ComposeForm } from "./deploy/compose-form.js";
+import { Contents } from "./stacks/contents.js";
+import { FileNote } from "./stacks/last-deploy.js";
+
+/** Services that were rolled back run, but the stack is not what was asked for. @param {{stack: any}} props */
+const StackStatus = ({ stack }) => html`<span class="states"><${Status} of=${stack.status} />${stack.failed_updates.length > 0 && html`<${Status} of="deploy failed" tone="bad" />`}</span>`;
 
 /** @type {import("../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Stack", value: (stack) => stack.name },
-  status("Status", "status"),
+  { title: "Status", wraps: true, value: (stack) => `${stack.status}${stack.failed_updates.length ? " deploy failed" : ""}`, show: (stack) => html`<${StackStatus} stack=${stack} />` },
   {
     title: "Services",
     value: (stack) => stack.apps,
     show: (stack) => html`<${Meter} part=${stack.running_apps} whole=${stack.apps} label="Running services" />`,
   },
-  since("Changed", "updated_at"),
+  since("Updated", "updated_at"),
 ];
 
 /** @param {{path: string[]}} props */
@@ -47,7 +51,7 @@ function Stack({ name, tab }) {
   const up = /** @type {[string, string][]} */ ([["Stacks", "stacks"]]);
   if (!stack) return html`<${Waiting} title=${name} up=${up} error=${error} />`;
   const tabs = [
-    { path: "", name: "Services", needs: "GET /apps/{app_name}" },
+    { path: "", name: "Overview", needs: "GET /apps/{app_name}" },
     { path: "file", name: "Compose file", needs: "POST /deploy" },
     { path: "logs", name: "Logs", needs: "GET /apps/{app_name}/logs" },
   ]
@@ -56,17 +60,17 @@ function Stack({ name, tab }) {
   const actions = html`
     ${tab !== "file" && may("POST /deploy", name) && html`<a class="button" href=${to("stacks", name, "file")}>Edit</a>`}
     <${Delete} needs="DELETE /apps/{app_name}" namespace=${name} what="stack" name=${name}
-      about="All its services stop." command=${["stack", "rm", name, ...(volumes ? ["--volumes"] : [])]}
+      about="All its services are stopped and removed." command=${["stack", "rm", name, ...(volumes ? ["--volumes"] : [])]}
       path=${`/stacks/${part(name)}`} parameters=${{ volumes: volumes || undefined }} back="stacks">
-      <${Check} label="Delete its volumes, too, with their data" value=${volumes} set=${setVolumes} />
+      <${Check} label="Delete its volumes and their data, too" value=${volumes} set=${setVolumes} />
     <//>
   `;
-  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${Status} of=${stack.status} />`} command=${tab ? undefined : ["stack", "info", name]}>
+  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} command=${tab ? undefined : ["stack", "info", name]}>
     <${Problem} error=${error} />
     ${tab === "logs"
       ? html`<${Logs} path=${`/stacks/${part(name)}/logs`} command=${["stack", "logs", name, "--follow"]} />`
       : tab === "file"
-        ? html`<${ComposeForm} stack=${name} />`
-        : html`<${Table} label="services" rows=${stack.services} columns=${APPS} id=${(/** @type {any} */ app) => app.name} href=${(/** @type {any} */ app) => to("apps", app.name, "", name)} />`}
+        ? html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} />`
+        : html`<${Contents} stack=${stack} />`}
   <//>`;
 }

@@ -43,7 +43,7 @@ function NewTenant() {
   const isolations = [["soft", "nodes and network are shared"], ["network_only", "containers reach only those of the tenant"], ["hard", "the tenant has nodes of its own, too"]];
   return html`<${Action} needs="POST /tenants" label="New tenant" kind="primary" icon="deploy" wide command=${command} opened=${() => reset()} run=${create}>
     <div class="pair">
-      ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("namespaces", "Namespaces", { hint: "Separated by commas. They need not exist yet." })} ${field("isolation", "Isolation", { type: "choice", options: isolations })}
+      ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("namespaces", "Namespaces", { hint: "Comma-separated. They do not have to exist yet." })} ${field("isolation", "Isolation", { type: "choice", options: isolations })}
       ${QUOTAS.map((one) => field(/** @type {any} */ (one.name), one.title, { hint: one.hint }))}
     </div>
   <//>`;

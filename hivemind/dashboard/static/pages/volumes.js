@@ -18,11 +18,11 @@ import { Schedules } from "./volumes/schedules.js";
 import { DataStatus, Volume, sizeOf } from "./volumes/volume.js";
 
 /** @type {import("../parts/table.js").Column[]} */
-const COLUMNS = [
+export const COLUMNS = [
   { title: "Volume", value: (volume) => volume.name, width: "24%" },
   { title: "Used by", value: (volume) => appsOf(volume.used_by).join(", "), show: (volume) => (volume.used_by.length ? html`<${AppLinks} names=${appsOf(volume.used_by)} namespace=${volume.namespace} />` : html`<${Status} of="unused" tone="quiet" />`) },
   { title: "Data", value: (volume) => volume.status, show: (volume) => html`<${DataStatus} volume=${volume} />` },
-  { title: "Size", value: (volume) => volume.size, show: sizeOf, number: true },
+  { title: "Size limit", value: (volume) => volume.size, show: sizeOf, number: true },
   { title: "Type", value: (volume) => volume.type },
   NODE,
   NAMESPACE,
@@ -49,15 +49,15 @@ function List() {
     <${Table} sorted label="volumes" rows=${rows?.filter((one) => !one.snapshot)} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ volume) => `${volume.namespace}/${volume.name}`}
       href=${(/** @type {any} */ volume) => to("volumes", volume.name, "", volume.namespace)}
       filters=${{ Node: (/** @type {any} */ volume) => volume.node_id, Namespace: (/** @type {any} */ volume) => volume.namespace, Type: (/** @type {any} */ volume) => volume.type }}
-      empty=${html`<${Empty} title="No volumes yet."><p>A volume keeps files when the containers of an app are replaced. Apps that name one create it.</p><//>`} />
+      empty=${html`<${Empty} title="No volumes yet."><p>A volume keeps files when the containers of an app are replaced. It is created when an app first mounts it.</p><//>`} />
   <//>`;
 }
 
 const FIRST = { name: "", namespace: "default", type: "local", size: "", node: "", path: "", server: "", filesystem: "" };
 const TYPES = /** @type {[string, string][]} */ ([
   ["local", "local: on one node"],
-  ["hostpath", "hostpath: a directory of one node"],
-  ["nfs", "nfs: a directory of a server"],
+  ["hostpath", "hostpath: a directory on one node"],
+  ["nfs", "nfs: a directory on a server"],
   ["network", "network: another network filesystem"],
   ["ephemeral", "ephemeral: deleted with its container"],
 ]);
@@ -76,10 +76,10 @@ function NewVolume() {
   };
   return html`<${Action} needs="POST /volumes/create" label="New volume" icon="deploy" kind="primary" command=${command} opened=${() => reset()} run=${create}>
     ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("type", "Type", { type: "choice", options: TYPES })}
-    ${field("size", "Size", { hint: "Such as 10G. Empty: no limit." })}
-    ${!remote && field("node", "Node", { hint: "Empty: that of the first app that uses it." })}
+    ${field("size", "Size", { hint: "Such as 10G. Leave empty for no limit." })}
+    ${!remote && field("node", "Node", { hint: "Leave empty to use the node of the first app that mounts it." })}
     ${remote && field("server", "Server", { required: true })} ${form.type === "network" && field("filesystem", "Filesystem", { required: true, hint: "Such as cifs." })}
-    ${!["local", "ephemeral"].includes(form.type) && field("path", "Directory", { required: true, hint: remote ? "That the server exports." : "On the node." })}
+    ${!["local", "ephemeral"].includes(form.type) && field("path", "Directory", { required: true, hint: remote ? "The path that the server exports." : "A path on the node." })}
     ${field("namespace", "Namespace", { required: true })}
   <//>`;
 }

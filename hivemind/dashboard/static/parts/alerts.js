@@ -1,8 +1,11 @@
 // Alerts with what to do about them.
 
 import { ApiError, part, post, put } from "../core/api.js";
+import { plural } from "../core/format.js";
 import { html, useState } from "../core/html.js";
+import { useRows } from "../core/live.js";
 import { to } from "../core/router.js";
+import { may } from "../core/session.js";
 import { Action } from "./dialog.js";
 import { Ago, Status, prose } from "./state.js";
 
@@ -13,8 +16,8 @@ const NAMED = ["apps", "nodes", "pipelines", "certificates"];
 
 /** By kind: what helps, and the page about it. @type {Record<string, [string, string, string?]>} */
 export const REMEDIES = {
-  "app-failing": ["The last lines and the reasons beside its replicas tell why. If a change broke it, roll it back under Revisions.", "apps"],
-  "rollout-failed": ["The earlier version still runs, or runs again. The failed replicas' last lines tell why.", "apps", "revisions"],
+  "app-failing": ["Check the status and the logs of its replicas. If a change broke it, roll it back under Revisions.", "apps"],
+  "rollout-failed": ["Check the logs of the failed replicas, correct the change and deploy again.", "apps", "revisions"],
   "data-left-behind": ["A replica left its anonymous volume on a lost node. Mount that volume by its name to return to the data, or delete it.", "apps"],
   "volume-missing": ["Mount the disk with the data again, or restore a backup or a kept copy. To start empty, reset the volume.", "volumes"],
   "copy-kept": ["Download the copy to see what it holds. Then restore it, or delete it.", "kept-copies"],
@@ -23,14 +26,14 @@ export const REMEDIES = {
   "engine-unavailable": ["Start the container engine on the machine: systemctl start docker.", "nodes"],
   "disk-full": ["Free space on the machine: hivemind image prune removes images that nothing uses.", "nodes"],
   "part-failed": ["Correct or delete the object that the alert names. The node's log has the traceback for a bug report.", ""],
-  "port-closed": ["Another program has the port. Stop it, or publish another port.", "nodes"],
+  "port-closed": ["Another program uses the port. Stop it, or publish another port.", "nodes"],
   "no-isolation": ["Load the kernel module br_netfilter on the machine, and install nftables.", "nodes"],
   "domains-closed": ["Install HAProxy on the machine, or free its ports 80 and 443.", "nodes"],
-  "certificate-problem": ["Let the domain lead to the nodes, with port 80 open, or upload a certificate.", "certificates"],
-  "machine-failed": ["The message of the cloud provider tells why.", "machines"],
-  "node-pool": ["Raise the pool's limits, or look at what the cloud provider says.", "machines/pools"],
+  "certificate-problem": ["Point the domain's DNS records at the nodes and open port 80, or upload a certificate.", "certificates"],
+  "machine-failed": ["Check the cloud provider's error message.", "machines"],
+  "node-pool": ["Raise the pool's limits, or check the cloud provider's error message.", "machines/pools"],
   "backup-failed": ["Check the target of the backup schedule and its secret.", "backups"],
-  "pipeline-failed": ["The log of the run tells which step has failed.", "pipelines"],
+  "pipeline-failed": ["Check the run's log for the step that failed.", "pipelines"],
   "vulnerable-image": ["Update the app to an image without these vulnerabilities.", ""],
   "overlay-exhausted": ["Add a range of addresses to the overlay: hivemind overlay extend.", "network/overlay"],
   "overlay-exhausted-ipv6": ["Add an IPv6 range to the overlay.", "network/overlay"],
@@ -48,6 +51,13 @@ async function silence(alert) {
   }
 }
 
+/** The number of open alerts, in red if one is critical; nothing if there are none. */
+export function AlertCount() {
+  const open = useRows(may("GET /alerts") ? "/alerts" : null, { fields: "severity,status" }).rows?.filter((alert) => alert.status !== "resolved");
+  if (!open?.length) return null;
+  return html`<span class=${open.some((alert) => alert.severity === "critical") ? "badge critical" : "badge"} title=${plural(open.length, "active alert")}>${open.length.toLocaleString()}</span>`;
+}
+
 /** The alerts, and a button for more of them: a lost node may cause hundreds. @param {{rows: any[]}} props */
 export function Alerts({ rows }) {
   const [shown, setShown] = useState(SHOWN);
@@ -60,13 +70,13 @@ export function Alerts({ rows }) {
         <div>
           <p><${Status} of=${alert.severity} tone=${alert.severity === "critical" ? "bad" : "busy"} /> <b>${prose(alert.message)}</b></p>
           ${remedy && html`<p class="faint">${isHomeless ? "Add a machine that fits, or change what the app asks for." : remedy}</p>`}
-          <p class="faint">Since <${Ago} at=${alert.created_at} />${alert.acknowledged_by && `, seen by ${alert.acknowledged_by}`}</p>
+          <p class="faint">Started <${Ago} at=${alert.created_at} />${alert.acknowledged_by && `, acknowledged by ${alert.acknowledged_by}`}</p>
         </div>
         <div class="actions">
-          ${page && html`<a class="button" href=${name && NAMED.includes(page) ? to(page, name, tab, alert.namespace || "default") : page}>Look into it</a>`}
+          ${page && html`<a class="button" href=${name && NAMED.includes(page) ? to(page, name, tab, alert.namespace || "default") : page}>View details</a>`}
           ${!alert.acknowledged_by &&
-          html`<${Action} needs="POST /alerts/{id}/acknowledge" namespace=${alert.namespace || undefined} label="Seen" run=${() => post(`/alerts/${part(alert.id)}/acknowledge`)} />`}
-          <${Action} needs="POST /silences" label="Silence" title="Silence this alert for 2 hours?" about="Receivers hear nothing of it. It stays visible here." command=${["alert", "silence", alert.id, "--for", "2h"]} run=${() => silence(alert)} done="The alert is silent for 2 hours" />
+          html`<${Action} needs="POST /alerts/{id}/acknowledge" namespace=${alert.namespace || undefined} label="Acknowledge" run=${() => post(`/alerts/${part(alert.id)}/acknowledge`)} />`}
+          <${Action} needs="POST /silences" label="Silence" title="Silence this alert for 2 hours?" about="No notifications are sent for it. It stays visible here." command=${["alert", "silence", alert.id, "--for", "2h"]} run=${() => silence(alert)} done="Alert silenced for 2 hours" />
         </div>
       </li>`;
     })}

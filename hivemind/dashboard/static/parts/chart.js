@@ -103,7 +103,7 @@ export function Chart({ title, start, stepS, curves, format, top = 0, binary = f
     </figcaption>
     ${some
       ? html`<div ref=${place} class="plot" role="img" aria-label=${`${title}: ${shown.map((curve) => `${curve.name} ${format(lastOf(curve.values))}`).join(", ")}`}></div>`
-      : html`<p class="nothing">No figures in this time.</p>`}
+      : html`<p class="nothing">No data for this period.</p>`}
   </figure>`;
 }
 

@@ -142,5 +142,5 @@ export function Delete({ name, what = "", path, parameters, back, ...action }) {
     const deleted = del(path, undefined, parameters);
     return back ? goAfter(deleted, back) : deleted;
   };
-  return html`<${Action} label="Delete" kind="danger" title=${["Delete", what, `${name}?`].filter(Boolean).join(" ")} run=${run} done=${`${name} is deleted`} ...${action} />`;
+  return html`<${Action} label="Delete" kind="danger" title=${["Delete", what, `${name}?`].filter(Boolean).join(" ")} run=${run} done=${`${name} deleted`} ...${action} />`;
 }

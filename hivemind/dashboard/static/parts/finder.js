@@ -91,6 +91,6 @@ export function Finder({ pages, close }) {
         </li>`,
       )}
     </ul>
-    ${!found.length && html`<p class="nothing">${loading ? "Loading…" : "Nothing has this name."}</p>`}
+    ${!found.length && html`<p class="nothing">${loading ? "Loading…" : "No results."}</p>`}
   </dialog>`;
 }

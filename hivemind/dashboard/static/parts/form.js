@@ -2,6 +2,7 @@
 
 import { html, useLayoutEffect, useRef, useState } from "../core/html.js";
 import { note } from "./dialog.js";
+import { Editor } from "./editor.js";
 
 let number = 0;
 
@@ -40,7 +41,7 @@ export function useAttempt() {
  * @param {string} props.value
  * @param {(value: string) => void} props.set
  * @param {string} [props.hint]
- * @param {string} [props.type] of the input; "area" for several lines, "choice" with `options`
+ * @param {string} [props.type] of the input; "area" for several lines, "code" for a file, "choice" with `options`
  * @param {(string | [string, string])[]} [props.options] values, or values with their names; for text, what is offered
  * @param {boolean} [props.required]
  * @param {Record<string, unknown>} [props.more] further attributes, such as `min`
@@ -58,6 +59,7 @@ export function Field({ label, value, set, hint, type = "text", options = [], re
       })}
     </select>`;
   } else if (type === "area") input = html`<textarea rows="6" spellcheck=${false} ...${common} onInput=${change}></textarea>`;
+  else if (type === "code") input = html`<${Editor} ...${common} onInput=${change} />`;
   else {
     input = html`<input type=${type} autocomplete="off" list=${options.length ? `${id}-options` : null} ...${common} onInput=${change} />
       ${options.length > 0 && html`<datalist id=${`${id}-options`}>${options.map((one) => html`<option key=${one} value=${one}></option>`)}</datalist>`}`;
@@ -66,17 +68,6 @@ export function Field({ label, value, set, hint, type = "text", options = [], re
     <label for=${id}>${label}</label>
     ${input} ${hint && html`<small id=${`${id}-hint`}>${hint}</small>`}
   </div>`;
-}
-
-/** Begins new lines of YAML as far to the right as the present one; of an area's `onKeyDown`. @param {KeyboardEvent} event */
-export function keepIndent(event) {
-  if (event.key !== "Enter" || event.shiftKey || event.ctrlKey || event.metaKey || event.isComposing) return;
-  const { value, selectionStart } = /** @type {HTMLTextAreaElement} */ (event.target);
-  const line = value.slice(value.lastIndexOf("\n", selectionStart - 1) + 1, selectionStart);
-  const indent = line.slice(0, line.length - line.trimStart().length) + (/:\s*$/.test(line) ? "  " : "");
-  event.preventDefault();
-  // As if it were typed, so that it can be undone.
-  document.execCommand("insertText", false, `\n${indent}`);
 }
 
 /**

@@ -17,7 +17,7 @@ const colourOf = (source) => 1 + ([...source].reduce((sum, letter) => (31 * sum 
 /** Made without Preact, which would compare thousands of lines after each new one. @param {Line} line */
 function row({ text, source, time, error }) {
   const made = document.createElement("div");
-  made.className = error ? "err" : "";
+  if (error) Object.assign(made, { className: "err", title: "stderr" });
   made.dataset.time = time ?? "";
   made.dataset.source = source ?? "";
   const add = (/** @type {string} */ tag, /** @type {string} */ content, /** @type {object} */ more = {}) => made.append(Object.assign(document.createElement(tag), { textContent: content, ...more }));
@@ -77,10 +77,10 @@ export function useLines(most) {
     const text = rows().map((one) => [one.dataset.time, one.dataset.source, one.lastElementChild?.textContent].filter(Boolean).join(" "));
     saveFile(new Blob([text.join("\n"), "\n"]), `${name}.log`);
   };
-  const saver = (/** @type {string} */ name) => html`<button type="button" class="icon" title="Save as a file" aria-label="Save as a file" onClick=${() => save(name)}><${Icon} name="save" /></button>`;
+  const saver = (/** @type {string} */ name) => html`<button type="button" class="icon" title="Download logs" aria-label="Download logs" onClick=${() => save(name)}><${Icon} name="save" /></button>`;
   const box = ({ wrap = true } = {}) => html`<div class="box">
     <div ref=${place} class=${wrap ? "lines wrap" : "lines"} tabindex="0" role="log" aria-live="off" aria-label="Logs" onScroll=${() => setAway(isAway())}></div>
-    ${away && html`<button type="button" class="button end" onClick=${toEnd}>To the newest lines</button>`}
+    ${away && html`<button type="button" class="button end" onClick=${toEnd}>Jump to latest</button>`}
   </div>`;
   return { add, clear, only, box, saver };
 }

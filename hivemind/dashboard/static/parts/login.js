@@ -38,8 +38,8 @@ export function Login({ again = false }) {
   return html`<form class="login" onSubmit=${submit}>
     <img src="icon.svg" alt="" width="40" height="40" />
     <h1>${again ? "Log in again" : "Hivemind"}</h1>
-    <p>${again ? "Your login has ended. The page stays open." : "Log in with a user of this cluster."}</p>
-    ${secure && html`<p class="problem" role="note">This page has no TLS, so your password travels in clear text. <a href=${secure}>Use HTTPS</a></p>`}
+    <p>${again ? "Your session has expired. Your changes on this page are kept." : "Log in to your cluster."}</p>
+    ${secure && html`<p class="problem" role="note">This page does not use HTTPS, so your password is sent in clear text. <a href=${secure}>Use HTTPS</a></p>`}
     <${Field} label="User name" value=${username} set=${setUsername} required more=${{ name: "username", autocomplete: "username", autofocus: !username }} />
     <${Field} label="Password" type="password" value=${password} set=${setPassword} required
       more=${{ name: "password", autocomplete: "current-password", autofocus: Boolean(username) }} />
@@ -48,7 +48,7 @@ export function Login({ again = false }) {
     ${!again &&
     html`<details>
       <summary>First login?</summary>
-      <p>The first user is <code>admin</code>. The log of the cluster's first node has the password: <code>journalctl -u hivemind | grep password</code></p>
+      <p>The first user is <code>admin</code>. The password is in the log of the cluster's first node: <code>journalctl -u hivemind | grep password</code></p>
     </details>`}
   </form>`;
 }

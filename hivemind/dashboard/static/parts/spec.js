@@ -50,9 +50,9 @@ export function useSpec(settings) {
     }
   };
   const form = (/** @type {any} */ fields) => html`
-    ${json === null ? fields : html`<${Field} label="Settings in JSON" type="area" value=${json} set=${setJson} required more=${{ rows: 20 }} />`}
+    ${json === null ? fields : html`<${Field} label="Settings in JSON" type="code" value=${json} set=${setJson} required more=${{ rows: 20 }} />`}
     ${error && html`<p class="problem" role="alert">${error}</p>`}
-    ${hasFields && html`<button type="button" class="turn" onClick=${turn}>${json === null ? "All settings as JSON" : "Back to the form"}</button>`}
+    ${hasFields && html`<button type="button" class="turn" onClick=${turn}>${json === null ? "Edit as JSON" : "Back to the form"}</button>`}
   `;
   const flags = json === null ? flagsOf(settings, first, values) : FILE;
   return { values, json, field, form, open, read, flags, first };
@@ -71,7 +71,7 @@ export async function replace(path, body, known, specOf = (answer) => answer) {
   const changed = differences(known, await specOf(dataOf(reply)));
   if (changed.length) {
     const names = changed.map(({ field }) => field).filter(Boolean).join(", ");
-    throw new Error(`Somebody has changed ${names || "it"} since you opened this form. Open it again to see the present settings.`);
+    throw new Error(`Someone changed ${names || "it"} since you opened this form. Reopen it to see the current settings.`);
   }
   return put(path, body, {}, { "if-match": reply.tag ?? "*" });
 }

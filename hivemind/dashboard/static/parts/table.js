@@ -17,6 +17,7 @@ const SPARE = 12;
  * @property {boolean} [number] whether it is aligned to the right
  * @property {boolean} [small] whether it is also shown on phones; by default only the first two columns are
  * @property {boolean} [wide] whether it is left out of narrow windows
+ * @property {boolean} [wraps] whether its text takes two lines on phones, in place of being cut off
  * @property {string} [width] in CSS
  */
 
@@ -150,7 +151,7 @@ function Rows({ label, rows, columns, id, href, order, sort, plain }) {
     /** @type {HTMLElement | null} */ (/** @type {Element} */ (event.currentTarget).querySelector("a"))?.click();
   };
   const kind = (/** @type {any} */ column, /** @type {number} */ at) =>
-    [column.number && "number", column.wide && "wide", !(column.small ?? at < 2) && "large"].filter(Boolean).join(" ");
+    [column.number && "number", column.wide && "wide", column.wraps && "wraps", !(column.small ?? at < 2) && "large"].filter(Boolean).join(" ");
   const space = (/** @type {number} */ count) =>
     count > 0 && html`<tr class="space" aria-hidden="true"><td colspan=${columns.length} style=${{ height: `${count * ROW_PX}px` }}></td></tr>`;
   // Rows of equal height are needed only where some are left out.

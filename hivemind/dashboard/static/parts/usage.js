@@ -1,7 +1,7 @@
 // What nodes, apps or containers have used: CPU, memory, network and requests over time.
 
 import { withQuery } from "../core/api.js";
-import { bytes, number } from "../core/format.js";
+import { bytes, cpuPercent, number } from "../core/format.js";
 import { html, useEffect, useMemo, useState } from "../core/html.js";
 import { useLive } from "../core/live.js";
 import { may } from "../core/session.js";
@@ -19,10 +19,10 @@ const READ_S = 15;
 
 /** @type {[string, string, (value: number | null | undefined) => string, number][]} */
 const FIGURES = [
-  ["cpu", "CPU", (value) => (value === null || value === undefined ? "–" : value >= 0.1 || value < 0.0005 ? number(value) : value.toFixed(3)), 0.01],
+  ["cpu", "CPU (100 % = 1 core)", cpuPercent, 0.01],
   ["memory", "Memory", bytes, 0],
-  ["network_rx", "Received", (value) => (value === null || value === undefined ? "–" : `${bytes(value)}/s`), 1024],
-  ["network_tx", "Sent", (value) => (value === null || value === undefined ? "–" : `${bytes(value)}/s`), 1024],
+  ["network_rx", "Network in", (value) => (value === null || value === undefined ? "–" : `${bytes(value)}/s`), 1024],
+  ["network_tx", "Network out", (value) => (value === null || value === undefined ? "–" : `${bytes(value)}/s`), 1024],
   ["requests", "Requests", (value) => (value === null || value === undefined ? "–" : `${number(value)}/s`), 1],
   ["connections", "Connections", (value) => (value === null || value === undefined ? "–" : `${number(value)}/s`), 1],
 ];
@@ -109,6 +109,6 @@ export function Usage({ parameters, nameOf = (name) => name, title = "Usage" }) 
                   curves=${rows.filter(([, same]) => has(same, field)).map(([one, same]) => total(same.map((/** @type {any} */ row) => ({ name: one, values: row[field] ?? [] })), one))} />`,
             )}
           </div>`
-        : html`<p class="nothing">No figures yet: they are measured every 15 s.</p>`}
+        : html`<p class="nothing">No data yet. Usage is measured every 15 s.</p>`}
   <//>`;
 }

@@ -13,7 +13,7 @@ import { Empty } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 
 /** The ways to a receiver, each a field of its spec. @type {Record<string, string>} */
-const WAYS = { email: "email", slack: "Slack or Mattermost", webhook: "a webhook", alertmanager: "Alertmanager" };
+const WAYS = { email: "Email", slack: "Slack or Mattermost", webhook: "Webhook", alertmanager: "Alertmanager" };
 
 /** @param {any} one */
 const wayOf = (one) => Object.keys(WAYS).find((way) => one[way]) ?? "webhook";
@@ -47,25 +47,25 @@ const RECEIVER = {
 /** @param {any} field @param {string} way */
 const fields = (field, way) => html`<div class="pair">
   ${way === "email" &&
-  html`${field("to", "To", { required: true, hint: "Addresses, separated by commas." })} ${field("from", "From", { required: true })} ${field("server", "Mail server", { required: true, hint: "Such as smtp.example.com:587." })}
-    ${field("tls", "Encryption", { type: "choice", options: [["starttls", "STARTTLS"], ["tls", "TLS"], ["off", "none"]] })} ${field("emailLogin", "Secret with the login", { as: SecretField, hint: "user:password. Empty: no login." })}`}
-  ${way === "slack" && field("slack", "Secret with the URL", { as: SecretField, required: true, hint: "That of an incoming webhook of Slack or Mattermost." })}
-  ${way === "webhook" && html`${field("webhook", "URL", { type: "url", hint: "Empty: the secret has it." })} ${field("webhookLogin", "Secret with the login", { as: SecretField, hint: "user:password, a token, or a whole Authorization header." })}`}
-  ${way === "alertmanager" && html`${field("alertmanager", "URL", { type: "url", required: true, hint: "Such as http://alertmanager:9093." })} ${field("alertmanagerLogin", "Secret with the login", { as: SecretField, hint: "Empty: no login." })}`}
-  ${field("severity", "Alerts", { type: "choice", options: [["info", "all"], ["warning", "warnings and critical ones"], ["critical", "critical ones"]] })} ${field("namespaces", "Namespaces", { hint: "Separated by commas. Empty: all alerts." })}
+  html`${field("to", "To", { required: true, hint: "Comma-separated addresses." })} ${field("from", "From", { required: true })} ${field("server", "Mail server", { required: true, hint: "Such as smtp.example.com:587." })}
+    ${field("tls", "Encryption", { type: "choice", options: [["starttls", "STARTTLS"], ["tls", "TLS"], ["off", "none"]] })} ${field("emailLogin", "Credentials secret", { as: SecretField, hint: "Optional. Its value is user:password." })}`}
+  ${way === "slack" && field("slack", "Webhook URL secret", { as: SecretField, required: true, hint: "Its value is the URL of a Slack or Mattermost incoming webhook." })}
+  ${way === "webhook" && html`${field("webhook", "URL", { type: "url", hint: "Leave empty if the secret contains the URL." })} ${field("webhookLogin", "Credentials secret", { as: SecretField, hint: "user:password, a token, or a whole Authorization header." })}`}
+  ${way === "alertmanager" && html`${field("alertmanager", "URL", { type: "url", required: true, hint: "Such as http://alertmanager:9093." })} ${field("alertmanagerLogin", "Credentials secret", { as: SecretField, hint: "Optional." })}`}
+  ${field("severity", "Alerts", { type: "choice", options: [["info", "all"], ["warning", "warning and critical"], ["critical", "critical only"]] })} ${field("namespaces", "Namespaces", { hint: "Comma-separated. Leave empty for all namespaces." })}
 </div>`;
 
 /** @type {import("../../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Receiver", value: (one) => one.name },
-  { title: "By", value: (one) => WAYS[wayOf(one)] },
+  { title: "Type", value: (one) => WAYS[wayOf(one)] },
   { title: "Address", value: addressOf },
   { title: "Alerts", value: (one) => (one.min_severity === "info" ? "all" : one.min_severity === "warning" ? "warnings and critical" : "critical") },
   { title: "Namespaces", value: (one) => one.namespaces?.join(", ") || "all" },
   actions(
     (one) => html`<${Action} needs="POST /alert-receivers/{receiver_name}/test" label="Test" run=${() => test(one.name)} />
-      <${SpecAction} needs="PUT /alert-receivers/{receiver_name}" label="Edit" title=${`Edit ${one.name}`} settings=${RECEIVER} fields=${(/** @type {any} */ field) => fields(field, wayOf(one))} spec=${one} save=${(/** @type {any} */ spec, /** @type {any} */ known) => replace(`/alert-receivers/${part(one.name)}`, spec, known)} command=${["alert-receiver", "update", one.name]} done=${`${one.name} is changed`} />
-      <${Delete} needs="DELETE /alert-receivers/{receiver_name}" name=${one.name} about="It gets no more alerts." command=${["alert-receiver", "delete", one.name]} path=${`/alert-receivers/${part(one.name)}`} />`,
+      <${SpecAction} needs="PUT /alert-receivers/{receiver_name}" label="Edit" title=${`Edit ${one.name}`} settings=${RECEIVER} fields=${(/** @type {any} */ field) => fields(field, wayOf(one))} spec=${one} save=${(/** @type {any} */ spec, /** @type {any} */ known) => replace(`/alert-receivers/${part(one.name)}`, spec, known)} command=${["alert-receiver", "update", one.name]} done=${`${one.name} updated`} />
+      <${Delete} needs="DELETE /alert-receivers/{receiver_name}" name=${one.name} about="Alerts are no longer sent to it." command=${["alert-receiver", "delete", one.name]} path=${`/alert-receivers/${part(one.name)}`} />`,
   ),
 ];
 
@@ -77,14 +77,14 @@ export function NewReceiver() {
     return post("/alert-receivers", Object.fromEntries(Object.entries(spec).filter(([name]) => !others.includes(name))));
   };
   const all = (/** @type {any} */ field) => html`<div class="pair">
-      ${field("name", "Name", { required: true, more: { autofocus: true } })} <${Field} label="By" type="choice" options=${Object.entries(WAYS)} value=${way} set=${setWay} />
+      ${field("name", "Name", { required: true, more: { autofocus: true } })} <${Field} label="Type" type="choice" options=${Object.entries(WAYS)} value=${way} set=${setWay} />
     </div>
     ${fields(field, way)}`;
-  return html`<${SpecAction} needs="POST /alert-receivers" label="New receiver" kind="primary" icon="deploy" settings=${RECEIVER} fields=${all} spec=${{ min_severity: "warning" }} save=${create} command=${["alert-receiver", "create"]} done="The receiver gets the alerts from now on" />`;
+  return html`<${SpecAction} needs="POST /alert-receivers" label="New receiver" kind="primary" icon="deploy" settings=${RECEIVER} fields=${all} spec=${{ min_severity: "warning" }} save=${create} command=${["alert-receiver", "create"]} done="Receiver created" />`;
 }
 
 export function Receivers() {
   const { rows, error } = useRows("/alert-receivers");
   return html`<${Table} label="receivers" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.name}
-    empty=${html`<${Empty} title="Alerts are sent to no one yet."><p>A receiver gets them by email, Slack, a webhook or Alertmanager.</p><//>`} />`;
+    empty=${html`<${Empty} title="No receivers yet."><p>Add one to be notified of alerts by email, Slack, a webhook or Alertmanager.</p><//>`} />`;
 }

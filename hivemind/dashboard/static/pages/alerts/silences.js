@@ -15,10 +15,10 @@ import { Table } from "../../parts/table.js";
 const COLUMNS = [
   { title: "Silence", value: (one) => one.name },
   { title: "Alerts", value: (one) => one.kind ?? "all" },
-  { title: "About", value: (one) => one.subject || "everything" },
+  { title: "Resource", value: (one) => one.subject || "everything" },
   since("Ends", "until"),
   { title: "Reason", value: (one) => one.reason },
-  actions((one) => html`<${Action} needs="DELETE /silences/{silence_name}" label="End" run=${() => del(`/silences/${part(one.name)}`)} done="Its alerts reach the receivers again" />`),
+  actions((one) => html`<${Action} needs="DELETE /silences/{silence_name}" label="Expire" run=${() => del(`/silences/${part(one.name)}`)} done="Silence expired" />`),
 ];
 
 const FIRST = { kind: "", subject: "", hours: "2", reason: "" };
@@ -31,10 +31,10 @@ export function NewSilence() {
     return post("/silences", { name, until, subject: form.subject.trim(), reason: form.reason, ...(form.kind && { kind: form.kind }) });
   };
   const kinds = Object.keys(REMEDIES).sort();
-  return html`<${Action} needs="POST /silences" label="New silence" kind="primary" icon="deploy" command=${["silence", "create", "--file", "silence.yaml"]} opened=${() => reset()} run=${save} done="Receivers hear of no such alerts"
-    about="For planned work. The alerts stay visible here.">
+  return html`<${Action} needs="POST /silences" label="New silence" kind="primary" icon="deploy" command=${["silence", "create", "--file", "silence.yaml"]} opened=${() => reset()} run=${save} done="Silence created"
+    about="Mutes notifications during planned work. The alerts stay visible here.">
     ${field("kind", "Alerts", { type: "choice", options: [["", "all"], ...kinds.map((kind) => [kind, words(kind.replaceAll("-", " "))])] })}
-    ${field("subject", "About", { hint: "The name of a node, an app or a schedule, such as node-3." })} ${field("hours", "For how many hours", { type: "number", required: true, more: { min: 0.1, step: "any" } })}
+    ${field("subject", "Resource", { hint: "The name of a node, an app or a schedule, such as node-3." })} ${field("hours", "Duration (hours)", { type: "number", required: true, more: { min: 0.1, step: "any" } })}
     ${field("reason", "Reason")}
   <//>`;
 }
@@ -42,5 +42,5 @@ export function NewSilence() {
 export function Silences() {
   const { rows, error } = useRows("/silences");
   return html`<${Table} label="silences" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.name}
-    empty=${html`<${Empty} title="No silences."><p>A silence keeps alerts from the receivers while you work on the cluster.</p><//>`} />`;
+    empty=${html`<${Empty} title="No silences."><p>A silence mutes notifications while you work on the cluster.</p><//>`} />`;
 }

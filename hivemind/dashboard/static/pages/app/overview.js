@@ -1,7 +1,7 @@
 // The replicas of an app, a rollout as it goes, and what the app uses.
 
-import { get, part } from "../../core/api.js";
-import { html, useEffect, useState } from "../../core/html.js";
+import { part } from "../../core/api.js";
+import { html } from "../../core/html.js";
 import { useLive } from "../../core/live.js";
 import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
@@ -12,6 +12,7 @@ import { Empty, Meter, Status } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { Usage } from "../../parts/usage.js";
 import { Addresses } from "./addresses.js";
+import { LastLines, findFailingReplica } from "./last-lines.js";
 import { Rollout } from "./rollout.js";
 
 /** @param {{app: any}} props */
@@ -43,7 +44,9 @@ export function AppOverview({ app }) {
       </span>`,
     },
   ];
-  const failing = app.containers.find((/** @type {any} */ one) => one.started_at && (one.status === "failed" || one.health === "unhealthy"));
+  const failing = findFailingReplica(app);
+  const frame = (/** @type {any} */ lines) =>
+    html`<${Panel} title=${`Recent logs of ${replicaName(failing.id)}`} actions=${html`<a class="more" href=${withReplica(to("apps", name, "logs", namespace), failing.id)}>View logs</a>`}>${lines}<//>`;
   const running = html`<${Meter} part=${app.running_replicas} whole=${app.replicas} label="Running replicas" />`;
   return html`
     ${shown && html`<${Rollout} key=${shown} id=${shown} app=${app} />`}
@@ -52,21 +55,9 @@ export function AppOverview({ app }) {
       <${Table} plain label="replicas" rows=${app.containers} columns=${columns} id=${(/** @type {any} */ one) => one.id}
         empty=${html`<${Empty} title="No replicas."><p>Scale the app to start some.</p><//>`} />
     <//>
-    ${failing && may("GET /containers/{container_id}/logs", namespace) && html`<${LastLines} key=${failing.id} replica=${failing} all=${withReplica(to("apps", name, "logs", namespace), failing.id)} />`}
+    ${failing && html`<${LastLines} key=${failing.id} replica=${failing} namespace=${namespace} frame=${frame} />`}
     ${may("GET /history", namespace) && html`<${Usage} parameters=${{ app: name, namespace }} nameOf=${replicaName} />`}
   `;
-}
-
-/** What a failing replica has written last, which often tells why. @param {{replica: any, all: string}} props `all`: the page with all its lines */
-function LastLines({ replica, all }) {
-  const [text, setText] = useState("");
-  useEffect(() => {
-    get(`/containers/${part(replica.id)}/logs`, { tail: 8 }).then(
-      ({ logs }) => setText(logs),
-      () => setText(""), // Its node may be away; the status tells.
-    );
-  }, [replica.restart_count, replica.status]);
-  return text && html`<${Panel} title=${`Last lines of ${replicaName(replica.id)}`} actions=${html`<a class="more" href=${all}>All lines</a>`}><pre class="last">${text}</pre><//>`;
 }
 
 /** @param {string} href @param {string} id */

@@ -8,13 +8,14 @@ import { goAfter, to } from "../../core/router.js";
 import { inNamespace } from "../../parts/command.js";
 import { Action } from "../../parts/dialog.js";
 import { Check } from "../../parts/form.js";
+import { StackNote } from "../../parts/stack-note.js";
 import { Ago, Loading, Problem, Status } from "../../parts/state.js";
 
 /** @param {{before: any, after: any, values?: boolean}} props `values`: whether those of variables are shown */
 export const Differences = ({ before, after, values = false }) => {
   const changed = differences(before, after);
   const text = (/** @type {string} */ field, /** @type {string} */ value) => (isVariable(field) && !values ? HIDDEN : value);
-  if (!changed.length) return html`<p class="nothing">No field differs.</p>`;
+  if (!changed.length) return html`<p class="nothing">No settings changed.</p>`;
   return html`<pre class="diff">${changed.map(
     ({ field, before: old, after: now }) => html`<span key=${field}>
       ${old !== undefined && html`<del>${`- ${field}: ${text(field, old)}\n`}</del>`}${now !== undefined && html`<ins>${`+ ${field}: ${text(field, now)}\n`}</ins>`}
@@ -32,7 +33,7 @@ export function Revisions({ app }) {
   const hides = rows.some((row) => Object.keys(row.spec.env ?? {}).length);
   // The first tab shows the rollout.
   const back = (/** @type {number} */ number) => goAfter(post(`/apps/${part(name)}/rollback`, { to: number }, { namespace }), to("apps", name, "", namespace));
-  return html`${hides && html`<div class="tools"><${Check} label="Show the values of variables" value=${values} set=${setValues} /></div>`}
+  return html`${hides && html`<div class="tools"><${Check} label="Show variable values" value=${values} set=${setValues} /></div>`}
   <ol class="revisions">
     ${rows.map((row, at) => {
       const before = rows[at + 1];
@@ -44,9 +45,10 @@ export function Revisions({ app }) {
           <div class="actions">
             ${!row.current &&
             html`<${Action} needs="POST /apps/{app_name}/rollback" namespace=${namespace} label="Roll back" title=${`Roll back to revision ${row.number}`} wide
-              command=${["app", "rollback", name, "--to", row.number, ...inNamespace(namespace)]} done="The rollback has begun"
+              command=${["app", "rollback", name, "--to", row.number, ...inNamespace(namespace)]} done="Rollback started"
               run=${() => back(row.number)}>
-              <p>The rollout changes these fields:</p>
+              <${StackNote} of=${app} effect="undoes this rollback" />
+              <p>The rollback changes these settings:</p>
               <${Differences} before=${current?.spec ?? {}} after=${{ ...row.spec, replicas: current?.spec.replicas }} values=${values} />
             <//>`}
           </div>

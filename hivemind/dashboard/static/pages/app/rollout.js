@@ -21,23 +21,27 @@ export function Rollout({ id, app }) {
   const actions = !ended && html`
     ${waits &&
     html`<${Action} needs="POST /deployments/{id}/promote" namespace=${app.namespace} label="Promote" kind="primary" command=${["deployment", "promote", id, ...where]}
-      about="The rollout goes on with the new version." run=${() => post(`/deployments/${part(id)}/promote`)} done="The rollout goes on" />`}
+      about="The rollout continues with the new version." run=${() => post(`/deployments/${part(id)}/promote`)} done="Rollout promoted" />`}
     <${Action} needs="POST /deployments/{id}/rollback" namespace=${app.namespace} label="Roll back" command=${["deployment", "rollback", id, ...where]}
-      about="The replicas get the earlier version again." run=${() => post(`/deployments/${part(id)}/rollback`)} done="The rollback has begun" />
+      about="All replicas return to the previous version." run=${() => post(`/deployments/${part(id)}/rollback`)} done="Rollback started" />
   `;
   return html`<${Panel} title=${html`${ended ? "Last rollout" : "Rollout"} <span class="faint">${words(about?.strategy?.type ?? "")}</span>`} actions=${actions} kind="rollout">
     <div class="progress">
       <${Status} of=${data.status} />
       ${!ended &&
-      html`<span>Step ${data.current_step} of ${data.total_steps}</span><span>${data.current_replicas} of ${data.target_replicas} replicas are new</span>`}
+      html`<span>Step ${data.current_step} of ${data.total_steps}</span><span>${data.current_replicas} of ${data.target_replicas} replicas updated</span>`}
     </div>
     ${!ended && html`<progress max=${Math.max(1, data.target_replicas)} value=${data.current_replicas} aria-label="New replicas"></progress>`}
     <p>${data.message}</p>
-    ${(data.failed_replicas ?? []).map(
-      (/** @type {any} */ replica, /** @type {number} */ at) => html`<details key=${replica.container_id} open=${at === 0}>
-        <summary>${replicaName(replica.container_id)} on ${replica.node_id}: ${replica.message}</summary>
-        ${replica.logs && html`<pre>${replica.logs}</pre>`}
-      </details>`,
-    )}
+    <${FailedReplicas} rows=${data.failed_replicas ?? []} />
   <//>`;
 }
+
+/** The replicas that made a rollout fail, with their last lines. @param {{rows: any[]}} props */
+export const FailedReplicas = ({ rows }) =>
+  rows.map(
+    (replica, at) => html`<details key=${replica.container_id} open=${at === 0}>
+      <summary>${replicaName(replica.container_id)} on ${replica.node_id}: ${replica.message}</summary>
+      ${replica.logs && html`<pre tabindex="0">${replica.logs}</pre>`}
+    </details>`,
+  );

@@ -1,7 +1,7 @@
 // The settings of an app. Values of variables are hidden until they are asked for.
 
 import { HIDDEN } from "../../core/differences.js";
-import { bytes } from "../../core/format.js";
+import { bytes, plural } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
 import { portRanges, rangeText } from "../../core/ranges.js";
 import { Facts, Panel } from "../../parts/page.js";
@@ -9,7 +9,7 @@ import { Status } from "../../parts/state.js";
 
 /** What the page shows elsewhere, or by name. */
 const KNOWN =
-  "name namespace image image_digest replicas running_replicas status service created_at updated_at containers env resources ports volumes secrets configs deployment_id deployment_message revision generation outdated_replicas warnings image_scans routes".split(
+  "name namespace image image_digest replicas running_replicas status service created_at updated_at containers env resources ports volumes secrets configs deployment_id deployment_message revision generation outdated_replicas warnings image_scans routes domains labels".split(
     " ",
   );
 
@@ -19,10 +19,14 @@ const isSet = (value) => value !== null && value !== false && value !== "" && !(
 const shown = (value) => {
   if (value === true) return "yes";
   if (Array.isArray(value)) return value.map(shown).join(", ");
-  if (typeof value !== "object") return String(value);
-  const set = Object.entries(value).filter(([, inner]) => isSet(inner));
-  return set.map(([name, inner]) => `${name.replaceAll("_", " ")} ${shown(inner)}`).join(" · ");
+  return typeof value === "object" ? linesOf(value).join(", ") : String(value);
 };
+/** A line for each set field of an object, or for each object of a list. @param {any} value @returns {string[]} */
+function linesOf(value) {
+  if (typeof value !== "object") return [shown(value)];
+  if (Array.isArray(value)) return value.some((one) => typeof one === "object") ? value.map(shown) : [shown(value)];
+  return Object.entries(value).filter(([, inner]) => isSet(inner)).map(([name, inner]) => `${name}: ${shown(inner)}`);
+}
 
 /** @param {{app: any}} props */
 export function Settings({ app }) {
@@ -37,8 +41,8 @@ export function Settings({ app }) {
         ["Image", html`<code>${app.image}</code>`],
         ["Digest", app.image_digest && html`<code class="value">${app.image_digest}</code>`],
         ["Service", app.service],
-        ["CPU", [cpu && `${cpu} reserved`, mostCpu && `at most ${mostCpu}`].filter(Boolean).join(", ") || "no limit"],
-        ["Memory", [memory && `${bytes(memory)} reserved`, mostMemory && `at most ${bytes(mostMemory)}`].filter(Boolean).join(", ") || "no limit"],
+        ["CPU", [cpu && `${plural(cpu, "core")} reserved`, mostCpu && `limit ${plural(mostCpu, "core")}`].filter(Boolean).join(", ") || "no limit"],
+        ["Memory", [memory && `${bytes(memory)} reserved`, mostMemory && `limit ${bytes(mostMemory)}`].filter(Boolean).join(", ") || "no limit"],
         ["Image scan", app.image_scans?.length && app.image_scans.map((/** @type {any} */ scan) => html`<${Status} of=${scan.compliant === false ? "not compliant" : "compliant"} tone=${scan.compliant === false ? "bad" : "good"} /> `)],
       ]} />
     <//>
@@ -50,14 +54,15 @@ export function Settings({ app }) {
         : html`<p class="nothing">No variables.</p>`}
     <//>
     <div class="columns">
-      <${Mounts} title="Volumes" rows=${app.volumes.map((/** @type {any} */ one) => [one.name, `${one.mount_path}${one.read_only ? ", read-only" : ""}`])} />
-      <${Mounts} title="Secrets and config files" rows=${[...(app.secrets ?? []), ...(app.configs ?? [])].map((/** @type {any} */ one) => [one.name, one.env ? `variable ${one.env}` : (one.target ?? `/run/secrets/${one.name}`)])} />
-      <${Mounts} title="Ports" rows=${portRanges(app.ports).map((/** @type {any} */ one) => [`${rangeText(one.container_port, one.count)}/${one.protocol}`, one.host_port ? `published at ${rangeText(one.host_port, one.count)}` : "in the cluster only"])} />
+      <${Pairs} title="Volumes" rows=${app.volumes.map((/** @type {any} */ one) => [one.name, `${one.mount_path}${one.read_only ? ", read-only" : ""}`])} />
+      <${Pairs} title="Secrets and config files" rows=${[...(app.secrets ?? []), ...(app.configs ?? [])].map((/** @type {any} */ one) => [one.name, one.env ? `variable ${one.env}` : (one.target ?? `/run/secrets/${one.name}`)])} />
+      <${Pairs} title="Ports" rows=${portRanges(app.ports).map((/** @type {any} */ one) => [`${rangeText(one.container_port, one.count)}/${one.protocol}`, one.host_port ? `published on ${rangeText(one.host_port, one.count)}` : "inside the cluster only"])} />
     </div>
-    <${Panel} title="More settings"><${Facts} rows=${more.map(([name, value]) => [name.replaceAll("_", " "), shown(value)])} /><//>
+    <${Pairs} title="Labels" rows=${Object.entries(app.labels)} />
+    <${Pairs} title="Advanced" rows=${more.map(([name, value]) => [name, linesOf(value).join("\n")])} />
   `;
 }
 
 /** @param {{title: string, rows: [string, string][]}} props */
-const Mounts = ({ title, rows }) =>
+const Pairs = ({ title, rows }) =>
   rows.length > 0 && html`<${Panel} title=${title}><dl class="variables">${rows.map(([name, value]) => html`<div key=${name + value}><dt>${name}</dt><dd><code>${value}</code></dd></div>`)}</dl><//>`;

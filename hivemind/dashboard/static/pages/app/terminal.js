@@ -15,7 +15,7 @@ export function AppTerminal({ app }) {
   const [first] = useState(running[0]?.id);
   const [container, setContainer] = useState("");
   const id = asked ?? first ?? running[0]?.id;
-  if (!id) return html`<${Empty} title="No replica is running."><p>The logs and the reasons beside the replicas tell why.</p><//>`;
+  if (!id) return html`<${Empty} title="No replica is running."><p>Check the status and the logs of the replicas.</p><//>`;
   const sidecars = (app.sidecars ?? []).map((/** @type {any} */ one) => one.name);
   return html`
     <div class="tools">

@@ -10,6 +10,7 @@ import { note } from "../../parts/dialog.js";
 import { PlannedAction, useAttempt, usePlan } from "../../parts/form.js";
 import { Panel } from "../../parts/page.js";
 import { replace, useSpec } from "../../parts/spec.js";
+import { StackNote } from "../../parts/stack-note.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Differences } from "../app/revisions.js";
 import { APP, withImage, withPorts } from "./spec.js";
@@ -24,9 +25,10 @@ const newSpec = () => {
 const presentSpec = async (app, namespace) => specOf(await get(`/apps/${part(app)}`, { namespace }));
 
 /** @param {any} app */
-async function specOf({ name, namespace, replicas }) {
+export async function specOf({ name, namespace, replicas, mode }) {
   const { revisions } = await get(`/apps/${part(name)}/history`, { namespace, limit: 1 });
-  return { ...revisions[0].spec, replicas };
+  // The spec of a global app must not have a number.
+  return { ...revisions[0].spec, ...(mode !== "global" && { replicas }) };
 }
 
 /** @param {{app?: string, namespace?: string}} props the app to edit; none: a new one */
@@ -59,36 +61,37 @@ export function AppForm({ app = "", namespace = "" }) {
   const send = async (/** @type {any} */ spec) => {
     const answer = app ? await replace(`/apps/${part(app)}?namespace=${part(namespace)}`, spec, before, sameScale) : await post("/deploy", spec);
     for (const warning of answer.warnings ?? []) note(warning);
-    note(app ? `${app} is updated` : `${spec.name} is deployed`);
+    note(app ? `Updating ${app}` : `Deploying ${spec.name}`);
   };
   const deploy = () => attempt(() => goAfter(send(plan.spec), to("apps", plan.spec.name, "", plan.spec.namespace)), { noted: true });
   const rows = (/** @type {number} */ count) => ({ type: "area", more: { rows: count } });
   const fields = html`
-    <${Panel} title="What runs">
+    <${Panel} title="General">
       <div class="pair">
         ${field("name", "Name", { hint: "Other apps reach it by this name.", required: true, more: { readonly: Boolean(app), autofocus: !app } })}
         ${field("image", "Image", { hint: "Such as nginx:1.27 or registry.example.com/shop:2.", required: true })}
         ${field("replicas", "Replicas", { type: "number", required: true, more: { min: 0 } })} ${field("namespace", "Namespace", { more: { readonly: Boolean(app) } })}
       </div>
-      ${field("args", "Arguments", { ...rows(1), hint: "Of the image's command, with quotes as in a shell." })}
+      ${field("args", "Arguments", { ...rows(1), hint: "Replace the image's default command (CMD). Quote them as in a shell." })}
     <//>
-    <${Panel} title="How it is reached">
+    <${Panel} title="Network">
       <div class="pair">
-        ${field("ports", "Ports", { ...rows(3), hint: "One a line: 8080:80 publishes port 80 of the container as 8080 of every node, 80 only in the cluster." })}
-        ${field("domains", "Domains", { ...rows(3), hint: "One a line: shop.example.com=80 leads to port 80 of the container. Every node answers, with a certificate." })}
+        ${field("ports", "Ports", { ...rows(3), hint: "One per line. 8080:80 publishes container port 80 as port 8080 on every node; 80 keeps it inside the cluster." })}
+        ${field("domains", "Domains", { ...rows(3), hint: "One per line. shop.example.com=80 routes the domain to container port 80, with automatic HTTPS." })}
       </div>
     <//>
-    <${Panel} title="What it gets">
+    <${Panel} title="Environment, storage and resources">
       <div class="pair">
-        ${field("env", "Environment", { ...rows(5), hint: "Lines of KEY=VALUE. Passwords belong in secrets." })}
-        ${field("volumes", "Volumes", { ...rows(5), hint: "One a line: data:/var/lib/data. A volume is created if it does not exist." })}
-        ${field("secrets", "Secrets", { ...rows(2), hint: "One a line: KEY=name sets a variable, name makes the file /run/secrets/name." })}
-        ${field("configs", "Config files", { ...rows(2), hint: "One a line: name:/etc/app.conf." })}
+        ${field("env", "Environment", { ...rows(5), hint: "One KEY=VALUE per line. Use secrets for passwords." })}
+        ${field("volumes", "Volumes", { ...rows(5), hint: "One per line, such as data:/var/lib/data. A volume is created if it does not exist." })}
+        ${field("secrets", "Secrets", { ...rows(2), hint: "One per line. KEY=name sets a variable; name mounts the file /run/secrets/name." })}
+        ${field("configs", "Config files", { ...rows(2), hint: "One per line, such as name:/etc/app.conf." })}
         ${field("cpu", "CPU limit", { type: "number", hint: "Cores, such as 0.5.", more: { min: 0, step: "any" } })} ${field("memory", "Memory limit", { hint: "Such as 512M." })}
-        ${field("check", "Health check", { hint: "A path that answers by HTTP while the app is healthy, such as /healthz." })}
+        ${field("check", "Health check", { hint: "An HTTP path that responds while the app is healthy, such as /healthz." })}
       </div>
     <//>`;
   return html`<form class="deploy" onSubmit=${review}>
+    <${StackNote} of=${before} />
     ${form(fields)}
     <${Problem} error=${error} />
     ${plan && html`<${Plan} plan=${plan} before=${before} isNew=${!app} />`}
@@ -110,5 +113,5 @@ const Plan = ({ plan: { spec, answer }, before, isNew }) =>
       })}
     </ul>
     ${(answer.warnings ?? []).map((/** @type {string} */ warning) => html`<p key=${warning} class="warning">${prose(warning)}</p>`)}
-    ${!isNew && html`<${Differences} before=${before} after=${spec} />`}
+    ${!isNew && html`<${Differences} before=${before} after=${spec} /><br /><${StackNote} of=${before} />`}
   <//>`;

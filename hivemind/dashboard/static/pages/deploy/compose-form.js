@@ -2,13 +2,14 @@
 
 import { ApiError, get, part, post, put } from "../../core/api.js";
 import { words } from "../../core/format.js";
-import { html, useEffect, useState } from "../../core/html.js";
+import { html, useEffect, useRef, useState } from "../../core/html.js";
 import { goAfter, to } from "../../core/router.js";
 import { Command } from "../../parts/command.js";
-import { Check, Field, PlannedAction, keepIndent, useAttempt, usePlan } from "../../parts/form.js";
+import { Editor, selectLine } from "../../parts/editor.js";
+import { Check, Field, PlannedAction, useAttempt, usePlan } from "../../parts/form.js";
 import { Panel } from "../../parts/page.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
-import { NONE, SHELL, withChosen } from "./compose-files.js";
+import { NONE, SHELL, locateError, withChosen } from "./compose-files.js";
 
 const EXAMPLE = `services:
   web:
@@ -36,6 +37,8 @@ export function ComposeForm({ stack }) {
   const [prune, setPrune] = useState(true);
   const { plan, make } = usePlan([name, source, shell, prune]);
   const { attempt, busy, error } = useAttempt();
+  const [tried, setTried] = useState(NONE);
+  const form = useRef(/** @type {HTMLFormElement | null} */ (null));
   const path = `/stacks/${part(name.trim())}`;
 
   useEffect(() => {
@@ -52,6 +55,7 @@ export function ComposeForm({ stack }) {
   const change = (/** @type {string} */ field) => (/** @type {any} */ value) => setSource({ ...source, [field]: value });
   const review = (/** @type {Event} */ event) => {
     event.preventDefault();
+    setTried(source);
     return attempt(() =>
       make(async () => {
         const { compose, warnings, source: kept } = await post(`${path}/compose`, { ...source, environment: SHELL.read(shell, source.environment) });
@@ -66,19 +70,27 @@ export function ComposeForm({ stack }) {
     event.target.value = "";
     if (chosen.length) setSource(await withChosen(source, chosen));
   };
-  const open = html`<label class="button">Open files<input type="file" class="unseen" multiple onChange=${read} /></label>`;
-  return html`<form class="deploy" onSubmit=${review}>
+  const open = html`<label class="button">Upload files<input type="file" class="unseen" multiple onChange=${read} /></label>`;
+  // After an edit, the mistake may be on another line.
+  const wrong = error && source === tried ? locateError(source, error.message) : null;
+  const wrongLine = (/** @type {string} */ file) => (wrong?.name === file ? wrong.line : 0);
+  const showLine = () => {
+    const area = form.current?.querySelector("textarea[aria-invalid]");
+    area?.closest("details")?.setAttribute("open", "");
+    if (wrong && area instanceof HTMLTextAreaElement) selectLine(area, wrong.line);
+  };
+  return html`<form ref=${form} class="deploy" onSubmit=${review}>
     <${Panel} title="Compose file" actions=${open}>
       ${stack
-        ? isNew && html`<p class="problem mild">The last deploy came without its compose file. Enter the whole file, with the changes; the next time it is here.</p>`
+        ? isNew && html`<p class="problem mild">The compose file of the last deploy was not saved. Paste the whole file; it is saved when you deploy.</p>`
         : html`<${Field} label="Stack" value=${name} set=${setName} required hint="The name of the stack, and of its namespace." more=${{ pattern: "[a-z0-9][a-z0-9._\\-]*", autofocus: true }} />`}
-      <${Field} label="File" type="area" value=${source.file} set=${change("file")} required more=${{ rows: rowsOf(source.file), placeholder: EXAMPLE, onKeyDown: keepIndent }} />
-      <${Field} label="Variables" type="area" value=${source.variables} set=${change("variables")} more=${{ rows: 3 }} hint="The file .env beside it, if it has one." />
-      ${shell && html`<${Field} label="Variables of the shell" type="area" value=${shell} set=${setShell} more=${{ rows: 2 }} hint="Those that hivemind stack deploy found there." />`}
-      ${Object.entries(source.files).map(([file, content]) => html`<${Beside} key=${file} path=${file} file=${content} set=${(/** @type {any} */ value) => change("files")(withFile(source.files, file, value))} />`)}
-      <${Check} label="Delete services of the stack that are not in the file" value=${prune} set=${setPrune} />
+      <${Field} label="File" type="code" value=${source.file} set=${change("file")} required more=${{ rows: rowsOf(source.file), placeholder: EXAMPLE, indents: true, wrongLine: wrongLine("") }} />
+      <${Field} label="Variables" type="code" value=${source.variables} set=${change("variables")} more=${{ rows: 3, wrongLine: wrongLine(".env") }} hint="The contents of the project's .env file, if it has one." />
+      ${shell && html`<${Field} label="Shell environment" type="area" value=${shell} set=${setShell} more=${{ rows: 2 }} hint="Variables that hivemind stack deploy read from the shell." />`}
+      ${Object.entries(source.files).map(([file, content]) => html`<${Beside} key=${file} path=${file} file=${content} wrongLine=${wrongLine(file)} set=${(/** @type {any} */ value) => change("files")(withFile(source.files, file, value))} />`)}
+      <${Check} label="Remove services that are no longer in the file" value=${prune} set=${setPrune} />
     <//>
-    <${Problem} error=${error} />
+    ${error && html`<p class="problem" role="alert">${prose(error.message)}${wrong && html`<button type="button" class="turn" onClick=${showLine}>Go to line ${wrong.line}</button>`}</p>`}
     ${plan && html`<${Plan} objects=${plan.objects} warnings=${plan.warnings} />`}
     <${PlannedAction} planned=${Boolean(plan)} busy=${busy} label="Deploy" run=${deploy} />
     <${Command} words=${["stack", plan ? "deploy" : "diff", "--file", "compose.yaml", name || "NAME"]} />
@@ -102,17 +114,17 @@ function Plan({ objects, warnings }) {
     <ul class="rows">
       ${changes.map((one) => html`<li key=${`${one.kind}/${one.name}`}><${Status} of=${one.change} tone=${TONES[one.change] ?? "busy"} /><span class="grow">${one.name} <span class="faint">${words(one.kind)}</span></span></li>`)}
     </ul>
-    ${same > 0 && html`<p class="faint">${changes.length ? `${same} more ${same === 1 ? "stays" : "stay"} as ${same === 1 ? "it is" : "they are"}.` : "Nothing would change."}</p>`}
+    ${same > 0 && html`<p class="faint">${changes.length ? `${same} unchanged.` : "No changes."}</p>`}
     ${warnings.map((warning) => html`<p key=${warning} class="warning">${prose(warning)}</p>`)}
   <//>`;
 }
 
-/** A file that the compose file names. @param {{path: string, file: any, set: (file: any) => void}} props */
-const Beside = ({ path, file, set }) =>
+/** A file that the compose file names. @param {{path: string, file: any, wrongLine: number, set: (file: any) => void}} props */
+const Beside = ({ path, file, wrongLine, set }) =>
   html`<details class="beside">
     <summary><code>${path}</code></summary>
     ${file.encoding === "base64"
-      ? html`<p class="faint">It is no text.</p>`
-      : html`<textarea aria-label=${path} rows=${rowsOf(file.content)} spellcheck=${false} value=${file.content} onKeyDown=${keepIndent} onInput=${(/** @type {any} */ event) => set({ ...file, content: event.target.value })}></textarea>`}
+      ? html`<p class="faint">This is a binary file.</p>`
+      : html`<${Editor} aria-label=${path} rows=${rowsOf(file.content)} value=${file.content} indents wrongLine=${wrongLine} onInput=${(/** @type {any} */ event) => set({ ...file, content: event.target.value })} />`}
     <button type="button" class="turn" onClick=${() => set(null)}>Remove the file</button>
   </details>`;

@@ -23,7 +23,7 @@ function port(line) {
 }
 
 /** @param {string} line */
-function route(line) {
+export function route(line) {
   const [, scheme, domain, path, target] = line.match(/^(https?:\/\/)?([^/=\s:]+)(\/[^=\s]*)?(?:=(\S+))?$/) ?? [];
   if (!domain) throw new Error(`Domains: expected shop.example.com or shop.example.com/path, got "${line}"`);
   return {
@@ -41,6 +41,8 @@ function volume(line) {
   return { name, mount_path: path, ...(mode === "ro" && { read_only: true }) };
 }
 
+export const VOLUMES = lines("volumes", "--volume", volumeText, volume);
+
 /** @type {import("../../parts/settings.js").Settings} */
 export const APP = {
   name: text("name", "--name"),
@@ -52,7 +54,7 @@ export const APP = {
   env: variables("env", "--env"),
   secrets: mounts("secrets", "--secret"),
   configs: mounts("configs", "--config"),
-  volumes: lines("volumes", "--volume", volumeText, volume),
+  volumes: VOLUMES,
   cpu: number("resources.cpu_limit", "--cpu-limit"),
   memory: size("resources.memory_limit", "--memory-limit"),
   check: { ...text("health_check", "--health-http"), write: (check) => (check?.http ? (check.http.path ?? "/") : ""), read: (path) => ({ http: { path: path.trim() } }) },
@@ -73,6 +75,6 @@ export function withPorts(spec) {
   const named = new Set(routes.map((/** @type {any} */ one) => one.port));
   const added = [...named].filter((port) => typeof port === "number" && !known.includes(port)).map((port) => ({ container_port: port }));
   const open = routes.find((/** @type {any} */ one) => !one.redirect);
-  if (open && !ports.length && !added.length) throw new Error(`Domains: expected the port of the container, too, as in ${open.domain}=80`);
+  if (open && !ports.length && !added.length) throw new Error(`Domains: expected a container port, as in ${open.domain}=80`);
   return added.length ? { ...spec, ports: [...ports, ...added] } : spec;
 }

@@ -6,7 +6,8 @@ import { goAfter, to } from "../../core/router.js";
 import { inNamespace } from "../../parts/command.js";
 import { mounts, text, variables, words } from "../../parts/settings.js";
 import { SpecAction, replace } from "../../parts/spec.js";
-import { withImage } from "../deploy/spec.js";
+import { StackNote } from "../../parts/stack-note.js";
+import { VOLUMES, withImage } from "../deploy/spec.js";
 
 /** @type {import("../../parts/settings.js").Settings} */
 const JOB = {
@@ -19,20 +20,24 @@ const JOB = {
   timeout: text("timeout", "--timeout"),
   env: variables("env", "--env"),
   secrets: mounts("secrets", "--secret"),
+  volumes: VOLUMES,
+  configs: mounts("configs", "--config"),
   args: words("args"),
 };
 
-export const OVERLAPS = { allow: "both run", forbid: "it is skipped", replace: "it replaces the other one" };
+export const OVERLAPS = { allow: "Allow", forbid: "Skip the new run", replace: "Replace the old run" };
 
 /** @param {any} field */
-const usual = (field) => html`${field("image", "Image", { required: true, hint: "Such as busybox:1.36." })} ${field("args", "Arguments", { type: "area", more: { rows: 1 }, hint: "Of the image's command, with quotes as in a shell." })}
-  ${field("schedule", "Schedule", { hint: "Such as */5 * * * * or @daily. Empty: it runs once, now." })} ${field("zone", "Time zone", { hint: "Of the schedule, such as Europe/Berlin." })}`;
+const usual = (field) => html`${field("image", "Image", { required: true, hint: "Such as busybox:1.36." })} ${field("args", "Arguments", { type: "area", more: { rows: 1 }, hint: "Replace the image's default command (CMD). Quote them as in a shell." })}
+  ${field("schedule", "Schedule", { hint: "Such as */5 * * * * or @daily. Leave empty to run it once, now." })} ${field("zone", "Time zone", { hint: "For the schedule, such as Europe/Berlin." })}`;
 
 /** @param {any} field */
 const more = (field) => html`<div class="pair">
-    ${field("env", "Environment", { type: "area", hint: "Lines of KEY=VALUE. Passwords belong in secrets.", more: { rows: 3 } })}
-    ${field("secrets", "Secrets", { type: "area", hint: "One a line: KEY=name sets a variable, name makes the file /run/secrets/name.", more: { rows: 3 } })}
-    ${field("overlap", "When a run is due while another one is running", { type: "choice", options: Object.entries(OVERLAPS) })} ${field("timeout", "Time limit", { hint: "Of a run, such as 30m. Empty: none." })}
+    ${field("env", "Environment", { type: "area", hint: "One KEY=VALUE per line. Use secrets for passwords.", more: { rows: 3 } })}
+    ${field("secrets", "Secrets", { type: "area", hint: "One per line. KEY=name sets a variable; name mounts the file /run/secrets/name.", more: { rows: 3 } })}
+    ${field("volumes", "Volumes", { type: "area", hint: "One per line, such as dumps:/backup. A volume is created if it does not exist.", more: { rows: 2 } })}
+    ${field("configs", "Config files", { type: "area", hint: "One per line, such as name:/etc/app.conf.", more: { rows: 2 } })}
+    ${field("overlap", "Overlapping runs", { type: "choice", options: Object.entries(OVERLAPS) })} ${field("timeout", "Time limit", { hint: "Per run, such as 30m. Leave empty for no limit." })}
   </div>`;
 
 export function NewJob() {
@@ -44,6 +49,6 @@ export function NewJob() {
 /** @param {{job: any}} props */
 export function EditJob({ job: { name, namespace, spec } }) {
   const save = (/** @type {any} */ changed, /** @type {any} */ known) => replace(`/jobs/${part(name)}?namespace=${part(namespace)}`, withImage(changed, known), known, (job) => job.spec);
-  return html`<${SpecAction} needs="PUT /jobs/{name}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["job", "update", "--name", name, ...inNamespace(namespace)]} settings=${JOB} spec=${spec} save=${save} done=${`${name} is changed`}
-    about="Runs that go on keep their settings." fields=${(/** @type {any} */ field) => html`<div class="pair">${usual(field)}</div>${more(field)}`} />`;
+  return html`<${SpecAction} needs="PUT /jobs/{name}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["job", "update", "--name", name, ...inNamespace(namespace)]} settings=${JOB} spec=${spec} save=${save} done=${`${name} updated`}
+    about="Runs in progress keep their settings." fields=${(/** @type {any} */ field) => html`<${StackNote} of=${spec} /><div class="pair">${usual(field)}</div>${more(field)}`} />`;
 }

@@ -50,10 +50,10 @@ export function Job({ name, tab }) {
     { name: "Settings", href: to("jobs", name, "settings", namespace), here: tab === "settings" },
   ];
   const actions = html`
-    <${Action} needs="POST /jobs/{name}/trigger" namespace=${namespace} label="Run now" kind="primary" run=${() => post(`${path}/trigger${query}`)} done=${`${name} runs`} />
+    <${Action} needs="POST /jobs/{name}/trigger" namespace=${namespace} label="Run now" kind="primary" run=${() => post(`${path}/trigger${query}`)} done=${`${name} started`} />
     ${job.schedule &&
     html`<${Action} needs=${`POST /jobs/{name}/${job.suspended ? "resume" : "suspend"}`} namespace=${namespace} label=${job.suspended ? "Resume" : "Suspend"}
-      run=${() => post(`${path}/${job.suspended ? "resume" : "suspend"}${query}`)} done=${job.suspended ? "Its schedule starts runs again" : "Its schedule starts no more runs"} />`}
+      run=${() => post(`${path}/${job.suspended ? "resume" : "suspend"}${query}`)} done=${job.suspended ? "Schedule resumed" : "Schedule suspended"} />`}
     <${EditJob} job=${job} />
     <${Delete} needs="DELETE /jobs/{name}" namespace=${namespace} what="job" name=${name} command=${["job", "delete", name, ...where]}
       about="Its running containers stop, and its runs are deleted with their logs."
@@ -70,10 +70,10 @@ export function Job({ name, tab }) {
       : tab === "logs"
         ? newest
           ? html`<${Logs} key=${newest.id} path=${`${path}/runs/${part(newest.id)}/logs`} parameters=${{ namespace }} command=${["job", "logs", name, "--follow", ...where]} tools=${html`<span>Run #${newest.number}</span>`} />`
-          : html`<${Empty} title="It has not run yet." />`
+          : html`<${Empty} title="No runs yet." />`
         : html`<${Table} label="runs" rows=${runs.rows} error=${runs.error} columns=${RUNS} id=${(/** @type {any} */ run) => run.id} filters=${{ Status: (/** @type {any} */ run) => run.status }}
             href=${(/** @type {any} */ run) => to("jobs", name, `runs/${run.id}`, namespace)}
-            empty=${html`<${Empty} title="It has not run yet."><p>${job.suspended ? "Its schedule is suspended." : "Its schedule starts it, or you do."}</p><//>`} />`}
+            empty=${html`<${Empty} title="No runs yet."><p>${job.suspended ? "Its schedule is suspended." : "Wait for its schedule, or choose Run now."}</p><//>`} />`}
   <//>`;
 }
 
@@ -83,9 +83,9 @@ const Settings = ({ job }) =>
       <${Facts} rows=${[
         ["Image", html`<code>${job.image}</code>`],
         ["Schedule", job.schedule ? `${job.schedule} ${job.time_zone}` : "none"],
-        ["When a run is due while another one is running", OVERLAPS[/** @type {"allow"} */ (job.concurrency_policy)]],
+        ["Overlapping runs", OVERLAPS[/** @type {"allow"} */ (job.concurrency_policy)]],
         ["Created", html`<${Ago} at=${job.created_at} />`],
-        ["Changed", html`<${Ago} at=${job.updated_at} />`],
+        ["Updated", html`<${Ago} at=${job.updated_at} />`],
       ]} />
     <//>
     <${Panel} title="Spec"><pre tabindex="0">${JSON.stringify(job.spec, null, 2)}</pre><//>`;

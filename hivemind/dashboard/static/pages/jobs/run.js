@@ -36,9 +36,9 @@ export function Run({ job, id }) {
   const actions =
     run.status === "running"
       ? html`<${Action} needs="POST /jobs/{name}/runs/{run_id}/stop" namespace=${namespace} label="Stop" kind="danger" title=${`Stop run #${run.number}?`}
-          about="Its containers stop, and it counts as failed." command=${["job", "stop", job, id, ...where]} run=${() => post(`${path}/stop${query}`)} done="The run is stopped" />`
+          about="Its containers stop, and it counts as failed." command=${["job", "stop", job, id, ...where]} run=${() => post(`${path}/stop${query}`)} done="Run stopped" />`
       : html`<${Action} needs="DELETE /jobs/{name}/runs/{run_id}" namespace=${namespace} label="Delete" kind="danger" title=${`Delete run #${run.number}?`}
-          about="Its logs are deleted, too." command=${["job", "delete", job, id, ...where]} done="The run is deleted"
+          about="Its logs are deleted, too." command=${["job", "delete", job, id, ...where]} done="Run deleted"
           run=${() => goAfter(del(path + query), above)} />`;
   return html`<${Page} title=${`Run #${run.number}`} up=${up} actions=${actions} about=${run.message || null} state=${html`<${RunStatus} of=${run.status} />`}>
     <${Problem} error=${error} />

@@ -36,13 +36,13 @@ const PROVIDER = {
 const fields = (field, { type }) => {
   const hasRoles = ["aws", "azure", "gcp"].includes(type);
   return html`<div class="pair">
-      ${field("region", "Region", { required: true, hint: "In the provider's words, such as fsn1 or eu-central-1." })}
-      ${field("secret", "Secret with the credentials", { as: SecretField, required: !hasRoles, hint: hasRoles && "Empty: the role of the cluster's own machines." })}
-      ${["gcp", "azure"].includes(type) && field("project", type === "gcp" ? "Project" : "Resource group", { required: type === "azure", hint: type === "gcp" && "Empty: that of the credentials." })}
-      ${field("network", "Network of new machines", { hint: "Empty: the provider chooses." })} ${field("firewalls", "Firewalls of new machines", { hint: "Separated by commas." })}
-      ${hasRoles && field("role", "Role of new machines", { hint: "Empty: none." })}
+      ${field("region", "Region", { required: true, hint: "As the provider names it, such as fsn1 or eu-central-1." })}
+      ${field("secret", "Credentials secret", { as: SecretField, required: !hasRoles, hint: hasRoles && "Leave empty to use the IAM role of the cluster's machines." })}
+      ${["gcp", "azure"].includes(type) && field("project", type === "gcp" ? "Project" : "Resource group", { required: type === "azure", hint: type === "gcp" && "Leave empty to use the project of the credentials." })}
+      ${field("network", "Network", { hint: "For new machines. Leave empty to let the provider choose." })} ${field("firewalls", "Firewalls", { hint: "For new machines, comma-separated." })}
+      ${hasRoles && field("role", "Role for new machines", { hint: "Optional." })}
     </div>
-    ${field("keys", "SSH keys of new machines", { type: "area", more: { rows: 2 }, hint: "One a line: names at the provider, or public keys." })}`;
+    ${field("keys", "SSH keys", { type: "area", more: { rows: 2 }, hint: "One per line: the name of a key at the provider, or a public key." })}`;
 };
 
 /** Asks the provider for something that needs the credentials. @param {string} name */
@@ -59,14 +59,14 @@ const COLUMNS = [
   { title: "Secret", value: (one) => one.secret || "the machines' own role" },
   actions(
     (one) => html`<${Action} needs="GET /cloud/providers/{provider_name}/types" label="Test" run=${() => test(one.name)} />
-      <${SpecAction} needs="PUT /cloud/providers/{provider_name}" label="Edit" title=${`Edit ${one.name}`} settings=${PROVIDER} fields=${fields} spec=${one} save=${(/** @type {any} */ spec, /** @type {any} */ known) => replace(`/cloud/providers/${part(one.name)}`, spec, known)} command=${["cloud-provider", "update", one.name]} done=${`${one.name} is changed`} />
-      <${Delete} needs="DELETE /cloud/providers/{provider_name}" name=${one.name} about="Its machines must be deleted before." command=${["cloud-provider", "delete", one.name]} path=${`/cloud/providers/${part(one.name)}`} />`,
+      <${SpecAction} needs="PUT /cloud/providers/{provider_name}" label="Edit" title=${`Edit ${one.name}`} settings=${PROVIDER} fields=${fields} spec=${one} save=${(/** @type {any} */ spec, /** @type {any} */ known) => replace(`/cloud/providers/${part(one.name)}`, spec, known)} command=${["cloud-provider", "update", one.name]} done=${`${one.name} updated`} />
+      <${Delete} needs="DELETE /cloud/providers/{provider_name}" name=${one.name} about="Delete its machines first." command=${["cloud-provider", "delete", one.name]} path=${`/cloud/providers/${part(one.name)}`} />`,
   ),
 ];
 
 export function Providers() {
   const { rows, error } = useRows("/cloud/providers");
-  return html`<${Table} label="providers" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.name} empty=${html`<${Empty} title="No cloud providers yet."><p>With an account, the cluster creates machines, which join by themselves.</p><//>`} />`;
+  return html`<${Table} label="providers" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.name} empty=${html`<${Empty} title="No cloud providers yet."><p>Add an account to create machines that join the cluster automatically.</p><//>`} />`;
 }
 
 export function NewProvider() {
@@ -74,5 +74,5 @@ export function NewProvider() {
       ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("type", "Provider", { type: "choice", options: TYPES })}
     </div>
     ${fields(field, values)}`;
-  return html`<${SpecAction} needs="POST /cloud/providers" label="New provider" kind="primary" icon="deploy" settings=${PROVIDER} fields=${all} spec=${{ provider_type: "hetzner" }} save=${(/** @type {any} */ spec) => post("/cloud/providers", spec)} command=${["cloud-provider", "create"]} done="The provider is ready" />`;
+  return html`<${SpecAction} needs="POST /cloud/providers" label="New provider" kind="primary" icon="deploy" settings=${PROVIDER} fields=${all} spec=${{ provider_type: "hetzner" }} save=${(/** @type {any} */ spec) => post("/cloud/providers", spec)} command=${["cloud-provider", "create"]} done="Provider added" />`;
 }

@@ -15,7 +15,7 @@ import { Table } from "../../parts/table.js";
 const NODES = [
   { title: "Node", value: (node) => node.node_id },
   status("Status", "overlay_status", "overlay_message"),
-  { title: "Addresses of containers", value: (node) => [node.subnet, node.subnet6].filter(Boolean).join(", ") || "–" },
+  { title: "Container subnets", value: (node) => [node.subnet, node.subnet6].filter(Boolean).join(", ") || "–" },
   { title: "Mode", value: (node) => node.mode },
 ];
 
@@ -26,8 +26,8 @@ export function Overlay() {
   const encrypted = overlay.encryption !== "off";
   const actions = html`
     <${Action} needs="PUT /overlay" label=${encrypted ? "Stop encrypting" : "Encrypt"} title=${encrypted ? "Stop encrypting?" : "Encrypt with WireGuard?"} kind=${encrypted ? "danger" : ""} command=${["overlay", "encrypt", encrypted ? "off" : "wireguard"]}
-      about="Connections between containers of different nodes may pause for a moment." run=${() => put("/overlay", { encryption: encrypted ? "off" : "wireguard" })} done="The nodes change over" />
-    <${Action} needs="POST /overlay/ranges" label="Add a range" command=${["overlay", "extend", range || "CIDR"]} opened=${() => setRange("")} run=${() => post("/overlay/ranges", { range: range.trim() })} done=${`${range} is added`}>
+      about="Connections between containers of different nodes may pause for a moment." run=${() => put("/overlay", { encryption: encrypted ? "off" : "wireguard" })} done="Changing the encryption on all nodes" />
+    <${Action} needs="POST /overlay/ranges" label="Add a range" command=${["overlay", "extend", range || "CIDR"]} opened=${() => setRange("")} run=${() => post("/overlay/ranges", { range: range.trim() })} done=${`${range} added`}>
       <${Field} label="Range" value=${range} set=${setRange} required hint="Private addresses that no other network uses, such as 10.247.0.0/16." more=${{ autofocus: true }} />
     <//>`;
   return html`<${Problem} error=${error} />
@@ -35,7 +35,7 @@ export function Overlay() {
       <${Facts} rows=${[
         ["Containers", overlay.ranges.join(", ")],
         ["Services", overlay.service_range],
-        ["Room for nodes", html`<${Meter} part=${overlay.subnets_used} whole=${overlay.subnets_total} label="Used subnets" text=${`${overlay.subnets_used} of ${overlay.subnets_total} subnets used`} />`],
+        ["Node subnets", html`<${Meter} part=${overlay.subnets_used} whole=${overlay.subnets_total} label="Used subnets" text=${`${overlay.subnets_used} of ${overlay.subnets_total} subnets used`} />`],
         ["Encryption", encrypted ? overlay.encryption : "off"],
       ]} />
     <//>

@@ -58,14 +58,14 @@ const POLICY = {
 /** @type {import("../../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Policy", value: (policy) => policy.name },
-  { title: "For", value: (policy) => `${selected(policy.selector)} (${policy.containers.length})` },
-  { title: "May be reached by", value: (policy) => (policy.policy_types.includes("ingress") ? policy.ingress_rules.map(ruleText("from")).join("; ") || "nothing" : "everything") },
-  { title: "May reach", value: (policy) => (policy.policy_types.includes("egress") ? policy.egress_rules.map(ruleText("to")).join("; ") || "nothing" : "everything") },
+  { title: "Applies to", value: (policy) => `${selected(policy.selector)} (${policy.containers.length})` },
+  { title: "Allow inbound from", value: (policy) => (policy.policy_types.includes("ingress") ? policy.ingress_rules.map(ruleText("from")).join("; ") || "nothing" : "everything") },
+  { title: "Allow outbound to", value: (policy) => (policy.policy_types.includes("egress") ? policy.egress_rules.map(ruleText("to")).join("; ") || "nothing" : "everything") },
   { title: "Not enforced on", value: (policy) => policy.not_enforced_on.join(", ") },
   actions(
     (policy) => html`<${SpecAction} needs="PUT /security/network-policies/{policy_name}" label="Edit" title=${`Edit ${policy.name}`} settings=${POLICY} fields=${fields} spec=${specOf(policy)} command=${["network-policy", "update", policy.name]}
         save=${(/** @type {any} */ spec, /** @type {any} */ known) => replace(`/security/network-policies/${part(policy.name)}`, spec, known, specOf)} done=${`${policy.name} is changed`} />
-      <${Delete} needs="DELETE /security/network-policies/{policy_name}" name=${policy.name} about="Connections that only this policy forbids are possible then." command=${["network-policy", "delete", policy.name]}
+      <${Delete} needs="DELETE /security/network-policies/{policy_name}" name=${policy.name} about="Connections that only this policy blocks will be allowed." command=${["network-policy", "delete", policy.name]}
         path=${`/security/network-policies/${part(policy.name)}`} />`,
   ),
 ];
@@ -77,18 +77,18 @@ function specOf({ containers, not_enforced_on, policy_types: types, ...spec }) {
 }
 
 /** @param {any} field */
-const fields = (field) => html`${field("of", "For", { required: true, hint: "The labels of the containers: app=db for those of the app db, or all." })}
-  ${field("from", "May be reached by", { type: "area", hint: "One rule a line, such as app=web at 5432, or 10.0.0.0/8. Empty: nothing.", more: { rows: 3 } })}
-  ${field("to", "May reach", { type: "area", hint: "One rule a line, such as app=db, or 10.0.0.0/8 at 53/udp. Empty: everything.", more: { rows: 3 } })}`;
+const fields = (field) => html`${field("of", "Applies to", { required: true, hint: "Container labels, such as app=db, or all." })}
+  ${field("from", "Allow inbound from", { type: "area", hint: "One rule per line, such as app=web at 5432, or 10.0.0.0/8. Leave empty to block all inbound traffic.", more: { rows: 3 } })}
+  ${field("to", "Allow outbound to", { type: "area", hint: "One rule per line, such as app=db, or 10.0.0.0/8 at 53/udp. Leave empty to allow all outbound traffic.", more: { rows: 3 } })}`;
 
 export function NewPolicy() {
   return html`<${SpecAction} needs="POST /security/network-policies" label="New policy" kind="primary" icon="deploy" settings=${POLICY} spec=${{}} command=${["network-policy", "create"]}
-    fields=${(/** @type {any} */ field) => html`<div class="pair">${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("namespace", "Namespace", { hint: "Empty: that of all." })}</div>${fields(field)}`}
-    save=${(/** @type {any} */ spec) => post("/security/network-policies", spec)} done="The policy is in force" />`;
+    fields=${(/** @type {any} */ field) => html`<div class="pair">${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("namespace", "Namespace", { hint: "Leave empty for all namespaces." })}</div>${fields(field)}`}
+    save=${(/** @type {any} */ spec) => post("/security/network-policies", spec)} done="Policy created" />`;
 }
 
 export function Policies() {
   const { rows, error } = useRows("/security/network-policies");
   return html`<${Table} label="policies" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ policy) => `${policy.namespace}/${policy.name}`}
-    empty=${html`<${Empty} title="No policies: all containers reach each other."><p>A policy allows only some connections to the containers that it selects.</p><//>`} />`;
+    empty=${html`<${Empty} title="No network policies yet."><p>A policy restricts the connections to and from the containers that it selects.</p><//>`} />`;
 }

@@ -12,8 +12,8 @@ import { Table } from "../../parts/table.js";
 /** @type {import("../../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Port", value: (one) => one.port, show: (one) => `${one.address ? `${one.address}:` : ""}${rangeText(one.port, one.count)}/${one.protocol}` },
-  { title: "Leads to", value: (one) => one.name, show: (one) => html`<a href=${to("apps", one.name, "", one.namespace)}>${one.name}</a>` },
-  { title: "Its port", value: (one) => one.target, show: (one) => rangeText(one.target, one.count), number: true },
+  { title: "Target", value: (one) => one.name, show: (one) => html`<a href=${to("apps", one.name, "", one.namespace)}>${one.name}</a>` },
+  { title: "Target port", value: (one) => one.target, show: (one) => rangeText(one.target, one.count), number: true },
   NAMESPACE,
 ];
 
@@ -21,7 +21,7 @@ export function Ports() {
   const { rows, error } = useRows("/apps", { fields: "name,namespace,ports" });
   const ports = useMemo(() => rows && published(rows), [rows]);
   return html`<${Table} label="ports" rows=${ports} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => `${one.address} ${one.port}/${one.protocol} ${one.namespace}/${one.name}`}
-    empty=${html`<${Empty} title="No published ports."><p>An app with the port 8080:80 answers at port 8080 of every node.</p>${may("POST /deploy") && html`<a class="button" href="deploy">Deploy</a>`}<//>`} />`;
+    empty=${html`<${Empty} title="No published ports."><p>An app with the port 8080:80 is reachable on port 8080 of every node.</p>${may("POST /deploy") && html`<a class="button" href="deploy">Deploy</a>`}<//>`} />`;
 }
 
 /** @param {any[]} apps */

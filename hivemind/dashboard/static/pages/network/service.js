@@ -40,7 +40,7 @@ export function Service({ name }) {
       ${field("prefer", "Nodes", { type: "choice", options: [["any", "send requests to all endpoints"], ["local", "prefer their own endpoints"]] })}
     <//>
     ${!service.apps.length &&
-    html`<${Delete} needs="DELETE /services/{service_name}" namespace=${namespace} name=${name} about="Its name and address lead nowhere then." command=${["service", "delete", name, ...where]}
+    html`<${Delete} needs="DELETE /services/{service_name}" namespace=${namespace} name=${name} about="Its DNS name and address stop working." command=${["service", "delete", name, ...where]}
       path=${path} back="network" />`}
   `;
   const ports = joinRanges(service.ports, ["port", "target_port", "host_port"], ["protocol"]).map((/** @type {any} */ one) => `${rangeText(one.port, one.count)}${one.target_port && one.target_port !== one.port ? ` → ${rangeText(one.target_port, one.count)}` : ""}${one.protocol === "udp" ? "/udp" : ""}${one.host_port ? `, published at ${rangeText(one.host_port, one.count)}` : ""}`);
@@ -48,7 +48,7 @@ export function Service({ name }) {
     <${Problem} error=${error} />
     <${Panel} title="General">
       <${Facts} rows=${[
-        ["Name in the cluster", html`<code>${service.domain}</code>`],
+        ["DNS name", html`<code>${service.domain}</code>`],
         ["Address", service.virtual_ip && html`<code>${service.virtual_ip}</code>`],
         ["Ports", ports.join("; ") || "none"],
         ["Apps", service.apps.map((/** @type {string} */ app) => html`<a key=${app} href=${to("apps", app, "", namespace)}>${app}</a> `)],
@@ -60,7 +60,7 @@ export function Service({ name }) {
       ]} />
     <//>
     <${Panel} title="Endpoints">
-      <${Table} plain label="endpoints" rows=${joinRanges(service.endpoints, ["port"], ["container_id", "ip_address"])} columns=${ENDPOINTS} id=${(/** @type {any} */ one) => `${one.container_id} ${one.ip_address} ${one.port}`} empty=${html`<${Empty} title="Nothing answers its requests."><p>No replica runs.</p><//>`} />
+      <${Table} plain label="endpoints" rows=${joinRanges(service.endpoints, ["port"], ["container_id", "ip_address"])} columns=${ENDPOINTS} id=${(/** @type {any} */ one) => `${one.container_id} ${one.ip_address} ${one.port}`} empty=${html`<${Empty} title="No endpoints."><p>No replica is running.</p><//>`} />
     <//>
   <//>`;
 }

@@ -20,10 +20,10 @@ const COLUMNS = [
     value: (service) => service.endpoints.length,
     show: (service) => html`<${Status} of=${service.endpoints.length ? plural(service.endpoints.length, "endpoint") : "none"} tone=${service.endpoints.length ? "good" : "bad"} />`,
   },
-  code("Name in the cluster", "domain"),
+  code("DNS name", "domain"),
   code("Address", "virtual_ip"),
   { title: "Apps", value: (service) => service.apps.join(", ") },
-  { title: "Distribution", value: (service) => service.load_balancing_strategy, wide: true },
+  { title: "Load balancing", value: (service) => service.load_balancing_strategy, wide: true },
   NAMESPACE,
 ];
 
@@ -31,7 +31,7 @@ export function Services() {
   const { rows, error } = useRows("/services");
   return html`<${Table} sorted label="services" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ service) => `${service.namespace}/${service.name}`}
     href=${(/** @type {any} */ service) => to("network", "services", service.name, service.namespace)} filters=${{ Namespace: (/** @type {any} */ service) => service.namespace }}
-    empty=${html`<${Empty} title="No services yet."><p>Each app gets one: a name and an address that lead to its healthy replicas.</p><//>`} />`;
+    empty=${html`<${Empty} title="No services yet."><p>Each app gets one: a DNS name and an address for its healthy replicas.</p><//>`} />`;
 }
 
 const FIRST = { name: "", namespace: "default", port: "", host: "", endpoints: "" };
@@ -50,9 +50,9 @@ export function NewService() {
     await goAfter(post("/services", { name, namespace, ports: [port], endpoints: lines.map(endpoint) }), to("network", "services", name, namespace));
   };
   const command = ["service", "create", form.name || "NAME", "--port", `${form.host && `${form.host}:`}${form.port || "PORT"}`, ...lines.flatMap((line) => ["--endpoint", line]), ...inNamespace(form.namespace)];
-  return html`<${Action} needs="POST /services" label="New service" kind="primary" icon="deploy" command=${command} opened=${() => reset()} run=${create} about="Apps have a service of their own. Others lead to servers outside the cluster, or to several apps.">
+  return html`<${Action} needs="POST /services" label="New service" kind="primary" icon="deploy" command=${command} opened=${() => reset()} run=${create} about="Each app already has a service. Create one to reach servers outside the cluster, or to combine several apps.">
     ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("port", "Port", { type: "number", required: true, more: { min: 1, max: 65535 } })}
-    ${field("endpoints", "Servers", { type: "area", hint: "One a line, such as 10.0.0.5 or 10.0.0.5:5432. Empty: only apps that name the service.", more: { rows: 3 } })}
-    ${field("host", "Published port", { type: "number", hint: "At every node. Empty: only the cluster reaches it.", more: { min: 1, max: 65535 } })} ${field("namespace", "Namespace", { required: true })}
+    ${field("endpoints", "Servers", { type: "area", hint: "One per line, such as 10.0.0.5 or 10.0.0.5:5432. Leave empty to use only the apps that join this service.", more: { rows: 3 } })}
+    ${field("host", "Published port", { type: "number", hint: "On every node. Leave empty to keep it inside the cluster.", more: { min: 1, max: 65535 } })} ${field("namespace", "Namespace", { required: true })}
   <//>`;
 }

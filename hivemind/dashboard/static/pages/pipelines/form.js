@@ -26,18 +26,18 @@ const PIPELINE = {
 
 /** @param {any} field @param {string} namespace */
 const usual = (field, namespace) => html`${field("repository", "Repository", { required: true, type: "url", hint: "Such as https://github.com/user/repo." })} ${field("branch", "Branch", { required: true })}
-  ${field("secret", "Secret", { as: SecretField, namespace, hint: "With an access token, if the repository is private." })} ${field("image", "Image", { hint: "In which the commands run, such as node:22." })}
+  ${field("secret", "Secret", { as: SecretField, namespace, hint: "A secret with an access token, for private repositories." })} ${field("image", "Image", { hint: "The image that runs the commands, such as node:22." })}
   ${field("build", "Build command", { type: "area", more: { rows: 2 }, hint: "Such as npm ci && npm run build." })} ${field("test", "Test command", { type: "area", more: { rows: 2 }, hint: "Such as npm test." })}
-  ${field("reports", "Test reports", { hint: "The JUnit file or directory that the tests write." })} ${field("schedule", "Schedule", { hint: "Such as @daily. Empty: only new commits begin runs." })}
-  ${field("poll", "Look for new commits", { hint: "Every 5m, for example. Empty: a webhook tells of them." })}`;
+  ${field("reports", "Test reports", { hint: "The JUnit file or directory that the tests write." })} ${field("schedule", "Schedule", { hint: "Such as @daily. Leave empty to run only on new commits." })}
+  ${field("poll", "Polling interval", { hint: "How often to check for new commits, such as 5m. Leave empty to rely on a webhook." })}`;
 
 export function NewPipeline() {
   const create = (/** @type {any} */ spec) => goAfter(post("/cicd/pipelines", spec), to("pipelines", spec.name, "", spec.namespace));
   return html`<${SpecAction} needs="POST /cicd/pipelines" label="New pipeline" icon="deploy" kind="primary" command=${["pipeline", "create"]} settings=${PIPELINE} spec=${{ deployment_config: {} }} save=${create}
     fields=${(/** @type {any} */ field, /** @type {any} */ values) => html`<div class="pair">
-        ${field("name", "Name", { required: true, hint: "Also that of the app that it deploys.", more: { autofocus: true } })} ${field("namespace", "Namespace", { required: true })} ${usual(field, values.namespace)}
+        ${field("name", "Name", { required: true, hint: "Also the name of the app that it deploys.", more: { autofocus: true } })} ${field("namespace", "Namespace", { required: true })} ${usual(field, values.namespace)}
       </div>
-      ${field("deploys", "Deploy the image of the Dockerfile")}`} />`;
+      ${field("deploys", "Build the Dockerfile and deploy the image")}`} />`;
 }
 
 /** What a request that changes the pipeline takes. @param {any} pipeline */
@@ -52,6 +52,6 @@ export function specOf(pipeline) {
 export function EditPipeline({ pipeline }) {
   const { name, namespace } = pipeline;
   const save = (/** @type {any} */ spec, /** @type {any} */ known) => replace(`/cicd/pipelines/${part(name)}?namespace=${part(namespace)}`, spec, known, specOf);
-  return html`<${SpecAction} needs="PUT /cicd/pipelines/{id}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["pipeline", "update", "--name", name, ...inNamespace(namespace)]} settings=${PIPELINE} spec=${specOf(pipeline)} save=${save} done=${`${name} is changed`}
-    about="The next run uses them." fields=${(/** @type {any} */ field) => html`<div class="pair">${usual(field, namespace)}</div>${field("deploys", "Deploy the image of the Dockerfile")}`} />`;
+  return html`<${SpecAction} needs="PUT /cicd/pipelines/{id}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["pipeline", "update", "--name", name, ...inNamespace(namespace)]} settings=${PIPELINE} spec=${specOf(pipeline)} save=${save} done=${`${name} updated`}
+    about="Changes apply from the next run." fields=${(/** @type {any} */ field) => html`<div class="pair">${usual(field, namespace)}</div>${field("deploys", "Build the Dockerfile and deploy the image")}`} />`;
 }

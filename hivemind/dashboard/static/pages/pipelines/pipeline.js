@@ -50,31 +50,31 @@ export function Pipeline({ name, tab }) {
     <${Action} needs="POST /cicd/pipelines/{id}/trigger" namespace=${namespace} label="Run" kind="primary" title=${`Run ${name}`} command=${["pipeline", "trigger", name, ...(tag ? ["--tag", tag] : []), "--follow", ...where]}
       opened=${() => setTag("")}
       run=${() => goAfter(post(`${path}/trigger${query}`, tag.trim() ? { tag: tag.trim() } : {}), ({ run_id: run }) => to("pipelines", name, `runs/${run}`, namespace))}>
-      <${Field} label="Tag" value=${tag} set=${setTag} hint=${`Empty: the newest commit of ${pipeline.branch}.`} more=${{ autofocus: true }} />
+      <${Field} label="Tag" value=${tag} set=${setTag} hint=${`Leave empty for the latest commit of ${pipeline.branch}.`} more=${{ autofocus: true }} />
     <//>
     <${Webhook} path=${path + query} name=${name} where=${where} namespace=${namespace} />
     <${EditPipeline} pipeline=${pipeline} />
     <${Delete} needs="DELETE /cicd/pipelines/{id}" namespace=${namespace} what="pipeline" name=${name} command=${["pipeline", "delete", name, ...where]}
-      about="Its runs are deleted with their logs. The app that it deployed stays."
+      about="Its runs are deleted with their logs. The app that it deployed is kept."
       path=${path + query} back="pipelines" />
   `;
   return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} command=${["pipeline", settings ? "info" : "runs", name, ...where]}
     about=${html`<code>${pipeline.repository_url}</code>, ${pipeline.trigger_config.tags?.length ? `tags ${pipeline.trigger_config.tags.join(", ")}` : `branch ${pipeline.branch}`}`}>
     <${Problem} error=${error} />
     ${settings
-      ? html`<${Panel} title="What begins a run">
+      ? html`<${Panel} title="Triggers">
             <${Facts} rows=${[
               ["Paths", pipeline.trigger_config.paths?.join(", ") || "all"],
               ["Tags", pipeline.trigger_config.tags?.join(", ")],
               ["Schedule", pipeline.trigger_config.schedule],
-              ["Looks for new commits", pipeline.poll_interval ? `every ${pipeline.poll_interval}` : "no"],
+              ["Polling", pipeline.poll_interval ? `every ${pipeline.poll_interval}` : "no"],
               ["Deploys", pipeline.deployment_config ? (pipeline.deployment_config.app ?? name) : "nothing"],
             ]} />
           <//>
           <${Panel} title="Spec"><pre tabindex="0">${JSON.stringify(specOf(pipeline), null, 2)}</pre><//>`
       : html`<${Table} label="runs" rows=${runs.rows} error=${runs.error} columns=${RUNS} id=${(/** @type {any} */ run) => run.id} filters=${{ Status: (/** @type {any} */ run) => run.status }}
           href=${(/** @type {any} */ run) => to("pipelines", name, `runs/${run.id}`, namespace)}
-          empty=${html`<${Empty} title="It has not run yet."><p>Run it, or let pushes to the repository begin runs by a webhook.</p><//>`} />`}
+          empty=${html`<${Empty} title="No runs yet."><p>Run it now, or add a webhook to run it on every push.</p><//>`} />`}
   <//>`;
 }
 
@@ -82,7 +82,7 @@ export function Pipeline({ name, tab }) {
 function Webhook({ path, name, where, namespace }) {
   const [made, setMade] = useState(/** @type {any} */ (null));
   return html`<${Action} needs="POST /cicd/pipelines/{id}/webhook" namespace=${namespace} label="Webhook" title="New webhook" command=${["pipeline", "webhook", name, ...where]}
-      about="The git server calls its URL after each push. The URL and secret of an earlier webhook end."
+      about="The git server calls its URL after each push. This replaces the URL and secret of the previous webhook."
       run=${async () => setMade(await post(path.replace("?", "/webhook?")))} />
     ${made &&
     html`<${Dialog} title="Webhook" wide close=${() => setMade(null)}>
@@ -90,7 +90,7 @@ function Webhook({ path, name, where, namespace }) {
       <${Facts} rows=${[
         ["URL", html`<code class="value">${pageUrl(made.path.slice(1)).href}</code>`],
         ["Secret", html`<code class="value">${made.secret}</code>`],
-        ["Signing token of GitLab", html`<code class="value">${made.signing_token}</code>`],
+        ["GitLab signing token", html`<code class="value">${made.signing_token}</code>`],
       ]} />
     <//>`}`;
 }

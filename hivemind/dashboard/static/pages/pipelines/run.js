@@ -29,10 +29,10 @@ export function Run({ pipeline, id }) {
   const ended = ENDED.includes(run.status);
   const actions = ended
     ? html`<${Action} needs="POST /cicd/pipelines/{id}/runs/{run_id}/rerun" namespace=${namespace} label="Run again" kind="primary" title=${`Run #${run.number} again`}
-        about="It builds the same commit with the present settings." command=${["pipeline", "rerun", pipeline, id, ...where]}
+        about="It builds the same commit with the current settings." command=${["pipeline", "rerun", pipeline, id, ...where]}
         run=${() => goAfter(post(`${path}/rerun${query}`), ({ run_id: next }) => to("pipelines", pipeline, `runs/${next}`, namespace))} />`
     : html`<${Action} needs="POST /cicd/pipelines/{id}/runs/{run_id}/cancel" namespace=${namespace} label="Cancel" kind="danger" title=${`Cancel run #${run.number}?`}
-        about="A deployment that has begun goes on." command=${["pipeline", "cancel", pipeline, id, ...where]} run=${() => post(`${path}/cancel${query}`)} done="The run is canceled" />`;
+        about="A deployment that has already started continues." command=${["pipeline", "cancel", pipeline, id, ...where]} run=${() => post(`${path}/cancel${query}`)} done="Run canceled" />`;
   return html`<${Page} title=${`Run #${run.number}`} up=${up} actions=${actions} state=${html`<${RunStatus} of=${run.status} />`} about=${run.message || null}>
     <${Problem} error=${error} />
     <${Panel} title="Build">

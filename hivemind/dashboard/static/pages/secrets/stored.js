@@ -53,7 +53,7 @@ export function Stored({ kind, name }) {
         setFile(null);
       }}
       run=${save} done=${`${name} is changed`}>
-      ${!file && html`<${Field} label=${kind.contents} type="area" value=${text} set=${setText} required more=${{ rows: secret ? 3 : 20, autofocus: true }} />`} <${FileField} file=${file} set=${setFile} line=${secret} />
+      ${!file && html`<${Field} label=${kind.contents} type=${secret ? "area" : "code"} value=${text} set=${setText} required more=${{ rows: secret ? 3 : 20, autofocus: true }} />`} <${FileField} file=${file} set=${setFile} line=${secret} />
     <//>
     <${Delete} needs=${kind.remove} namespace=${namespace} name=${name} command=${[kind.command, "rm", name, ...where]}
       about=${data.used_by.length ? `${data.used_by.join(", ")} ${data.used_by.length === 1 ? "uses" : "use"} it.` : "All its versions are deleted."}
@@ -72,7 +72,7 @@ export function Stored({ kind, name }) {
         ["Labels", Object.entries(data.labels).map(([label, value]) => `${label}=${value}`).join(", ")],
       ]} />
     <//>
-    ${content.data && html`<${Panel} title="Contents">${content.data.encoding === "text" ? html`<pre tabindex="0">${shown}</pre>` : html`<p class="nothing">They are not text.</p>`}<//>`}
+    ${content.data && html`<${Panel} title="Contents">${content.data.encoding === "text" ? html`<pre tabindex="0">${shown}</pre>` : html`<p class="nothing">This is a binary file.</p>`}<//>`}
     <${Panel} title="Versions"><${Table} plain label="versions" rows=${versions.rows} error=${versions.error} columns=${VERSIONS} id=${(/** @type {any} */ one) => String(one.version)} /><//>
   <//>`;
 }
@@ -96,6 +96,6 @@ export function FileField({ file, set, line = false }) {
   };
   return html`<p class="from-file">
     ${file && html`<span>${file.name}</span><button type="button" class="button" onClick=${() => set(null)}>Enter text</button>`}
-    <label class="button">${file ? "Another file" : "From a file"}<input type="file" class="unseen" onChange=${read} /></label>
+    <label class="button">${file ? "Choose another file" : "Upload a file"}<input type="file" class="unseen" onChange=${read} /></label>
   </p>`;
 }

@@ -11,9 +11,9 @@ import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
 import { Ago, Meter, Problem, Status } from "../../parts/state.js";
 
 export const QUOTAS = [
-  { name: "cpu", title: "CPU", hint: "Cores. Empty: no limit.", limit: "cpu_limit", usage: "cpu_usage", text: number },
+  { name: "cpu", title: "CPU", hint: "Cores. Leave empty for no limit.", limit: "cpu_limit", usage: "cpu_usage", text: number },
   { name: "memory", title: "Memory", hint: "Such as 16G.", limit: "memory_limit", usage: "memory_usage", text: bytes },
-  { name: "storage", title: "Storage", hint: "Sizes of volumes and held images, such as 100G.", limit: "storage_limit", usage: "storage_usage", text: bytes },
+  { name: "storage", title: "Storage", hint: "Volumes and images in the cluster registry, such as 100G.", limit: "storage_limit", usage: "storage_usage", text: bytes },
   { name: "containers", title: "Containers", hint: "", limit: "max_containers", usage: "container_count", text: number },
   { name: "services", title: "Services", hint: "", limit: "max_services", usage: "service_count", text: number },
 ];
@@ -55,7 +55,7 @@ export function Tenant({ id }) {
         ? html`<ul class="rows">
             ${tenant.namespaces.map(
               (/** @type {string} */ name) => html`<li key=${name}><span class="grow">${name}</span>
-                <${Action} needs="DELETE /tenants/{tenant_id}/namespaces/{namespace}" label="Remove" title=${`Remove ${name}?`} about="What is in it stays, and no longer belongs to the tenant." command=${["tenant", "remove-namespace", id, name]} run=${() => del(`${path}/namespaces/${part(name)}`)} done=${`${name} is removed`} /></li>`,
+                <${Action} needs="DELETE /tenants/{tenant_id}/namespaces/{namespace}" label="Remove" title=${`Remove ${name}?`} about="Its contents are kept, and no longer belong to the tenant." command=${["tenant", "remove-namespace", id, name]} run=${() => del(`${path}/namespaces/${part(name)}`)} done=${`${name} removed`} /></li>`,
             )}
           </ul>`
         : html`<p class="nothing">None, so the tenant can deploy nothing yet.</p>`}
@@ -65,7 +65,7 @@ export function Tenant({ id }) {
         <li><span class="grow">${nameOf(tenant.owner_id)}</span><span class="faint">owner</span></li>
         ${Object.entries(tenant.members).map(
           ([user, role]) => html`<li key=${user}><span class="grow">${nameOf(user)}</span><span class="faint">${role}</span>
-            <${Action} needs="DELETE /tenants/{tenant_id}/members/{user_id}" label="Remove" title=${`Remove ${nameOf(user)}?`} about="The user can no longer read or change the tenant's namespaces." command=${["tenant", "remove-member", id, user]} run=${() => del(`${path}/members/${part(user)}`)} done=${`${nameOf(user)} is removed`} /></li>`,
+            <${Action} needs="DELETE /tenants/{tenant_id}/members/{user_id}" label="Remove" title=${`Remove ${nameOf(user)}?`} about="The user can no longer read or change the tenant's namespaces." command=${["tenant", "remove-member", id, user]} run=${() => del(`${path}/members/${part(user)}`)} done=${`${nameOf(user)} removed`} /></li>`,
         )}
       </ul>
     <//>
@@ -74,7 +74,7 @@ export function Tenant({ id }) {
         ["Isolation", tenant.isolation_level.replace("_", " ")],
         ["Id", html`<code>${id}</code>`],
         ["Created", html`<${Ago} at=${tenant.created_at} />`],
-        ["Containers without a request get", [tenant.defaults.cpu && `${tenant.defaults.cpu} CPU`, tenant.defaults.memory && `${tenant.defaults.memory} memory`].filter(Boolean).join(", ")],
+        ["Default reservation", [tenant.defaults.cpu && `${tenant.defaults.cpu} CPU`, tenant.defaults.memory && `${tenant.defaults.memory} memory`].filter(Boolean).join(", ")],
       ]} />
     <//>
   <//>`;
@@ -84,8 +84,8 @@ export function Tenant({ id }) {
 function Quotas({ tenant }) {
   const { values: form, field, reset } = useFields({ cpu: "", memory: "", storage: "", containers: "", services: "" });
   const present = () => Object.fromEntries(QUOTAS.map(({ name, limit }) => [name, String(tenant.resource_quotas[limit] ?? "")]));
-  return html`<${Action} needs="PUT /tenants/{tenant_id}/quotas" label="Change" title="Quotas" about="A lowered quota stops nothing that runs." command=${["tenant", "update", tenant.id, ...flagsOf(form, "none")]}
-    opened=${() => reset(present())} run=${() => put(`/tenants/${part(tenant.id)}/quotas`, quotasOf(form))} done="The quotas are changed">
+  return html`<${Action} needs="PUT /tenants/{tenant_id}/quotas" label="Change" title="Quotas" about="Lowering a quota does not stop running containers." command=${["tenant", "update", tenant.id, ...flagsOf(form, "none")]}
+    opened=${() => reset(present())} run=${() => put(`/tenants/${part(tenant.id)}/quotas`, quotasOf(form))} done="Quotas updated">
     ${QUOTAS.map((one) => field(/** @type {"cpu"} */ (one.name), one.title, { hint: one.hint }))}
   <//>`;
 }
@@ -93,8 +93,8 @@ function Quotas({ tenant }) {
 /** @param {{path: string, id: string}} props */
 function AddNamespace({ path, id }) {
   const [name, setName] = useState("");
-  return html`<${Action} needs="POST /tenants/{tenant_id}/namespaces" label="Add" title="Add a namespace" command=${["tenant", "add-namespace", id, name || "NAMESPACE"]} opened=${() => setName("")} run=${() => post(`${path}/namespaces`, { namespace: name.trim() })} done=${`${name} is added`}>
-    <${Field} label="Namespace" value=${name} set=${setName} required hint="It need not exist yet." more=${{ autofocus: true }} />
+  return html`<${Action} needs="POST /tenants/{tenant_id}/namespaces" label="Add" title="Add a namespace" command=${["tenant", "add-namespace", id, name || "NAMESPACE"]} opened=${() => setName("")} run=${() => post(`${path}/namespaces`, { namespace: name.trim() })} done=${`${name} added`}>
+    <${Field} label="Namespace" value=${name} set=${setName} required hint="It does not have to exist yet." more=${{ autofocus: true }} />
   <//>`;
 }
 
@@ -104,7 +104,7 @@ function AddMember({ path, id }) {
   return html`<${Action} needs="POST /tenants/{tenant_id}/members" label="Add" title="Add a member" command=${["tenant", "add-member", id, form.username || "USERNAME", "--role", form.role, ...(form.create ? ["--new"] : [])]} opened=${() => reset()}
     run=${() => post(`${path}/members`, { username: form.username.trim(), role: form.role, ...(form.create ? { password: form.password } : {}) })} done=${`${form.username} is a member`}>
     ${field("username", "User name", { required: true, more: { autofocus: true } })} ${field("role", "Role in its namespaces", { type: "choice", options: ["viewer", "operator"] })}
-    ${field("create", "Create the user", { hint: "It then belongs to the tenant, and ends with it." })} ${form.create && field("password", "Password", { type: "password", required: true, more: { autocomplete: "new-password" } })}
+    ${field("create", "Create the user", { hint: "It then belongs to the tenant, and is deleted with it." })} ${form.create && field("password", "Password", { type: "password", required: true, more: { autocomplete: "new-password" } })}
   <//>`;
 }
 
@@ -120,12 +120,12 @@ function Actions({ tenant }) {
   };
   return html`
     ${tenant.status === "suspended"
-      ? html`<${Action} needs="POST /tenants/{tenant_id}/resume" label="Resume" kind="primary" run=${() => post(`${path}/resume`)} done=${`${name}: its containers start again`} />`
-      : html`<${Action} needs="POST /tenants/{tenant_id}/suspend" label="Suspend" kind="danger quiet" title=${`Suspend ${name}?`} about="All its containers stop. Settings and data stay." command=${["tenant", "suspend", id]} run=${() => post(`${path}/suspend`)} done=${`${name} is suspended`} />`}
-    <${Delete} needs="DELETE /tenants/{tenant_id}" name=${name} about="Users that were created for it end with it." command=${["tenant", "delete", id, ...(cascade ? ["--cascade", ...(volumes ? ["--volumes"] : [])] : [])]} opened=${opened}
+      ? html`<${Action} needs="POST /tenants/{tenant_id}/resume" label="Resume" kind="primary" run=${() => post(`${path}/resume`)} done=${`${name} resumed`} />`
+      : html`<${Action} needs="POST /tenants/{tenant_id}/suspend" label="Suspend" kind="danger quiet" title=${`Suspend ${name}?`} about="All its containers stop. Settings and data are kept." command=${["tenant", "suspend", id]} run=${() => post(`${path}/suspend`)} done=${`${name} suspended`} />`}
+    <${Delete} needs="DELETE /tenants/{tenant_id}" name=${name} about="Users that were created for it are deleted, too." command=${["tenant", "delete", id, ...(cascade ? ["--cascade", ...(volumes ? ["--volumes"] : [])] : [])]} opened=${opened}
       path=${path} parameters=${{ cascade: cascade || undefined, volumes: (cascade && volumes) || undefined }} back="tenants">
       <${Check} label="Delete everything in its namespaces, too" value=${cascade} set=${setCascade} />
-      ${cascade && html`<${Check} label="Also its volumes, with their data" value=${volumes} set=${setVolumes} />`}
+      ${cascade && html`<${Check} label="Delete its volumes and their data, too" value=${volumes} set=${setVolumes} />`}
     <//>
   `;
 }

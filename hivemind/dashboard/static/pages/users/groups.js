@@ -25,7 +25,7 @@ export function Groups() {
     since("Created", "created_at"),
     actions(
       (group) => html`<${EditGroup} group=${group} />
-        <${Delete} needs="DELETE /groups/{group_name}" what="group" name=${group.name} about="Its members lose the roles that they have only by it." command=${["group", "delete", group.name]} path=${`/groups/${part(group.name)}`} />`,
+        <${Delete} needs="DELETE /groups/{group_name}" what="group" name=${group.name} about="Its members lose the roles that they get from this group." command=${["group", "delete", group.name]} path=${`/groups/${part(group.name)}`} />`,
     ),
   ];
   return html`<${Table} label="groups" rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ group) => group.name}
@@ -53,7 +53,7 @@ function EditGroup({ group }) {
   };
   const command = ["group", group ? "update" : "create", name || "NAME", ...roles.flatMap((one) => ["--role", one]), ...members.flatMap((one) => ["--member", one])];
   return html`<${Action} needs=${group ? "PUT /groups/{group_name}" : "POST /groups"} label=${group ? "Edit" : "New group"} title=${group ? `Edit ${group.name}` : "New group"} kind=${group ? "" : "primary"} icon=${group ? "" : "deploy"} command=${command}
-    opened=${opened} run=${() => (group ? replace(`/groups/${part(name)}`, { roles, members }, known, specOf) : post("/groups", { name: name.trim(), roles, members }))} done=${`${name} is saved`}>
+    opened=${opened} run=${() => (group ? replace(`/groups/${part(name)}`, { roles, members }, known, specOf) : post("/groups", { name: name.trim(), roles, members }))} done=${`${name} saved`}>
     ${!group && html`<${Field} label="Name" value=${name} set=${setName} required more=${{ autofocus: true }} />`}
     <${Choices} legend="Roles" options=${allRoles.map((role) => [role, role])} chosen=${roles} set=${setRoles} /> <${Choices} legend="Members" options=${users.map((user) => [user.id, user.username])} chosen=${members} set=${setMembers} />
   <//>`;

@@ -18,15 +18,15 @@ const COLUMNS = [
   { title: "Role", value: (key) => key.role },
   { title: "Created by", value: (key) => key.created_by },
   since("Last used", "last_used"),
-  { ...since("Ends", "expires_at"), value: (key) => key.expires_at ?? "never" },
+  { ...since("Expires", "expires_at"), value: (key) => key.expires_at ?? "never" },
   actions(
-    (key) => html`<${Delete} needs="DELETE /auth/api-keys/{key_id}" name=${key.name} about="Programs that use it can no longer log in. Keys that were created with it end, too." command=${["api-key", "delete", key.id]} path=${`/auth/api-keys/${part(key.id)}`} />`,
+    (key) => html`<${Delete} needs="DELETE /auth/api-keys/{key_id}" name=${key.name} about="Programs that use it lose access. Keys that were created with it are revoked, too." command=${["api-key", "delete", key.id]} path=${`/auth/api-keys/${part(key.id)}`} />`,
   ),
 ];
 
 export function Keys() {
   const { rows, error } = useRows("/auth/api-keys");
-  return html`<${Table} label="keys" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ key) => key.id} empty=${html`<${Empty} title="No API keys yet."><p>Programs log in with a key in place of a password.</p><//>`} />`;
+  return html`<${Table} label="keys" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ key) => key.id} empty=${html`<${Empty} title="No API keys yet."><p>Programs use an API key instead of a password.</p><//>`} />`;
 }
 
 export function NewKey() {
@@ -39,12 +39,12 @@ export function NewKey() {
   };
   return html`<${Action} needs="POST /auth/api-keys" label="New API key" kind="primary" icon="deploy" command=${["api-key", "create", form.name || "NAME", ...(form.role ? ["--role", form.role] : []), ...(form.days ? ["--expires-in", `${form.days}d`] : [])]}
       opened=${() => reset()} run=${save}>
-      ${field("name", "Name", { required: true, hint: "Of the program that uses it.", more: { autofocus: true } })} ${field("role", "Role", { type: "choice", options: [["", `yours: ${greeting.value?.role}`], ...roles] })}
-      ${field("days", "Days until it ends", { type: "number", hint: "Empty: it has no end.", more: { min: 1 } })}
+      ${field("name", "Name", { required: true, hint: "Such as the name of the program that uses it.", more: { autofocus: true } })} ${field("role", "Role", { type: "choice", options: [["", `same as yours: ${greeting.value?.role}`], ...roles] })}
+      ${field("days", "Expires in (days)", { type: "number", hint: "Leave empty for a key that never expires.", more: { min: 1 } })}
     <//>
     ${key &&
     html`<${Dialog} title=${`API key ${form.name}`} wide close=${() => setKey("")}>
-      <p>The key is not shown again. Programs send it as <code>Authorization: Bearer KEY</code>.</p><br />
+      <p>Copy the key now: it is not shown again. Programs send it as <code>Authorization: Bearer KEY</code>.</p><br />
       <div class="secret"><code>${key}</code></div>
       <footer><${CopyButton} text=${key} /></footer>
     <//>`}`;

@@ -40,27 +40,27 @@ function RowActions({ user }) {
     <${Action} needs="PUT /users/{user_id}/role" label="Role" title=${`Role of ${user.username}`} command=${["user", "role", user.id, role]} opened=${() => setRole(user.role)} run=${() => put(`${path}/role`, { role })} done=${`${user.username} has the role ${role}`}>
       <${Field} label="Role" type="choice" options=${roles} value=${role} set=${setRole} />
     <//>
-    <${Action} needs="PUT /users/{user_id}/password" label="Password" title=${`New password of ${user.username}`} command=${["user", "password", user.id, ...(own ? ["--own"] : []), ...(keepKeys ? ["--keep-api-keys"] : [])]}
+    <${Action} needs="PUT /users/{user_id}/password" label="Password" title=${`New password for ${user.username}`} command=${["user", "password", user.id, ...(own ? ["--own"] : []), ...(keepKeys ? ["--keep-api-keys"] : [])]}
       opened=${() => {
         setPassword("");
         setCurrent("");
         setKeepKeys(false);
       }}
       run=${() => put(`${path}/password`, { password, ...(own && { current_password: current }), ...(keepKeys && { keep_api_keys: true }) })} done=${`${user.username} has a new password`}>
-      ${own && html`<${Field} label="Present password" value=${current} set=${setCurrent} ...${secret("current-password")} />`}
+      ${own && html`<${Field} label="Current password" value=${current} set=${setCurrent} ...${secret("current-password")} />`}
       <${Field} label="New password" value=${password} set=${setPassword} ...${secret("new-password")} />
-      <${Check} label="Keep the API keys" value=${keepKeys} set=${setKeepKeys} hint="Otherwise they end, as the logins do." />
+      <${Check} label="Keep the API keys" value=${keepKeys} set=${setKeepKeys} hint="Otherwise they are revoked, like the user's sessions." />
     <//>
     ${!own &&
-    html`<${Delete} needs="DELETE /users/{user_id}" name=${user.username} about="Logins and API keys of the user end at once." command=${["user", "delete", user.id]} path=${path} />`}
+    html`<${Delete} needs="DELETE /users/{user_id}" name=${user.username} about="The user's sessions and API keys are revoked immediately." command=${["user", "delete", user.id]} path=${path} />`}
   `;
 }
 
 export function NewUser() {
   const { values: form, field, reset } = useFields({ username: "", password: "", role: "viewer" });
   return html`<${Action} needs="POST /users" label="New user" kind="primary" icon="deploy" command=${["user", "create", form.username || "NAME", "--role", form.role]} opened=${() => reset()}
-    run=${() => post("/users", { ...form, username: form.username.trim() })} done=${`${form.username} can log in`}>
+    run=${() => post("/users", { ...form, username: form.username.trim() })} done=${`${form.username} created`}>
     ${field("username", "User name", { required: true, more: { autofocus: true } })} ${field("password", "Password", { type: "password", required: true, more: { autocomplete: "new-password" } })}
-    ${field("role", "Role", { type: "choice", options: useRoles(), hint: "A viewer reads, an operator also changes apps, and an admin may do everything." })}
+    ${field("role", "Role", { type: "choice", options: useRoles(), hint: "Viewers have read-only access, operators also manage apps, and admins have full access. To limit a user to one stack, first create a role under Roles." })}
   <//>`;
 }

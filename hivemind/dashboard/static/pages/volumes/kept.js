@@ -19,7 +19,7 @@ const COLUMNS = [
   { title: "Status", value: (copy) => copy.status, show: (copy) => html`<${Status} of=${copy.status} tone=${copy.status === "present" ? "quiet" : "bad"} why=${copy.reason} />` },
   NODE,
   { title: "Size", value: (copy) => copy.bytes, show: (copy) => (copy.bytes === null ? "" : bytes(copy.bytes)), number: true },
-  since("Changed", "changed_at"),
+  since("Modified", "changed_at"),
   since("Kept", "kept_at"),
 ];
 const ACTIONS = actions((copy) => html`<${RowActions} copy=${copy} />`);
@@ -49,11 +49,11 @@ function RowActions({ copy }) {
   const name = volume.trim();
   return html`
     <${Action} needs="GET /kept-copies/{copy_id}/backup" namespace=${namespace} label="Download" title=${`Download copy ${id}`} disabled=${away} command=${["volume", "kept", "backup", id, file, ...where]}
-      about="A compressed tar archive of its files." run=${() => download(`${path}/backup`, file)} done="The copy is saved as a file" />
+      about="A compressed tar archive of its files." run=${() => download(`${path}/backup`, file)} done="Copy downloaded" />
     <${Action} needs="POST /kept-copies/{copy_id}/restore" namespace=${namespace} label="Restore" title=${`Restore copy ${id}?`} disabled=${away}
       command=${["volume", "kept", "restore", id, ...(name === copy.volume ? [] : ["--volume", name || "NAME"]), ...where]} opened=${() => setVolume(copy.volume)}
       about=${`The volume gets the data of this copy, on node ${copy.node_id}. The data that it has now is not deleted: it becomes a kept copy. Stop the app that uses it first.`}
-      run=${() => post(`${path}/restore`, { volume: name })} done=${`${name} has the data of the copy`}>
+      run=${() => post(`${path}/restore`, { volume: name })} done=${`${name} restored from the copy`}>
       <${Field} label="Volume" value=${volume} set=${setVolume} required hint="A new name creates a volume, and leaves the others as they are." />
     <//>
     <${Delete} needs="DELETE /kept-copies/{copy_id}" namespace=${namespace} what="copy" name=${id} command=${["volume", "kept", "delete", id, ...where]}

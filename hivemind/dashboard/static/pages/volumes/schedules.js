@@ -1,6 +1,6 @@
 // Backup schedules, of all volumes or of one.
 
-import { get, part, post, put } from "../../core/api.js";
+import { get, part, post, put, withQuery } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
 import { useLive, useRows } from "../../core/live.js";
@@ -17,21 +17,23 @@ const COLUMNS = [
   { title: "Schedule", value: (one) => one.name },
   { title: "Last backup", value: (one) => one.status, show: (one) => html`<${Status} of=${one.suspended ? "suspended" : one.status} why=${one.status === "failed" ? one.last_error : one.skipped} />` },
   since("Last success", "last_success_at"),
-  code("When", "schedule"),
-  since("Next", "next_backup_at"),
+  code("Cron", "schedule"),
+  since("Next backup", "next_backup_at"),
   code("Target", "target"),
 ];
 
-/** @param {{volume?: any}} props without a volume: those of all */
-export function Schedules({ volume }) {
-  const { rows, error } = useRows("/backup-schedules");
+/** @param {{volume?: any, namespace?: string}} props with neither: those of all volumes */
+export function Schedules({ volume, namespace }) {
+  const { rows, error } = useRows(withQuery("/backup-schedules", { namespace }));
   const shown = volume ? rows?.filter((one) => one.volume === volume.name && one.namespace === volume.namespace) : rows;
   const of = { title: "Volume", value: (/** @type {any} */ one) => one.volume, show: (/** @type {any} */ one) => html`<a href=${to("volumes", one.volume, "", one.namespace)}>${one.volume}</a>` };
   const columns = [...COLUMNS.slice(0, 2), ...(volume ? [] : [of]), ...COLUMNS.slice(2), actions((one) => html`<${RowActions} schedule=${one} />`)];
   const empty = volume
-    ? html`<p class="nothing">No schedule backs it up.</p>`
-    : html`<${Empty} title="No scheduled backups yet."><p>Open a volume to back it up to a directory or to S3 at fixed times.</p><a class="button" href="volumes">To the volumes</a><//>`;
-  return html`<${Table} plain=${Boolean(volume)} label="schedules" rows=${shown} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`} empty=${empty} />`;
+    ? html`<p class="nothing">No scheduled backups.</p>`
+    : namespace
+      ? html`<p class="nothing">No scheduled backups. Open a volume to schedule one.</p>`
+      : html`<${Empty} title="No scheduled backups yet."><p>Open a volume to back it up to a directory or to S3 at fixed times.</p><a class="button" href="volumes">Go to volumes</a><//>`;
+  return html`<${Table} plain=${Boolean(volume || namespace)} label="schedules" rows=${shown} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`} empty=${empty} />`;
 }
 
 /** What happens to the data on a node that is away, after a space; "" if the node is not. @param {any} volume */
@@ -55,16 +57,16 @@ function RowActions({ schedule }) {
     await put(path + query, { ...spec, suspended: !schedule.suspended });
   };
   return html`
-    <${Action} needs="POST /backup-schedules/{name}/run" namespace=${namespace} label="Back up now" disabled=${schedule.status === "running"} run=${() => post(`${path}/run${query}`)} done=${`The backup of ${schedule.volume} has begun`} />
+    <${Action} needs="POST /backup-schedules/{name}/run" namespace=${namespace} label="Back up now" disabled=${schedule.status === "running"} run=${() => post(`${path}/run${query}`)} done=${`Backup of ${schedule.volume} started`} />
     <${Action} needs="POST /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${schedule.volume}?`} command=${["volume", "backup-schedule", "restore", name, ...(backup ? [backup] : []), ...where]}
       about="All files in the volume are replaced by those of the backup. Stop the app that uses it first." opened=${() => setBackup("")}
-      run=${() => post(`/volumes/${part(schedule.volume)}/restore${query}`, { schedule: name, ...(backup && { backup }) })} done=${`${schedule.volume} is restored`}>
+      run=${() => post(`/volumes/${part(schedule.volume)}/restore${query}`, { schedule: name, ...(backup && { backup }) })} done=${`${schedule.volume} restored`}>
       <${RestoreNote} path=${`/volumes/${part(schedule.volume)}${query}`} />
       <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
     <//>
     <${Action} needs="PUT /backup-schedules/{name}" namespace=${namespace} label=${schedule.suspended ? "Resume" : "Suspend"} run=${suspend} />
     <${Delete} needs="DELETE /backup-schedules/{name}" namespace=${namespace} what="schedule" name=${name} command=${["volume", "backup-schedule", "delete", name, ...where]}
-      about="Its stored backups stay." path=${path + query} />
+      about="Existing backups are kept." path=${path + query} />
   `;
 }
 
@@ -72,7 +74,7 @@ function RowActions({ schedule }) {
 function Stored({ path, value, set }) {
   const { rows, error } = useRows(path);
   if (!rows) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
-  const options = [["", "the newest"], ...rows.map((one) => [one.name, `${one.name}, ${bytes(one.bytes)}`])];
+  const options = [["", "latest"], ...rows.map((one) => [one.name, `${one.name}, ${bytes(one.bytes)}`])];
   return html`<${Field} label="Backup" type="choice" options=${options} value=${value} set=${set} />`;
 }
 
@@ -104,15 +106,15 @@ export function NewSchedule({ volume }) {
     ...(form.passphrase ? ["--passphrase-file", "passphrase.txt"] : []),
     ...inNamespace(volume.namespace),
   ];
-  return html`<${Action} needs="POST /backup-schedules" namespace=${volume.namespace} label="Schedule backups" title=${`Back up ${volume.name}`} wide command=${command} opened=${() => reset({ name: volume.name })} run=${save} done="The schedule is created">
+  return html`<${Action} needs="POST /backup-schedules" namespace=${volume.namespace} label="Schedule backups" title=${`Back up ${volume.name}`} wide command=${command} opened=${() => reset({ name: volume.name })} run=${save} done="Schedule created">
     <div class="pair">
       ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("schedule", "Schedule", { required: true, hint: "In UTC, such as 0 3 * * * or @daily." })}
-      ${field("keep", "Backups to keep", { type: "number", more: { min: 1 }, hint: "Empty: all." })}
-      ${field("target", "Where to", { type: "choice", options: [["s3", "S3, or what speaks like it"], ["directory", "a directory of the node"]] })}
+      ${field("keep", "Backups to keep", { type: "number", more: { min: 1 }, hint: "Leave empty to keep all." })}
+      ${field("target", "Destination", { type: "choice", options: [["s3", "S3 or S3-compatible storage"], ["directory", "A directory on the node"]] })}
       ${s3
-        ? html`${field("bucket", "Bucket", { required: true })} ${field("endpoint", "Endpoint", { hint: "Empty: that of AWS." })} ${field("region", "Region")} ${field("key", "Access key ID", { hint: "Empty: the node's own role." })}
+        ? html`${field("bucket", "Bucket", { required: true })} ${field("endpoint", "Endpoint", { hint: "Leave empty for AWS." })} ${field("region", "Region")} ${field("key", "Access key ID", { hint: "Leave empty to use the node's IAM role." })}
             ${field("secret", "Secret access key", { type: "password", more: { autocomplete: "new-password" } })}`
-        : field("directory", "Directory", { required: true, hint: `It must exist on ${volume.node_id ?? "the volume's node"}.` })}
+        : field("directory", "Directory", { required: true, hint: `It must exist on ${volume.node_id ?? "the volume's node"}. These backups are lost if that machine is.` })}
       ${field("passphrase", "Passphrase", { type: "password", hint: "Encrypts the backups. They cannot be restored without it.", more: { autocomplete: "new-password" } })}
     </div>
   <//>`;

@@ -38,9 +38,9 @@ export function Volume({ name }) {
       <${Facts} rows=${[
         ["Status", volume.status && html`<${DataStatus} volume=${volume} />`],
         ["Data", volume.type === "local" && volume.node_id && !volume.message && may("GET /volumes/{volume_name}/usage", namespace) && html`<${Used} path=${`/volumes/${part(name)}/usage${query}`} />`],
-        ["Size", sizeOf(volume)],
+        ["Size limit", sizeOf(volume)],
         ["Type", volume.type],
-        ["Node", volume.node_id ? html`<a href=${to("nodes", volume.node_id)}>${volume.node_id}</a>` : volume.type === "local" && "that of the first app that uses it"],
+        ["Node", volume.node_id ? html`<a href=${to("nodes", volume.node_id)}>${volume.node_id}</a>` : volume.type === "local" && "not assigned until an app mounts it"],
         ["Server", volume.server],
         ["Directory", volume.path],
         ["Filesystem", volume.filesystem],
@@ -91,31 +91,31 @@ function Actions({ volume }) {
   return html`
     ${local &&
     html`<${Action} needs="GET /volumes/{volume_name}/backup" namespace=${namespace} label="Download" title=${`Download ${name}`} command=${["volume", "backup", name, `${name}.backup`, ...where]}
-        about="A compressed tar archive of its files, also while an app uses it. Databases may need a dump in its place." run=${() => download(`${path}/backup${query}`, `${name}.backup`)} done=${`${name} is saved as a file`} />
+        about="Downloads its files as a compressed tar archive, even while an app uses it. For a database, a dump may be safer." run=${() => download(`${path}/backup${query}`, `${name}.backup`)} done=${`${name} downloaded`} />
       <${Action} needs="PUT /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${name} from a file?`} command=${["volume", "restore", name, file?.name ?? "FILE", ...where]}
         about=${prose(`${(volume.status !== "missing" && used) || "All files in the volume are replaced by those of the backup."}${restoreNote(volume)}`)} opened=${() => setFile(null)}
         run=${async () => {
           if (!file) throw new Error("Choose a file.");
           await sendFile("PUT", `${path}/restore${query}`, file);
-        }} done=${`${name} is restored`}>
+        }} done=${`${name} restored`}>
         <div class="field"><label for="backup-file">Backup</label><input id="backup-file" type="file" onChange=${(/** @type {any} */ event) => setFile(event.target.files[0] ?? null)} /></div>
       <//>
       ${["missing", "unreachable"].includes(volume.status) &&
       html`<${Action} needs="POST /volumes/{volume_name}/reset" namespace=${namespace} label="Start empty" kind="danger quiet" title=${`Start ${name} empty?`} command=${["volume", "reset", name, ...where]}
-        about=${prose(`Its apps start without their data. Nothing is deleted.${restoreNote(volume)}`)} run=${() => post(`${path}/reset${query}`)} done=${`${name} starts empty`} />`}
+        about=${prose(`Its apps start without their data. Nothing is deleted.${restoreNote(volume)}`)} run=${() => post(`${path}/reset${query}`)} done=${`${name} reset`} />`}
       <${Action} needs="POST /volumes/{volume_name}/clone" namespace=${namespace} label="Copy" title=${`Copy ${name}`} command=${["volume", "clone", name, text || "NEW_NAME", ...where]} about=${used} opened=${() => setText("")}
         run=${() => goAfter(post(`${path}/clone${query}`, { name: text.trim() }), to("volumes", text.trim(), "", namespace))}>
         <${Field} label="Name of the copy" value=${text} set=${setText} required more=${{ autofocus: true }} />
       <//>
       ${nodes.length > 1 &&
       html`<${Action} needs="POST /volumes/{volume_name}/move" namespace=${namespace} label="Move" title=${`Move ${name}`} command=${["volume", "move", name, text || "NODE", ...where]}
-        about=${used || "Its data is copied to the other node. Apps that use it then run there."} opened=${() => setText(nodes.find((node) => node.id !== volume.node_id)?.id ?? "")} run=${() => post(`${path}/move${query}`, { node: text })} done=${`${name} is on ${text}`}>
+        about=${used || "Its data is copied to the other node. Apps that use it then run there."} opened=${() => setText(nodes.find((node) => node.id !== volume.node_id)?.id ?? "")} run=${() => post(`${path}/move${query}`, { node: text })} done=${`${name} moved to ${text}`}>
         <${Field} label="Node" type="choice" options=${nodes.map((node) => node.id).filter((id) => id !== volume.node_id)} value=${text} set=${setText} />
       <//>`}`}
     <${Delete} needs="DELETE /volumes/{volume_name}" namespace=${namespace} name=${name} command=${["volume", "delete", name, ...(force ? ["--force"] : []), ...where]}
       about=${prose(`${restoreNote(volume).trim() || "All its data is lost."}${used ? ` ${used}` : ""}`)} opened=${() => setForce(false)}
       path=${path + query} parameters=${{ force: force || undefined }} back="volumes">
-      ${used && html`<${Check} label="Delete it although containers use it" value=${force} set=${setForce} />`}
+      ${used && html`<${Check} label="Delete it even though containers use it" value=${force} set=${setForce} />`}
     <//>
   `;
 }
@@ -131,16 +131,16 @@ function Snapshots({ volume }) {
   const used = inUse(volume);
   const columns = [
     { title: "Snapshot", value: (/** @type {any} */ one) => one.name },
-    since("Made", "created_at"),
+    since("Created", "created_at"),
     rowActions(
       (one) => html`<${Action} needs="POST /volumes/{volume_name}/rollback" namespace=${namespace} label="Restore" title=${`Restore ${name} from ${one.name}?`} command=${["volume", "rollback", name, one.name, ...where]}
-          about=${used || "The files get the state of the snapshot. Later changes are lost."} run=${() => post(`${path}/rollback${query}`, { snapshot: one.name })} done=${`${name} is restored`} />
+          about=${used || "The volume returns to the state of the snapshot. Later changes are lost."} run=${() => post(`${path}/rollback${query}`, { snapshot: one.name })} done=${`${name} restored`} />
         <${Delete} needs="DELETE /volumes/{volume_name}" namespace=${namespace} what="snapshot" name=${one.name} command=${["volume", "delete", one.name, ...where]}
-          about="The volume stays as it is." path=${`/volumes/${part(one.name)}${query}`} />`,
+          about="The volume is not affected." path=${`/volumes/${part(one.name)}${query}`} />`,
     ),
   ];
   const add = html`<${Action} needs="POST /volumes/{volume_name}/snapshots" namespace=${namespace} label="New snapshot" about=${used || "A copy on the same node."} command=${["volume", "snapshot", name, text || "SNAPSHOT_NAME", ...where]}
-    opened=${() => setText(`${name}-${new Date().toISOString().slice(0, 10)}`)} run=${() => post(`${path}/snapshots${query}`, { name: text.trim() })} done=${`${text} is made`}>
+    opened=${() => setText(`${name}-${new Date().toISOString().slice(0, 10)}`)} run=${() => post(`${path}/snapshots${query}`, { name: text.trim() })} done=${`${text} created`}>
     <${Field} label="Name" value=${text} set=${setText} required more=${{ autofocus: true }} />
   <//>`;
   return html`<${Panel} title="Snapshots" actions=${add}>

@@ -1,0 +1,36 @@
+// What a stack consists of, and what else is in its namespace: services, volumes, backups, jobs and alerts.
+
+import { withQuery } from "../../core/api.js";
+import { html } from "../../core/html.js";
+import { useRows } from "../../core/live.js";
+import { to } from "../../core/router.js";
+import { may } from "../../core/session.js";
+import { Alerts } from "../../parts/alerts.js";
+import { NAMESPACE } from "../../parts/columns.js";
+import { Panel } from "../../parts/page.js";
+import { Table } from "../../parts/table.js";
+import { COLUMNS as APPS } from "../apps.js";
+import { COLUMNS as JOBS } from "../jobs.js";
+import { COLUMNS as VOLUMES } from "../volumes.js";
+import { Schedules } from "../volumes/schedules.js";
+import { LastDeploy } from "./last-deploy.js";
+
+/** @param {{stack: any}} props */
+export function Contents({ stack }) {
+  const namespace = stack.name;
+  const locate = (/** @type {string} */ path) => (may(`GET ${path}`, namespace) ? withQuery(path, { namespace }) : null);
+  const [volumes, jobs, alerts] = [useRows(locate("/volumes")), useRows(locate("/jobs")), useRows(locate("/alerts"))];
+  // The last deploy has the failed rollouts.
+  const open = alerts.rows?.filter((alert) => alert.status !== "resolved" && alert.kind !== "rollout-failed") ?? [];
+  const table = (/** @type {string} */ label, /** @type {string} */ page, /** @type {any[]} */ columns, /** @type {any} */ { rows, error }) =>
+    html`<${Table} plain label=${label} rows=${rows} error=${error} columns=${columns.filter((one) => one !== NAMESPACE)} id=${(/** @type {any} */ row) => row.name}
+      href=${(/** @type {any} */ row) => to(page, row.name, "", namespace)} empty=${html`<p class="nothing">No ${label}.</p>`} />`;
+  return html`
+    <${LastDeploy} stack=${stack} />
+    ${open.length > 0 && html`<${Panel} title="Alerts" kind="warns"><${Alerts} rows=${open} /><//>`}
+    <${Panel} title="Services">${table("services", "apps", APPS, { rows: stack.services })}<//>
+    ${locate("/volumes") && html`<${Panel} title="Volumes">${table("volumes", "volumes", VOLUMES, { ...volumes, rows: volumes.rows?.filter((one) => !one.snapshot) })}<//>`}
+    ${locate("/backup-schedules") && Boolean(volumes.rows?.length) && html`<${Panel} title="Backups"><${Schedules} namespace=${namespace} /><//>`}
+    ${locate("/jobs") && html`<${Panel} title="Jobs">${table("jobs", "jobs", JOBS, jobs)}<//>`}
+  `;
+}

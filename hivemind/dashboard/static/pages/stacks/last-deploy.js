@@ -1,0 +1,143 @@
+// The progress and the result of a stack's last deploy. All comes from the cluster, wherever the deploy was started.
+
+import { part, withQuery } from "../../core/api.js";
+import { described } from "../../core/events.js";
+import { timeOfDay } from "../../core/format.js";
+import { html } from "../../core/html.js";
+import { useLive, useRows } from "../../core/live.js";
+import { to } from "../../core/router.js";
+import { may } from "../../core/session.js";
+import { replicaName } from "../../parts/apps.js";
+import { Panel } from "../../parts/page.js";
+import { Ago, Problem, Status, prose } from "../../parts/state.js";
+import { LastLines, findFailingReplica } from "../app/last-lines.js";
+import { FailedReplicas } from "../app/rollout.js";
+
+const SETTLED = ["running", "completed", "scaled_down"];
+const ABANDONED = ["failed", "rolling_back", "rolled_back"];
+/** The most services with details, each of which is a live request. */
+const SHOWN = 8;
+const LOG_LINES = 200;
+/** The most services that a request for events names. With more, events are selected here. */
+const NAMED = 50;
+
+/**
+ * @typedef {object} Step what the deploy does to one service
+ * @property {any} service
+ * @property {any} deployment undefined if the service is new or unchanged
+ * @property {"failed" | "rolled_back" | "failing" | "deploying" | "done"} state `failed` and `rolled_back` (by a user) are
+ *   about its update; `failing` is about the version that it has
+ */
+
+/** @param {any} stack @param {any} service @param {any} deployment @returns {Step["state"]} */
+function judgeStep(stack, service, deployment) {
+  if (stack.failed_updates.includes(service.name)) return "failed";
+  if (ABANDONED.includes(deployment?.status)) return "rolled_back";
+  if (deployment && deployment.status !== "completed") return "deploying";
+  return SETTLED.includes(service.status) ? "done" : service.status === "deploying" ? "deploying" : "failing";
+}
+
+/**
+ * The steps of the last deploy, those that went wrong first. `isKnown`: whether the states of all deployments were read.
+ * @param {any} stack
+ */
+function useSteps(stack) {
+  const ids = stack.deployment_ids;
+  const path = ids.length && may("GET /deployments", stack.name) ? `/deployments?namespace=${part(stack.name)}` : null;
+  const { rows = [], error } = useRows(path, { every: 5, fields: "id,app_name,status,message" });
+  const deployments = rows.filter((one) => ids.includes(one.id));
+  const order = ["failed", "rolled_back", "failing", "deploying", "done"];
+  /** @type {Step[]} */
+  const steps = stack.services.map((/** @type {any} */ service) => {
+    const deployment = deployments.find((one) => one.app_name === service.name);
+    return { service, deployment, state: judgeStep(stack, service, deployment) };
+  });
+  return { steps: steps.sort((one, other) => order.indexOf(one.state) - order.indexOf(other.state)), isKnown: deployments.length === ids.length, error };
+}
+
+/** By the state of the worst step: the headline, and its tone. */
+const RESULTS = {
+  failed: ["Deploy failed", "bad"],
+  rolled_back: ["Deploy rolled back", "busy"],
+  failing: ["Not all services are running", "bad"],
+  deploying: ["Deploying", "busy"],
+  done: ["Deploy succeeded", "good"],
+};
+
+/** @param {{stack: any}} props */
+export function LastDeploy({ stack }) {
+  const { steps, isKnown, error } = useSteps(stack);
+  const { state } = steps[0];
+  if (state === "done" && !isKnown) return html`<${Problem} error=${error} />`;
+  const open = steps.filter((step) => step.state !== "done");
+  const [headline, tone] = RESULTS[state];
+  const done = steps.length - open.length;
+  return html`<${Panel} title=${html`Last deploy <span class="faint"><${Ago} at=${stack.deployed_at} /></span>`} kind=${tone === "bad" ? "rollout failed" : "rollout"}>
+    <${Problem} error=${error} />
+    <div class="progress" role="status"><${Status} of=${headline} tone=${tone} />${open.length > 0 && html`<span>${done} of ${steps.length} services done</span>`}</div>
+    ${open.some((step) => step.state === "deploying") ? html`<progress max=${steps.length} value=${done} aria-label="Services that are done"></progress>` : open.length > 0 && html`<br />`}
+    <ul class="outcome">${open.slice(0, SHOWN).map((step) => html`<${Outcome} key=${step.service.name} step=${step} />`)}</ul>
+    ${open.length > SHOWN && html`<p>and ${open.length - SHOWN} more</p>`}
+    ${may("GET /events", stack.name) && html`<${DeployLog} stack=${stack} isOpen=${open.length > 0} />`}
+  <//>`;
+}
+
+/** What to do about a failure, by its reason. @type {[RegExp, string][]} */
+const NEXT_STEPS = [
+  [/no access to|pull access denied/i, "Check the image's name. For a private image, add the registry's credentials under Secrets."],
+  [/image .*not found|manifest unknown|no such image/i, "Correct the image's name or tag."],
+  [/out of memory|\bOOM/i, "Raise the service's memory limit."],
+  [/nothing listens/i, "Use the port that the service listens on."],
+  [/executable file not found|exited with code 12[67]\b/i, "Correct the service's command or entrypoint."],
+];
+
+/** @param {{step: Step}} props */
+function Outcome({ step: { service, deployment, state } }) {
+  const { name, namespace } = service;
+  const app = useLive(`/apps/${part(name)}?namespace=${part(namespace)}`).data;
+  const failedReplicas = useLive(deployment && state === "failed" ? `/deployments/${part(deployment.id)}` : null).data?.failed_replicas ?? [];
+  const isUpdate = Boolean(deployment) && deployment.status !== "completed";
+  const hindered = app?.containers.find((/** @type {any} */ one) => one.message && one.status !== "stopped");
+  const reason = isUpdate ? deployment.message : hindered ? `${replicaName(hindered.id)}: ${hindered.message}` : "";
+  const failing = app && state !== "failed" && findFailingReplica(app);
+  const reasons = [reason, ...failedReplicas.map((/** @type {any} */ one) => one.message)].join("\n");
+  const advice = NEXT_STEPS.find(([pattern]) => pattern.test(reasons))?.[1] ?? "Find the cause in the service's logs.";
+  const isBack = deployment?.status === "rolled_back";
+  return html`<li>
+    <h3><a href=${to("apps", name, "", namespace)}>${name}</a><${Status} of=${isUpdate ? deployment.status : state === "failed" ? "update failed" : service.status} tone=${state === "failed" ? "bad" : undefined} /></h3>
+    ${reason && html`<p>${prose(reason)}</p>`}
+    <${FailedReplicas} rows=${failedReplicas} />
+    ${failing && html`<${LastLines} key=${failing.id} replica=${failing} namespace=${namespace} />`}
+    ${isBack && html`<p>${service.status === "running" ? "The previous version is running:" : "The previous version is restored, but not running:"} <code>${service.image}</code></p>`}
+    ${(state === "failed" || state === "failing") &&
+    html`<p class="next"><b>Next step:</b> ${advice} ${may("POST /deploy", namespace) && html`<a href=${to("stacks", namespace, "file")}>Edit the compose file</a> and deploy again, or `}<a href=${to("apps", name, "", namespace)}>open ${name}</a> for details.</p>`}
+  </li>`;
+}
+
+/** The events of the stack's services since the deploy began. @param {{stack: any, isOpen: boolean}} props */
+function DeployLog({ stack, isOpen }) {
+  const isNamed = stack.services.length <= NAMED;
+  const resources = isNamed ? stack.services.map((/** @type {any} */ one) => `app/${stack.name}/${one.name}`).join(",") : "apps";
+  const { data, error } = useLive(withQuery("/events", { resources, limit: LOG_LINES }));
+  const lines = (data?.events ?? [])
+    .filter((/** @type {any} */ event) => !event.type.startsWith("alert_") && Date.parse(event.data.timestamp) >= Date.parse(stack.deployed_at))
+    .map((/** @type {any} */ event) => ({ ...described(event), time: timeOfDay(event.data.timestamp) }))
+    .filter((/** @type {any} */ line) => isNamed || line.namespace === stack.name)
+    .map((/** @type {any} */ { time, about, what, detail }) => `${time}  ${about}  ${what}${detail && `: ${detail}`}`);
+  return html`<details class="deploy-log" open=${isOpen}>
+    <summary>Deploy log</summary>
+    <${Problem} error=${error} />
+    <pre tabindex="0">${data ? lines.join("\n") || "No events since this deploy." : "Loading…"}</pre>
+  </details>`;
+}
+
+/** Says above the compose file that it is not what runs; nothing if its deploy has succeeded. @param {{stack: any}} props */
+export function FileNote({ stack }) {
+  const { steps } = useSteps(stack);
+  const names = (/** @type {string[]} */ states) => steps.filter((step) => states.includes(step.state)).map((step) => step.service.name).join(", ");
+  const [missed, failing, coming] = [names(["failed", "rolled_back"]), names(["failing"]), names(["deploying"])];
+  const details = html`<a href=${to("stacks", stack.name)}>View the deploy</a>`;
+  if (missed) return html`<p class="problem" role="note">This file is not what is running: the update of ${missed} did not complete. ${details}</p>`;
+  if (failing) return html`<p class="caution" role="note">This file is deployed, but not all services are running: ${failing}. ${details}</p>`;
+  return coming && html`<p class="caution" role="note">This file is still being deployed: ${coming}. ${details}</p>`;
+}

@@ -1,0 +1,19 @@
+// The stack that an app or a job belongs to.
+
+import { html } from "../core/html.js";
+import { to } from "../core/router.js";
+
+/** The name of the stack; "" if there is none. A label counts only in the namespace that it names. @param {any} spec of an app or a job */
+export const findStack = (spec) => (spec?.labels?.["hivemind.stack"] === (spec?.namespace ?? "default") ? spec.labels["hivemind.stack"] : "");
+
+/**
+ * Warns before a change of what a compose file defines; nothing for other apps and jobs.
+ * @param {{of: any, effect?: string}} props `of`: as for `findStack`. `effect`: what the next deploy does
+ */
+export function StackNote({ of, effect = "undoes changes made here" }) {
+  const stack = findStack(of);
+  if (!stack) return null;
+  return html`<p class="caution" role="note">
+    ${of.name} is part of the stack <b>${stack}</b>. The stack's next deploy ${effect}. To make a lasting change, <a href=${to("stacks", stack, "file")}>edit the compose file</a>.
+  </p>`;
+}
