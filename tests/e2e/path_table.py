@@ -244,8 +244,10 @@ class _Server:
         yield "other published TCP port", partial(_gets_page, pid, address, published + 2)
 
     def _names(self, pid: int, at: str, *, tcp: bool = False) -> Callable[[float], bool]:
+        address = self._service_addresses["web"] if self._kind == "stack" else self._container["ip_address"]
+
         def resolves(timeout_s: float) -> bool:
-            return self._container["ip_address"] in look_up(pid, f"web.{self._kind}", timeout_s, at=at, tcp=tcp)
+            return address in look_up(pid, f"web.{self._kind}", timeout_s, at=at, tcp=tcp)
 
         return resolves
 
