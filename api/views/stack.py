@@ -25,6 +25,8 @@ class StackItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not.
+            Stopped apps count only if no app runs: then it is ``scaled_down``.
+        running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
     """
 
@@ -81,11 +83,15 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
     newest = {each.app: each for each in sorted(own, key=lambda each: (each.created_at_s, each.status.active))}
 
     def is_current(deployment: Deployment) -> bool:
+        has_failed = deployment.id == by_key[deployment.app].failed_rollout
+        if deployment.status is DeploymentStatus.FAILED and not has_failed:
+            # It was dismissed, and the app has the new version: only its replicas tell whether that works.
+            return False
         if deployment.created_at_s >= stored_at_s or deployment.status in _UNDER_WAY:
             return True
         # A deploy leaves a running deployment alone if it leads to what the new files want, too.
         ended_later = deployment.completed_at_s is None or deployment.completed_at_s > stored_at_s
-        return ended_later and deployment.id == by_key[deployment.app].failed_rollout
+        return ended_later and has_failed
 
     return [each for _, each in sorted(newest.items()) if is_current(each)]
 
@@ -97,12 +103,13 @@ def stack_detail(state: State, name: str, apps: Sequence[App]) -> StackDetail:
     ids = [each.id for each in deployments]
     deployed_at_s = max(stored_at_s, *(each.created_at_s for each in deployments), *(app.created_at_s for app in apps))
     services = [app_item(state, app) for app in apps]
-    well = [service for service in services if service.status in _WELL]
+    statuses = [service.status for service in services]
+    is_stopped = "scaled_down" in statuses and "running" not in statuses
     return StackDetail(
         name=name,
         apps=len(services),
-        running_apps=len(well),
-        status=next((service.status for service in services if service.status not in _WELL), "running"),
+        running_apps=statuses.count("running") + statuses.count("completed"),
+        status=next((each for each in statuses if each not in _WELL), "scaled_down" if is_stopped else "running"),
         updated_at=format_utc(max(app.updated_at_s for app in apps)),
         services=services,
         failed_updates=[short(app.name) for app in apps if app.failed_rollout in ids],

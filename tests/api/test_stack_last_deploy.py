@@ -18,10 +18,10 @@ async def world(make_world: Any) -> Any:
     return made
 
 
-async def deploy(admin: Any, world: Any, image: str, comment: str = "") -> Any:
+async def deploy(admin: Any, world: Any, image: str, comment: str = "", restart: str = "always") -> Any:
     """Deploy a stack whose service `cache` has `image`, and return the id of its deployment."""
     world.clock.now_s += 1
-    compose = {"services": {"web": {"image": "web"}, "cache": {"image": image}}}
+    compose = {"services": {"web": {"image": "web"}, "cache": {"image": image, "restart": restart}}}
     status, answer = await admin.send("PUT", "/stacks/shop", {"compose": compose, "source": {"file": image + comment}})
     assert status == 200, answer
     world.clock.now_s += 1
@@ -70,6 +70,15 @@ async def test_a_deployment_that_newer_files_cancel_is_no_failure(admin: Any, wo
     assert await read_result(admin) == ([], [])
 
 
+async def test_a_failed_one_shot_that_is_started_again_has_not_failed_yet(admin: Any, world: Any) -> None:
+    await deploy(admin, world, "migrate:1", restart="no")
+    attempt = await deploy(admin, world, "migrate:2", restart="no")
+    await advance(world, attempt, Move.FAIL)
+    assert await read_result(admin) == ([attempt], ["cache"])
+    await deploy(admin, world, "migrate:2", restart="no")
+    assert await read_result(admin) == ([], [])
+
+
 async def test_a_new_stack_of_the_same_name_has_no_deployments(admin: Any, world: Any) -> None:
     await deploy(admin, world, "redis")
     await deploy(admin, world, "redsi")
@@ -77,3 +86,10 @@ async def test_a_new_stack_of_the_same_name_has_no_deployments(admin: Any, world
     world.clock.now_s += 1
     await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"cache": {"image": "redis"}}}})
     assert await read_result(admin) == ([], [])
+
+
+async def test_stopped_apps_do_not_count_as_running(admin: Any, world: Any) -> None:
+    await deploy(admin, world, "redis")
+    await admin.send("POST", "/stacks/shop/stop")
+    stack = await admin.get("/stacks/shop")
+    assert (stack["status"], stack["running_apps"], stack["apps"]) == ("scaled_down", 0, 2)

@@ -45,6 +45,8 @@ class Stack(Struct, frozen=True, kw_only=True):
 
     Attributes:
         status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not.
+            Stopped apps count only if no app runs: then it is ``scaled_down``.
+        running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
         warnings: what the stack does otherwise than its author may expect.
     """

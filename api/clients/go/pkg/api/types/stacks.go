@@ -6,10 +6,12 @@ import "time"
 
 // Stack is a stack. Its objects are in the namespace of its name.
 type Stack struct {
-	Name        string `json:"name,omitempty"`
-	Apps        *int   `json:"apps,omitempty"`
-	RunningApps *int   `json:"running_apps,omitempty"`
-	// Status: running if all apps run or have ended well; otherwise the status of the first app that does not.
+	Name string `json:"name,omitempty"`
+	Apps *int   `json:"apps,omitempty"`
+	// RunningApps: the number of apps that run or have ended well.
+	RunningApps *int `json:"running_apps,omitempty"`
+	// Status: running if all apps run or have ended well; otherwise the status of the first app that does not. Stopped
+	// apps count only if no app runs: then it is scaled_down.
 	Status    string     `json:"status,omitempty"`
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
 	// FailedUpdates: the apps whose update by the last deploy has failed. They may well run, in their old version.
