@@ -316,6 +316,7 @@ class Deps(Struct, frozen=True, kw_only=True):
         public_key_pin: returns the hash of the key in this node's certificate, as curl's ``--pinnedpubkey`` takes it;
             None without TLS.
         now_s: returns unix time.
+        deploy_watch_s: how long new replicas must keep running until a deploy has succeeded.
     """
 
     replica: StateMachine
@@ -354,6 +355,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     manual: Callable[[], Mapping[str, StaticFile]] = dict
     public_key_pin: Callable[[], str | None] = lambda: None
     now_s: Callable[[], float] = time.time
+    deploy_watch_s: float = 0.0
     previous_token_key: Callable[[], bytes | None] = lambda: None
     fingerprint_key: Callable[[], bytes] = lambda: b""
 

@@ -38,6 +38,8 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         lost_after_s: a node that gossip suspects is lost when its peer channel has not answered the leader for this
             time. The default, 2 s, is longer than a TCP retransmission.
         voter_grace_s: a lost voter keeps its vote for this time. In the default, 30 s, a virtual machine can reboot.
+        deploy_watch_s: new replicas must keep running for this time before their deploy has succeeded. Most programs
+            that lack a module, a variable or memory crash within the default, 10 s.
         leader_wait_s: a request waits this long for a leader, then it is answered with 503. An election takes 1 to 3 s.
         token_key_lifetime_s: age at which the key that signs the API's tokens is replaced; at least a day, which is
             the lifetime of a token.
@@ -89,6 +91,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     restart_grace_s: float = 60.0
     lost_after_s: float = 2.0
     voter_grace_s: float = 30.0
+    deploy_watch_s: float = 10.0
     offline_start_after_s: float = 60.0
     safe_mode: bool = False
     first_start: tuple[str, ...] = ()

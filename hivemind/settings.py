@@ -326,6 +326,7 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("restart_grace", _seconds, "seconds", "How long containers stay on a node that restarts."),
     Setting("lost_after", _seconds, "seconds", "How long a suspected node must be silent before it counts as lost."),
     Setting("voter_grace", _seconds, "seconds", "How long a lost voter keeps its vote before it is replaced."),
+    Setting("deploy_watch", _seconds, "seconds", "How long new replicas must keep running until a deploy succeeds."),
     Setting(
         "offline_start_after",
         _seconds,

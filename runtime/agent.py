@@ -18,9 +18,11 @@ import trio
 from immutables import Map
 
 from consensus.commands import TaskReport
+from consensus.log.features import MEASURED_STATES
 from consensus.model.node import NodeFacts
 from consensus.model.service import Service, ServiceCheck
 from consensus.model.task import Task, TaskStatus
+from consensus.queries.awaited_ports import find_awaited_ports
 from consensus.queries.writers import find_contested_volume, follows_when_ready
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine, Written
@@ -155,8 +157,10 @@ class Agent:
         self._tasks: TaskDriver | None = None
         self._known: dict[str, Task] = {}
         self._changed: dict[str, None] | None = None
+        self._respecified: set[str] = set()
         self._services: Map[str, Service] = Map()
         self._service_checks: dict[str, ServiceCheck] = {}
+        self._is_observed = False
         self._dismissed = False
         self._followed = Units("container")
 
@@ -271,13 +275,21 @@ class Agent:
     def _note_written(self, rows: Written | None) -> None:
         if rows is None:
             self._changed = None
+            self._respecified.update(self._known)
         elif self._changed is not None:
             self._changed.update((key, None) for table, key in rows if table == "tasks")
+            # A spec that changes under its replicas can have other routes.
+            respecified = {key for table, key in rows if table == "specs"}
+            for task in list(self._known.values()) if respecified else ():
+                if (task.app, task.revision) in respecified:
+                    self._changed[task.id] = None
+                    self._respecified.add(task.id)
 
     def _reconcile(self, tasks: TaskDriver) -> None:
         """Feed the changes of the cluster's state to the lifecycles of the tasks concerned."""
         state = self._fsm.state
-        checks_changed = self._note_service_checks(state)
+        was_observed, self._is_observed = self._is_observed, state.feature_level >= MEASURED_STATES
+        checks_changed = self._note_service_checks(state) or self._is_observed != was_observed
         changed, self._changed = self._changed, {}
         if changed is None or checks_changed:
             changed = dict.fromkeys((*self._known, *(task.id for task in state.list_node_tasks(self._node_id))))
@@ -288,12 +300,15 @@ class Agent:
     def _follow_task(self, tasks: TaskDriver, state: State, task_id: str, *, check_changed: bool) -> None:
         known, task = self._known.get(task_id), state.tasks.get(task_id)
         if task is not None and task.node_id == self._node_id and not self._dismissed:
-            if check_changed or task is not known:
-                desired = Desired(task, numbered(state.resolve_spec(task)), self._checks_of(state, task))
+            if check_changed or task is not known or task_id in self._respecified:
+                self._respecified.discard(task_id)
+                spec, checks = numbered(state.resolve_spec(task)), self._checks_of(state, task)
+                desired = Desired(task, spec, checks, self._is_observed, find_awaited_ports(state, task))
                 self._known[task_id] = task
                 tasks.feed(task_id, desired)
         elif known is not None:
             del self._known[task_id]
+            self._respecified.discard(task_id)
             if task_id in tasks:
                 tasks.feed(task_id, Unassigned())
 

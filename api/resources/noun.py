@@ -39,6 +39,7 @@ class ReadContext:
         self.cluster: ClusterView = deps.cluster
         self.identity = identity
         self.now_s = deps.now_s()
+        self.deploy_watch_s = deps.deploy_watch_s
 
     @cached_property
     def members(self) -> Mapping[str, MemberView]:

@@ -95,7 +95,9 @@ APP = Noun(
     permission="apps:read",
     table="apps",
     item=lambda context, key: app_item(context.state, context.state.apps[key]),
-    detail=lambda context, key: app_detail(context.state, context.state.apps[key], context.now_s),
+    detail=lambda context, key: app_detail(
+        context.state, context.state.apps[key], context.now_s, context.deploy_watch_s
+    ),
     listing=Listing("apps", AppItem),
     type=AppDetail,
     env_need=SEE_ENV,

@@ -41,6 +41,7 @@ from api.views.container import (
     container_detail,
     container_item,
     in_order,
+    is_node_restarting,
     out_of_sight,
     revision_number,
 )
@@ -120,7 +121,7 @@ async def list_containers(call: Call) -> Response:
 
     def item(task: Task) -> ContainerItem:
         # An item depends on its task and on these two values, which come from other rows.
-        derived = (out_of_sight(state, task), revision_number(state, task))
+        derived = (out_of_sight(state, task), is_node_restarting(state, task), revision_number(state, task))
         return items.get((task.id, *derived), task, lambda: container_item(state, task))
 
     return await call.paginate(tasks, item)

@@ -22,7 +22,7 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import find as find_container
 from api.routes.nodes import find as find_node
-from api.views.container import out_of_sight, time_or_none
+from api.views.container import UNKNOWN, out_of_sight, time_or_none
 from consensus.apply.node import health_word
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Severity
@@ -34,16 +34,20 @@ from runtime.container_access import ContainerGone, HealthReport
 from runtime.gateway.local import NODE_HISTORY
 
 
-class Component(Struct, frozen=True):
+class Component(Struct, frozen=True, omit_defaults=True):
     """The health of all nodes, all containers or all services.
 
     With the status ``unknown``, the numbers are the last ones that this node has learned.
+
+    Attributes:
+        unchecked: the containers that run without a check. They count as neither healthy nor unhealthy.
     """
 
     status: str
     total: int
     healthy: int
     unhealthy: int
+    unchecked: int = 0
 
 
 class Components(Struct, frozen=True):
@@ -132,19 +136,20 @@ COUNTED = Need(Access.VIEW, "containers:read")
 """To have a container counted."""
 
 
-def _component(total: int, healthy: int, unhealthy: int) -> Component:
+def _component(total: int, healthy: int, unhealthy: int, unchecked: int = 0) -> Component:
     if not unhealthy:
         word = "healthy"
-    elif healthy:
+    elif healthy or unchecked:
         word = "degraded"
     else:
         word = "unhealthy"
-    return Component(word, total, healthy, unhealthy)
+    return Component(word, total, healthy, unhealthy, unchecked)
 
 
 def _unhealthy(task: Task) -> bool:
     """Whether a container has failed. One whose image is being pulled, or that starts, is neither healthy nor not."""
-    return _ended_badly(task) or task.health in (Health.UNHEALTHY, Health.UNREADY)
+    is_faulty = task.status.keeps_crashing or task.status.has_wrong_port
+    return is_faulty or _ended_badly(task) or task.health in (Health.UNHEALTHY, Health.UNREADY)
 
 
 def _ended_badly(task: Task) -> bool:
@@ -164,7 +169,9 @@ def _components(state: State, reach: Reach) -> Components:
         services = [service for service in services if reach.holds(service.namespace)]
     seen = [task for task in wanted if not out_of_sight(state, task)]
     unhealthy = sum(_unhealthy(task) for task in seen) + len(wanted) - len(seen)
-    serving = {task.app for task in seen if task.serving}
+    working = [task for task in seen if task.serving and not _unhealthy(task)]
+    unchecked = sum(task.health is Health.NONE for task in working)
+    serving = {task.app for task in working}
     expected: dict[str, bool] = {}
     for app in apps:
         if app.spec.replicas:
@@ -180,7 +187,7 @@ def _components(state: State, reach: Reach) -> Components:
     silent = sum(not is_serving and name in failing for name, is_serving in expected.items())
     return Components(
         nodes=_component(len(nodes), ready, len(nodes) - ready),
-        containers=_component(len(wanted), sum(task.serving for task in seen), unhealthy),
+        containers=_component(len(wanted), len(working) - unchecked, unhealthy, unchecked),
         services=_component(len(services), answered, silent),
     )
 
@@ -253,7 +260,7 @@ async def get_container_health(call: Call) -> Response:
     return Response(
         ContainerHealthAnswer(
             id=task.id,
-            status=health.value,
+            status=UNKNOWN if out_of_sight(call.state, task) else health.value,
             last_check=time_or_none(report.last_check_s),
             consecutive_failures=report.consecutive_failures,
             restart_count=task.status.restart_count,

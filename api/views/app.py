@@ -8,10 +8,12 @@ from typing import Literal, TypeVar
 from msgspec import Struct, field
 
 from api.views.container import (
+    UNKNOWN,
     MountView,
     PortView,
     ResourcesView,
     health_word,
+    is_node_restarting,
     mount_views,
     out_of_sight,
     port_views,
@@ -30,6 +32,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode, VirtualService
 from consensus.model.container_settings import LogRotation, ReplicaFact, Ulimit
+from consensus.model.findings import is_about_ports
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.http_route import HttpRoute
 from consensus.model.image import known_digest
@@ -41,6 +44,7 @@ from consensus.model.strategy import Amount, Strategy
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import Toleration
 from consensus.queries.endings import find_failed_dependency
+from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
 from consensus.queries.namespaces import map_homes
 from consensus.store.anonymous_volumes import describe_loss
@@ -191,6 +195,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
         deployment_message: the progress of that deployment, and what delays it.
         outdated_replicas: how many replicas have yet to be replaced, as after a restart of the app.
         failed_dependency: the app whose replica has ended, so that replicas of this one wait in vain.
+        deploy_watch_s: how long new replicas must keep running until a deploy has succeeded.
         warnings: which data the loss of a node would lose, and where replicas run unguarded.
 
     The fields from `entrypoint` on are left out if the app does not set them.
@@ -228,6 +233,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     generation: int
     outdated_replicas: int = 0
     failed_dependency: str | None = None
+    deploy_watch_s: float = 0.0
     entrypoint: list[str] | None = None
     working_dir: AbsolutePath | None = None
     user: str | None = None
@@ -287,17 +293,30 @@ def _running(state: State, task: Task) -> bool:
     return task.wanted and task.status.state is TaskState.RUNNING and not out_of_sight(state, task)
 
 
-def _status(state: State, app: App, tasks: Sequence[Task], running: int) -> str:
+def _has_failed(task: Task) -> bool:
+    return task.status.state is TaskState.FAILED or task.status.keeps_crashing or task.status.has_wrong_port
+
+
+def _is_held_up(task: Task) -> bool:
+    """Whether a running replica is between two crashes, or does not listen on its ports."""
+    return task.status.keeps_crashing or is_about_ports(task.status.message)
+
+
+def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
     wanted = app.spec.replicas
     if state.is_suspended(app.spec.namespace):
         return "suspended"
     if not wanted and (not app.spec.is_global or app.name in state.stopped_apps):
         return "scaled_down"
-    if wanted and running >= wanted:
-        return "running"
     replicas = [task for task in tasks if task.wanted]
-    if any(task.status.state is TaskState.FAILED or out_of_sight(state, task) for task in replicas):
-        return "degraded" if running else "failed"
+    working = sum(_running(state, task) and not _is_held_up(task) for task in replicas)
+    if wanted and working >= wanted:
+        return "running"
+    failed = [task for task in replicas if _has_failed(task) or out_of_sight(state, task)]
+    if failed and working:
+        return "degraded"
+    if failed:
+        return UNKNOWN if all(is_node_restarting(state, task) for task in failed) else "failed"
     completed = sum(task.status.state is TaskState.COMPLETED for task in replicas)
     return "completed" if completed >= wanted > 0 else "deploying"
 
@@ -314,7 +333,7 @@ def app_item(state: State, app: App) -> AppItem:
         image_digest=known_digest(app.spec.image, app.spec.image_digest),
         replicas=wanted,
         running_replicas=running,
-        status=_status(state, app, tasks, running),
+        status=_status(state, app, tasks),
         service=short(app.service_name),
         created_at=format_utc(app.created_at_s),
         updated_at=format_utc(app.updated_at_s),
@@ -324,7 +343,7 @@ def app_item(state: State, app: App) -> AppItem:
     )
 
 
-def app_detail(state: State, app: App, now_s: float) -> AppDetail:
+def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> AppDetail:
     tasks = state.list_app_tasks(app.name)
     wanted = [task for task in tasks if task.wanted and not state.is_on_standby(task)]
     item, spec, deployment = app_item(state, app), as_written(state, app.spec), state.find_deployment(app)
@@ -347,6 +366,7 @@ def app_detail(state: State, app: App, now_s: float) -> AppDetail:
         failed_dependency=failed and make_reference(map_homes(state, "apps"), spec.namespace, failed.app),
         deployment_id=app.rollout or None,
         deployment_message=None if deployment is None else deployment_message(state, app, deployment, now_s),
+        deploy_watch_s=choose_watch_s(app, deploy_watch_s),
         revision=app.revision,
         generation=app.generation,
         image_scans=scans_of_app(state, app, now_s),

@@ -54,7 +54,11 @@ class ResourcesView(Struct, frozen=True):
 
 
 class HealthView(Struct, frozen=True):
-    """The health of a container."""
+    """The health of a container.
+
+    Attributes:
+        status: `none` for a running container without a check.
+    """
 
     status: str
     last_check: str | None = None
@@ -127,9 +131,16 @@ UNKNOWN = "unknown"
 
 
 def out_of_sight(state: State, task: Task) -> bool:
-    """Whether the task's state is unknown because its node is lost."""
+    """Whether the task's state is unknown because its node is lost, or its daemon has stopped."""
     node = state.nodes.get(task.node_id or "")
-    return node is not None and node.status is NodeStatus.LOST and not task.status.state.terminal
+    is_away = node is not None and node.status in (NodeStatus.LOST, NodeStatus.RESTARTING)
+    return is_away and not task.status.state.terminal
+
+
+def is_node_restarting(state: State, task: Task) -> bool:
+    """Whether the daemon of the task's node has announced its return. Its containers may run on, or be off with it."""
+    node = state.nodes.get(task.node_id or "")
+    return node is not None and node.status is NodeStatus.RESTARTING
 
 
 def status_word(state: State, task: Task) -> str:
@@ -149,6 +160,8 @@ def health_word(state: State, task: Task) -> str:
 
 def why(state: State, task: Task) -> str:
     """The reason for the task's state, from its node or from the scheduler; "" if there is none."""
+    if out_of_sight(state, task) and is_node_restarting(state, task):
+        return f"node {task.node_id} is restarting"
     if out_of_sight(state, task):
         return f"node {task.node_id} is lost"
     return task.message or task.placement_message

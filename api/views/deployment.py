@@ -250,7 +250,7 @@ def _in_progress(state: State, app: App, deployment: Deployment, seen: Progress)
     strategy = deployment.strategy
     if deployment.step == 0 or (deployment.promoted and deployment.run_of_hook("post") is not None):
         return deployment.message
-    counts = f"{seen.counted} of {seen.wanted} new replicas healthy"
+    counts = f"{seen.counted} of {seen.wanted} new replicas ready"
     if isinstance(strategy, Simple) and deployment.step == 1 and not deployment.promoted:
         return "Stopping the old replicas"
     if seen.counted < seen.wanted:

@@ -11,6 +11,7 @@ from api.auth.reach import Reach
 from api.views.certificate import certificate_item
 from consensus.model.app import App
 from consensus.model.domain_settings import DomainSettings
+from consensus.model.findings import is_about_ports, names_closed_port
 from consensus.model.http_route import OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.setting import section_of
@@ -45,7 +46,7 @@ class DomainItem(Struct, frozen=True, kw_only=True):
         url: the shortest address that the domain answers.
         apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
-        answering_nodes: how many nodes answer it, of `nodes`.
+        answering_nodes: how many nodes answer it, of `nodes`; 0 while none of its apps has a replica that serves.
         message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is
             well.
     """
@@ -110,13 +111,14 @@ def routes_by_domain(state: State, reach: Reach) -> Mapping[str, Routed]:
 def domain_item(state: State, choice: CertificateChoice, domain: str, routed: Routed, now_s: float) -> DomainItem:
     certificate = _certificate(state, choice, domain, routed, now_s)
     nodes = list(_nodes(state, domain))
+    is_served = not _find_silence(state, routed)
     return DomainItem(
         name=domain,
         namespace=routed[0][0].spec.namespace if routed else DEFAULT,
         url=min((_url(state, route) for _, route in routed), key=len, default=_url(state, HttpRoute(domain=domain))),
         apps=list(dict.fromkeys(short(app.name) for app, _ in routed)),
         certificate=certificate,
-        answering_nodes=sum(each.answers for each in nodes),
+        answering_nodes=sum(each.answers for each in nodes) if is_served else 0,
         nodes=len(nodes),
         message=next(_problems(state, nodes, certificate, routed), ""),
     )
@@ -131,12 +133,12 @@ def domain_detail(state: State, choice: CertificateChoice, domain: str, routed: 
                 url=_url(state, route),
                 app=short(app.name),
                 namespace=app.spec.namespace,
-                serving_replicas=None if route.redirect else _serving(state, app),
+                serving_replicas=None if route.redirect else _serving(state, app, route),
                 settings=route,
             )
             for app, route in sorted(routed, key=lambda each: each[1].path)
         ],
-        by_node=list(_nodes(state, domain)),
+        by_node=list(_nodes(state, domain, _find_silence(state, routed))),
     )
 
 
@@ -147,13 +149,31 @@ def _url(state: State, route: HttpRoute) -> str:
     return f"{scheme}://{route.domain}{'' if port == usual else f':{port}'}{route.path}"
 
 
-def _serving(state: State, app: App) -> int:
-    return sum(map(state.takes_traffic, state.list_app_tasks(app.name)))
+def _serving(state: State, app: App, route: HttpRoute) -> int:
+    """The number of replicas that get the route's requests, without those that were seen not to listen on its port."""
+    port = app.spec.port_of(route) or 0
+    tasks = filter(state.takes_traffic, state.list_app_tasks(app.name))
+    return sum(not names_closed_port(task.status.message, port) for task in tasks)
 
 
-def _nodes(state: State, domain: str) -> Iterator[DomainNode]:
+def _list_silent_apps(state: State, routed: Routed) -> Iterator[str]:
+    """Yield the reason for each route that no replica serves."""
+    for app, route in routed:
+        if route.redirect is None and not _serving(state, app, route):
+            tasks = (task for task in state.list_app_tasks(app.name) if task.wanted)
+            closed = min((task.status.message for task in tasks if is_about_ports(task.status.message)), default="")
+            yield f"app {short(app.name)!r} has no replica that serves" + (f": {closed}" if closed else "")
+
+
+def _find_silence(state: State, routed: Routed) -> str:
+    """Return why all requests to the domain's apps fail; "" if some do not."""
+    reasons = list(_list_silent_apps(state, routed))
+    return reasons[0] if reasons and len(reasons) == sum(route.redirect is None for _, route in routed) else ""
+
+
+def _nodes(state: State, domain: str, silence: str = "") -> Iterator[DomainNode]:
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
-        reason = find_domain_problem(state, node, domain)
+        reason = find_domain_problem(state, node, domain) or silence
         yield DomainNode(node_id=node.id, address=node.facts.address, answers=not reason, reason=reason)
 
 
@@ -180,6 +200,4 @@ def _problems(
     yield from (f"node {each.node_id}: {each.reason}" for each in nodes if not each.answers)
     if certificate is not None and certificate.reason:
         yield f"certificate: {certificate.reason}"
-    for name in dict.fromkeys(app.name for app, route in routed if route.redirect is None):
-        if not any(state.takes_traffic(state.tasks[task_id]) for task_id in state.task_ids_by_app.get(name, ())):
-            yield f"app {short(name)!r} has no replica that serves"
+    yield from _list_silent_apps(state, routed)

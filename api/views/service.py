@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
+from api.views.container import health_word
 from consensus.encoding.timestamp import format_utc
 from consensus.model.health_check import HealthCheck
 from consensus.model.namespace import domain, short
@@ -156,7 +157,7 @@ def service_detail(state: State, service: Service) -> ServiceDetail:
         apps=[short(app) for app in apps],
         endpoints=[
             EndpointDetail(
-                task.id, address, port, task.node_id, state.view_as_endpoint(task, service.name).health.value
+                task.id, address, port, task.node_id, health_word(state, state.view_as_endpoint(task, service.name))
             )
             for app in apps
             for task in state.list_app_tasks(app)

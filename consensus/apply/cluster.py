@@ -6,9 +6,10 @@ import msgspec
 
 from consensus.apply.draft import Draft
 from consensus.commands import FoundCluster, RaiseFeatureLevel, RotateJoinSecret, RotateMemberKey, RotateTokenKey
-from consensus.log.features import GUARDED_PLACEMENT
+from consensus.log.features import GUARDED_PLACEMENT, MEASURED_STATES
 from consensus.model.cluster import Cluster
 from consensus.model.secret import DataKey
+from consensus.model.upgrade import Upgrade
 from consensus.outcomes import AnyOutcome, Done, conflict
 from consensus.queries import sealed
 from consensus.queries.isolation_needs import find_unguarded
@@ -84,5 +85,7 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
     if command.level > cluster.feature_level:
         if cluster.feature_level < GUARDED_PLACEMENT <= command.level:
             cluster = msgspec.structs.replace(cluster, unguarded=find_unguarded(draft.state))
+        if cluster.feature_level < MEASURED_STATES <= command.level and draft.state.apps:
+            draft.put(Upgrade(str(MEASURED_STATES), draft.index))
         draft.put_cluster(msgspec.structs.replace(cluster, feature_level=command.level))
     return Done()

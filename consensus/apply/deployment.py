@@ -122,6 +122,12 @@ def _begin(draft: Draft, deployment: Deployment) -> Refusal | None:
     app = draft.state.apps.get(deployment.app)
     if app is None:
         return not_found("app", deployment.app)
+    watched = draft.state.find_deployment(app)
+    if watched is not None and not deployment.reason and rollout.is_only_watched(draft.state, watched):
+        message = f"its watch ended early for {deployment.id}"
+        watched = rollout.finish(draft, app, watched, DeploymentStatus.COMPLETED, message)
+        rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, watched)
+        app = draft.state.apps[app.name]
     if app.rollout:
         return _busy(draft, app)
     refusal = _too_few(app, deployment) or _suspended(draft, app)
@@ -162,7 +168,8 @@ def _two_writers(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) 
     if not name or not app.spec.replicas or draft.state.feature_level < FIELDS_SINCE[VolumeMount, "shared"]:
         return None
     # The canary of a global app replaces the old replica on its node.
-    if rollout.alike(app.spec, spec) or (app.spec.is_global and isinstance(deployment.strategy, Canary)):
+    is_global_canary = app.spec.is_global and isinstance(deployment.strategy, Canary)
+    if is_global_canary or rollout.keeps_replicas(draft.state, app.spec, spec):
         return None
     alone = list_single_writer_volumes(draft.state, app, app.spec) or list_single_writer_volumes(draft.state, app, spec)
     if not alone:

@@ -16,13 +16,15 @@ from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import end_unused, serve_app
 from consensus.apply.task import retire
 from consensus.apply.volume import provide_volumes
-from consensus.log.features import ENDING_APPS, RETURNS_TO_STANDBY
+from consensus.log.features import ENDING_APPS, MEASURED_STATES, RETURNS_TO_STANDBY
 from consensus.model.app import App, Revision, Standby
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, steps_of
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
+from consensus.model.run import RunStatus
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Simple, Strategy
+from consensus.queries.awaited_ports import moves_route
 from consensus.queries.endings import is_one_shot
 from consensus.queries.followed_apps import record_followed
 from consensus.store.anonymous_volumes import list_inherited_mounts
@@ -81,6 +83,27 @@ def alike(one: AppSpec, other: AppSpec) -> bool:
     return without_live_pins(one) == without_live_pins(replace(other, **same))
 
 
+def keeps_replicas(state: State, before: AppSpec, after: AppSpec) -> bool:
+    """Whether a deployment changes the app in place.
+
+    A route that moves to another port needs new replicas: it then stays where it works until they listen there.
+    """
+    return alike(before, after) and not (state.feature_level >= MEASURED_STATES and moves_route(before, after))
+
+
+def is_only_watched(state: State, deployment: Deployment) -> bool:
+    """Whether the deployment has done all its work, and may end early for the next one."""
+    if state.feature_level < MEASURED_STATES or deployment.status is not DeploymentStatus.IN_PROGRESS:
+        return False
+    hooks = deployment.strategy.hooks
+    if hooks is not None and hooks.post is not None and "post" not in deployment.skipped_hooks:
+        run_id = deployment.run_of_hook("post")
+        run = None if run_id is None else state.runs.get(run_id)
+        if run_id is None or (run is not None and run.status is not RunStatus.SUCCEEDED):
+            return False
+    return deployment.promoted
+
+
 def put_deployment(draft: Draft, deployment: Deployment, **changes: Any) -> Deployment:
     """Store `deployment` with `changes` and a new version number."""
     deployment = replace(deployment, version=deployment.version + 1, **changes)
@@ -93,7 +116,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     """Begin with the pre hook, or without one with the first step. The app keeps its spec until the promotion."""
     deployment = replace(_with_image(app, deployment), replicas=_replicas(app, deployment))
     specs = new_specs(app, deployment)
-    same = len(specs) == 1 and alike(app.spec, specs[0])
+    same = len(specs) == 1 and keeps_replicas(draft.state, app.spec, specs[0])
     requested = deployment.strategy
     if not same and must_roll(draft.state, app, specs[0], requested):
         deployment = replace(deployment, strategy=_in_place(requested))

@@ -156,6 +156,9 @@ ENDING_APPS = 4
 """From this level on, the cluster records stopped apps, and deployments note that they update a one-shot."""
 GUARDED_PLACEMENT = 4
 """From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
+MEASURED_STATES = 4
+"""From this level on, replicas wait for their ports, those without a check have the health `none`, and deployments are
+watched after their promotion, during which a further one may begin."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,

@@ -9,6 +9,7 @@ engine_support.py    which settings the process engine cannot honour
 app.py               apps; app_spec.py: their specs
 job.py               jobs; run.py: their runs; schedule.py: cron schedules
 task.py              tasks: replicas of apps and attempts of runs; wait.py: why a placed task cannot start yet
+findings.py          closed ports and crash loops, in the messages of tasks
 deployment.py        deployments; strategy.py: how they proceed; hook.py: commands that they run
 autoscale.py         autoscaling by CPU use
 dependency.py        the order in which apps start
@@ -43,6 +44,7 @@ cloud_provider.py    cloud providers; cloud_machine.py: machines that the cluste
 node_pool.py         node pools
 mount_passwords.py   the passwords in the mount options of volumes
 cluster.py           the cluster's identity and secrets; setting.py: its settings; join_token.py: tokens for new nodes
+upgrade.py           when the cluster has reached a feature level
 namespace.py         namespaces; tenant.py: the tenants that they belong to
 user.py              users, API keys and revoked tokens; access.py: roles and groups
 audit.py             the audit log; origin.py: the user's request that led to a command

@@ -279,6 +279,20 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Domains with paths."""
         return frozenset(route.key for route in self.routes)
 
+    @cached_property
+    def routed_ports(self) -> frozenset[int]:
+        """The container ports that get the requests of routes."""
+        return frozenset(port for route in self.routes if (port := self.port_of(route)) is not None)
+
+    @cached_property
+    def published_container_ports(self) -> Mapping[str, frozenset[int]]:
+        """The container ports that have a host port, by protocol."""
+        published = [port for port in self.ports if port.host_port is not None]
+        return {
+            protocol: frozenset(port.container_port for port in published if port.protocol == protocol)
+            for protocol in ("tcp", "udp")
+        }
+
     def port_of(self, route: HttpRoute) -> int | None:
         """The container port that gets the requests of `route`; None if it is a redirect."""
         if route.redirect is not None:

@@ -94,6 +94,11 @@ class BaseStrategy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return 0.0
 
     @property
+    def has_own_monitor(self) -> bool:
+        """Whether the user has chosen `monitor_s`. The daemon's `deploy_watch` then adds nothing to it."""
+        return False
+
+    @property
     def manual(self) -> bool:
         """Whether each step waits for a promotion by a user."""
         return False
@@ -128,7 +133,8 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
         order: whether new replicas start before old ones stop; by default `start-first`, except where replicas must not
             run twice.
         batch_delay: the pause between two batches.
-        monitor: how long all replicas must serve before the update is complete; by default 2 s.
+        monitor: how long all replicas must serve before the update is complete. By default they are watched for the
+            daemon's `deploy_watch`, 10 s, and the new spec is the app's after 2 s.
     """
 
     max_unavailable: Amount | None = None
@@ -169,6 +175,10 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
     @property
     def monitor_s(self) -> float:
         return 2.0 if self.monitor is None else duration_s(self.monitor)
+
+    @property
+    def has_own_monitor(self) -> bool:
+        return self.monitor is not None
 
     def problems(self) -> Iterator[tuple[str, str]]:
         yield from super().problems()

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from consensus.model.findings import is_about_crashes, is_about_wrong_port
 from consensus.model.namespace import short
 from consensus.model.wait import Wait, wait_in
 
@@ -52,15 +53,17 @@ class DesiredState(enum.IntEnum):
 
 
 class Health(enum.StrEnum):
-    """The result of the probes. A running task without a health check is healthy.
+    """The result of the probes.
 
-    `DEGRADED`: the last probe failed, but not as many as make the task unhealthy. `UNREADY`: the readiness check fails,
+    `NONE`: the task serves, and has no check; below feature level 4 it is `HEALTHY`. `DEGRADED`: it serves, but its
+    last probe failed, it keeps crashing, or a port is closed. `UNREADY`: the readiness check fails or a port is closed,
     which only keeps requests away. `FAILED`: the task ended with an error or could not start.
     """
 
     UNKNOWN = "unknown"
     STARTING = "starting"
     HEALTHY = "healthy"
+    NONE = "none"
     DEGRADED = "degraded"
     UNREADY = "unready"
     UNHEALTHY = "unhealthy"
@@ -69,7 +72,7 @@ class Health(enum.StrEnum):
     @property
     def serves(self) -> bool:
         """Whether the task gets requests."""
-        return self in (Health.HEALTHY, Health.DEGRADED)
+        return self in (Health.HEALTHY, Health.NONE, Health.DEGRADED)
 
 
 class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -110,7 +113,19 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         own, service = self.health, self.service_health
         if isinstance(service, dict):
             service = min(service.values(), key=lambda health: (health.serves, health is Health.HEALTHY))
-        return own if service is None or not own.serves or service is Health.HEALTHY else service
+        if service is None or not own.serves:
+            return own
+        return own if service is Health.HEALTHY and own is not Health.NONE else service
+
+    @property
+    def has_wrong_port(self) -> bool:
+        """Whether the program has started, and listens elsewhere than its routes or published ports lead."""
+        return self.state is TaskState.RUNNING and is_about_wrong_port(self.message)
+
+    @property
+    def keeps_crashing(self) -> bool:
+        """Whether the container runs between two crashes, as far as its last runs show."""
+        return self.state is TaskState.RUNNING and is_about_crashes(self.message)
 
     @property
     def health_by_service(self) -> Mapping[str, Health]:
@@ -255,10 +270,13 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def failing(self) -> bool:
-        """Whether the task counts against its revision: it is unhealthy, could not start, or was restarted."""
+        """Whether the task counts against its revision: it is unhealthy, could not start, was restarted, or is held
+        for its wrong port."""
         status = self.status
         ended = status.state in (TaskState.FAILED, TaskState.COMPLETED)
         if ended or status.restart_count > 0 or self.health is Health.UNHEALTHY:
+            return True
+        if status.health is Health.UNREADY and status.has_wrong_port:
             return True
         return bool(self.containers) and any(other.failing for other in self.containers.values())
 

@@ -1,5 +1,6 @@
 """Questions about a State that the API, the leader and the nodes must answer alike. All are pure.
 
+awaited_ports.py    the ports on which a replica must listen before it gets requests
 certificates.py     which certificate serves a domain
 confinement.py      keeps what users of single namespaces write off the process engine, where it would run as the
                     daemon's user
@@ -9,6 +10,7 @@ drain.py            the progress of a node's drain, and the reasons why tasks ar
 endings.py          apps that are stopped, replicas that have ended, and what that means for the apps that depend on
                     them
 endpoints.py        whether the name of a service leads to its virtual address, and which replicas get its connections
+first_start.py      whether the first replicas of a new app work
 followed_apps.py    apps that restart after an app that they depend on was updated or restarted
 image_policy.py     what the security policies say of images
 isolation_needs.py  which workloads depend on the packet rules of their node

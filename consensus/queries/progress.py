@@ -7,6 +7,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, Share, shares
+from consensus.model.findings import names_closed_port
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.queries.endings import has_ended, must_complete
@@ -56,7 +57,7 @@ def _was_before(task: Task, deployment: Deployment) -> bool:
     return deployment.in_place and task.created_at_s < (deployment.started_at_s or 0.0)
 
 
-def _find_serving_since_s(task: Task, wall_s: float) -> float:
+def find_serving_since_s(task: Task, wall_s: float) -> float:
     """Return since when the task has served, by its node's clock.
 
     If that clock is wrong, since the task was created.
@@ -87,7 +88,7 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
     if deployment.new_revisions:
         checked = state.specs[app.name, deployment.new_revision].is_checked
     least_s = strategy.min_healthy_s(checked=checked)
-    since = [_find_serving_since_s(task, wall_s) for task in tasks if state.serves(task)]
+    since = [find_serving_since_s(task, wall_s) for task in tasks if state.serves(task)]
     # If the clock of the node that began the deployment is ahead, the first step does not wait until that time.
     step_is_ahead = deployment.step_at_s > wall_s + CLOCK_SKEW_S
     failing = [task for task in tasks if task.failing]
@@ -113,6 +114,22 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
             [*([] if deployment.promoted or step_is_ahead else [deployment.step_at_s]), *since], default=0.0
         ),
     )
+
+
+def list_added_route_ports(state: State, app: App, deployment: Deployment) -> frozenset[int]:
+    """Return the ports to which only new routes lead, if the deployment has added them to running replicas."""
+    old = state.specs.get((app.name, deployment.old_revision))
+    if old is None or not (deployment.in_place and deployment.promoted):
+        return frozenset()
+    return app.spec.routed_ports - old.routed_ports
+
+
+def describe_closed_route(state: State, app: App, deployment: Deployment) -> str:
+    """Return the message of a replica that listens elsewhere than a route that the deployment has added; "" if none."""
+    ports = list_added_route_ports(state, app, deployment)
+    statuses = (task.status for task in _list_wanted(state, app, deployment)) if ports else ()
+    messages = (status.message for status in statuses if status.has_wrong_port)
+    return min((text for text in messages if any(names_closed_port(text, port) for port in ports)), default="")
 
 
 def is_within_ratio(state: State, app: App, deployment: Deployment) -> bool:

@@ -51,6 +51,7 @@ from consensus.model.service import Service
 from consensus.model.setting import Setting
 from consensus.model.task import Task
 from consensus.model.tenant import Tenant, Use
+from consensus.model.upgrade import Upgrade
 from consensus.model.user import ApiKey, RevokedToken, User
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import DiscardedCopy, KeptCopy, LiveCopy
@@ -170,6 +171,7 @@ class State(Struct, frozen=True, kw_only=True):
         Map[str, KeptCopy], Table(key="id", kind="kept-copy", namespace=_get_own_namespace, level=4)
     ] = Map()
     discarded_copies: Annotated[Map[str, DiscardedCopy], Table(key="id", level=4)] = Map()
+    upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

@@ -53,6 +53,7 @@ def make_api_deps(
         )
 
     return api_deps.Deps(
+        deploy_watch_s=config.deploy_watch_s,
         replica=core.fsm,
         proposer=core.proposer,
         cluster=cluster.view,

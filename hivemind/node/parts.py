@@ -140,5 +140,6 @@ def _make_orchestrator(core: NodeCore, cluster: ClusterParts, containers: Contai
             lost_after_s=config.lost_after_s,
             restart_grace_s=config.restart_grace_s,
             voter_grace_s=config.voter_grace_s,
+            deploy_watch_s=config.deploy_watch_s,
         ),
     )

@@ -21,6 +21,7 @@ class OrchestratorConfig(Struct, frozen=True, kw_only=True):
             it, and users do not notice it.
         cpu_read_s: the period of reading the CPU counters of apps that are scaled by CPU use. A reading takes their
             nodes about 1 ms a replica, and a change shows after two readings.
+        deploy_watch_s: how long new replicas must keep running before their deployment is complete; 0 for no watch.
         retry_pause_s: the pause after a proposal that failed or was refused.
     """
 
@@ -31,6 +32,7 @@ class OrchestratorConfig(Struct, frozen=True, kw_only=True):
     settle_s: float = 10.0
     batch_window_s: float = 0.005
     cpu_read_s: float = 2.0
+    deploy_watch_s: float = 0.0
     retry_pause_s: float = 0.2
     propose_timeout_s: float = 10.0
 
@@ -48,5 +50,5 @@ class OrchestratorConfig(Struct, frozen=True, kw_only=True):
         """Raises ValueError with the name of the wrong setting."""
         for name in self.__struct_fields__:
             value = getattr(self, name)
-            if isinstance(value, float) and value <= 0:
+            if isinstance(value, float) and value <= 0 and (name, value) != ("deploy_watch_s", 0):
                 raise ValueError(f"{name} must be positive, got {value:g}")

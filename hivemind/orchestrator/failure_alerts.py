@@ -157,7 +157,7 @@ def _fails(task: Task) -> bool:
     if task.node_id is None:
         # A replica that waits for another app has not failed. That app has its own alert.
         return task.lacks_place
-    if task.health in (Health.UNHEALTHY, Health.UNREADY):
+    if task.health in (Health.UNHEALTHY, Health.UNREADY) or status.has_wrong_port or status.keeps_crashing:
         return True
     loops = status.restart_count >= _LOOPS_FROM
     if status.state is TaskState.FAILED:

@@ -17,6 +17,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineDeployment
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.model.quantity import duration_s
+from consensus.queries.first_start import describe_failed_start, find_proven_at_s
 from consensus.queries.namespaces import map_homes
 from consensus.queries.pipeline_turns import Turns
 from consensus.store.names import find_or_make_key
@@ -35,8 +36,11 @@ _NEVER = float("inf")
 _Decision = AssignPipelineRun | EndPipelineRun
 
 
-def plan(state: State, wall_s: float) -> tuple[list[_Decision], float]:
-    """The decisions, and when to look again although nothing changes. Both are in Unix seconds."""
+def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decision], float]:
+    """The decisions, and when to look again although nothing changes. Both are in Unix seconds.
+
+    `watch_s` is how long the replicas of a new app must keep running.
+    """
     commands: list[_Decision] = []
     due_s = _NEVER
     busy = Counter(run.node_id for run in state.pipeline_runs.values() if not run.status.ended and run.node_id)
@@ -44,7 +48,7 @@ def plan(state: State, wall_s: float) -> tuple[list[_Decision], float]:
     for run in _current(state):
         with contained(f"pipeline {run.pipeline}"):
             if run.step == DEPLOY:
-                end, at_s = _deployed(state, run, wall_s)
+                end, at_s = _deployed(state, run, wall_s, watch_s)
                 due_s = min(due_s, at_s)
                 commands += [] if end is None else [end]
             elif run.node_id and not _is_lost(state, run.node_id):
@@ -116,7 +120,7 @@ def _place(state: State, run: PipelineRun, busy: Counter[str]) -> str:
     return min(able, key=lambda node_id: (node_id != with_cache, busy[node_id], node_id), default="")
 
 
-def _deployed(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPipelineRun | None, float]:
+def _deployed(state: State, run: PipelineRun, wall_s: float, watch_s: float) -> tuple[EndPipelineRun | None, float]:
     """The end of a run whose app is deployed or has failed, and else when it will have failed."""
     pipeline = state.pipelines[run.pipeline]
     if run.deployed is not None and run.deployed.deployment_id:
@@ -132,7 +136,7 @@ def _deployed(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPipelin
     app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
     if app is None:
         return _end(run, f"deploy: app {pipeline.app!r} was deleted"), _NEVER
-    return _serving(state, run, app, _deadline_s(pipeline, app), wall_s)
+    return _serving(state, run, app, _deadline_s(pipeline, app), wall_s, watch_s)
 
 
 def _deadline_s(pipeline: Pipeline, app: App) -> float:
@@ -141,12 +145,15 @@ def _deadline_s(pipeline: Pipeline, app: App) -> float:
 
 
 def _serving(
-    state: State, run: PipelineRun, app: App, deadline_s: float, wall_s: float
+    state: State, run: PipelineRun, app: App, deadline_s: float, wall_s: float, watch_s: float
 ) -> tuple[EndPipelineRun | None, float]:
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted]
     serving = sum(state.serves(state.view_as_endpoint(task)) for task in tasks)
+    if why := describe_failed_start(state, app):
+        return _end(run, f"deploy: {why}"), _NEVER
     if serving >= app.spec.replicas:
-        return _end(run), _NEVER
+        proven_at_s = find_proven_at_s(state, app, wall_s, watch_s)
+        return (_end(run), _NEVER) if wall_s >= proven_at_s else (None, proven_at_s)
     if wall_s < deadline_s:
         return None, deadline_s
     message = next((f": {task.message}" for task in tasks if task.message), "")

@@ -236,7 +236,8 @@ class Plans:
             return None
 
         def judge(apps: Sequence[str]) -> tuple[Sequence[AnyCommand], float]:
-            return rollout.judge(replace(state, changing_apps=_keep(state.changing_apps, apps)), wall_s)
+            kept = replace(state, changing_apps=_keep(state.changing_apps, apps))
+            return rollout.judge(kept, wall_s, self._config.deploy_watch_s)
 
         def make() -> Sequence[AnyCommand]:
             # Only the next round reads the time, so a thread may set it.
@@ -269,7 +270,7 @@ class Plans:
         if not state.pipeline_runs:
             self._pipelines_due_at_s = INF
             return _decided("pipelines", scheduled)
-        commands, self._pipelines_due_at_s = pipelines.plan(state, wall_s)
+        commands, self._pipelines_due_at_s = pipelines.plan(state, wall_s, self._config.deploy_watch_s)
         return _decided("pipelines", [*scheduled, *commands])
 
     def _failure_alerts(self, state: State, now_s: float, wall_s: float) -> Job:

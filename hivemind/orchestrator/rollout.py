@@ -9,14 +9,18 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.commands import AdvanceDeployment, EndStandby, ForgetRuns
+from consensus.log.features import MEASURED_STATES
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency
 from consensus.queries.progress import (
+    CLOCK_SKEW_S,
     Progress,
+    describe_closed_route,
     describe_failures,
     is_still_testing,
+    list_added_route_ports,
     list_new_tasks,
     measure_progress,
     tolerates,
@@ -27,6 +31,8 @@ from hivemind.orchestrator.scheduler.impossible import why_impossible
 
 Command = AdvanceDeployment | EndStandby | ForgetRuns
 INF = float("inf")
+ROUTE_WATCH_S = 3.0
+"""How long nodes have to report that running replicas do not listen on the port of a new route."""
 
 
 class Wait(Struct, frozen=True):
@@ -43,20 +49,25 @@ def plan(state: State, wall_s: float) -> list[Command]:
     return judge(state, wall_s)[0]
 
 
-def judge(state: State, wall_s: float) -> tuple[list[Command], float]:
-    """The commands, and when to look again if the state does not change, in Unix seconds; infinity for never."""
+def judge(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[Command], float]:
+    """The commands, and when to look again if the state does not change, in Unix seconds; infinity for never.
+
+    `watch_s` is how long new replicas must keep running before their deployment is complete.
+    """
     apps = [state.apps[name] for name in sorted(state.changing_apps)]
-    decisions = [_decide_app(state, app, wall_s) for app in apps if not state.is_suspended(app.spec.namespace)]
+    decisions = [_decide_app(state, app, wall_s, watch_s) for app in apps if not state.is_suspended(app.spec.namespace)]
     commands = [*(decision for decision in decisions if not isinstance(decision, Wait)), *forgotten(state)]
     due_at_s = min((each.until_s if isinstance(each, Wait) else wall_s for each in decisions), default=INF)
     return commands, due_at_s
 
 
-def _decide_app(state: State, app: App, wall_s: float) -> AdvanceDeployment | EndStandby | Wait:
+def _decide_app(state: State, app: App, wall_s: float, watch_s: float) -> AdvanceDeployment | EndStandby | Wait:
     deployment, standby = state.find_deployment(app), app.standby
     until_s = INF
     if deployment is not None:
         decision = _decide(state, app, deployment, wall_s)
+        if not isinstance(decision, Wait) and decision[0] is Move.COMPLETE:
+            decision = _watch(state, app, deployment, wall_s, watch_s) or decision
         if not isinstance(decision, Wait):
             return _advance(state, deployment, *decision)
         until_s = decision.until_s
@@ -100,6 +111,27 @@ def _decide_forward(state: State, app: App, deployment: Deployment, wall_s: floa
     if not complete and not late:
         return Wait(min(seen.counts_next_at_s, deadline_s))
     return _go_on(state, deployment, seen, wall_s, complete=complete)
+
+
+def _watch(state: State, app: App, deployment: Deployment, wall_s: float, watch_s: float) -> Decision | None:
+    """What delays or prevents the completion of a deployment whose new replicas all serve; None if nothing does.
+
+    The watch follows the promotion, so that new ports and routes do not wait for it. A replica that fails meanwhile
+    fails the deployment like any other.
+    """
+    # Below this level, the watch would make the cluster refuse further deployments.
+    if state.feature_level < MEASURED_STATES or deployment.strategy.has_own_monitor:
+        return None
+    if not tolerates(deployment) and (why := describe_closed_route(state, app, deployment)):
+        return Move.FAIL, why
+    if not deployment.in_place:
+        # Replicas that may fail, and serve again and again, do not prolong it.
+        since_s = min(measure_progress(state, app, deployment, wall_s).steady_at_s, deployment.step_at_s)
+    elif list_added_route_ports(state, app, deployment) and deployment.step_at_s <= wall_s + CLOCK_SKEW_S:
+        since_s, watch_s = deployment.step_at_s, min(watch_s, ROUTE_WATCH_S)
+    else:
+        return None
+    return Wait(since_s + watch_s) if watch_s and wall_s < since_s + watch_s else None
 
 
 def _complete(state: State, app: App, deployment: Deployment, seen: Progress) -> bool:

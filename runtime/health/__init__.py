@@ -5,6 +5,9 @@ tracker    pure: derives the health of a container from the results of one check
 checkup    pure: which checks of a container run now, and its health from the results of all of them
 probes     runs one probe or action: a command, an HTTP or gRPC request, or a TCP connection
 grpc_health   pure: the messages of the gRPC health service
+port_verdict  pure: whether a container listens on the ports of its routes or the published ones, or has the wrong port
+port_check    probes these ports until they listen
+sockets    reads where a container's processes listen
 prober     runs the checks of this node's containers periodically, and stores their results
 
 `runtime.tasks.probing` derives the checks and actions of a container from its spec and its state, which has the

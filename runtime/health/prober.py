@@ -9,13 +9,16 @@ import trio
 
 from consensus.model.task import Health
 from runtime.container_access import HealthRecord, HealthReport
-from runtime.engine.base import Engine
+from runtime.engine.base import ContainerState, Engine
 from runtime.health.checkup import HISTORY_LENGTH, CheckName, Checkup, Verdict
 from runtime.health.plan import Checks
+from runtime.health.port_check import check_ports
+from runtime.health.port_verdict import PortTarget
 from runtime.health.probes import ProbeResult, Probes
 from runtime.supervision.containment import contain, explain
 from runtime.supervision.restarts import keep_running
 
+NO_CHECK = "running; no health check is set"
 _MIN_PAUSE_S = 0.1
 _RETRY_S = 1.0
 _WORST_FIRST = (
@@ -25,6 +28,7 @@ _WORST_FIRST = (
     Health.STARTING,
     Health.DEGRADED,
     Health.HEALTHY,
+    Health.NONE,
     Health.UNKNOWN,
 )
 
@@ -53,6 +57,7 @@ class Prober:
         self._now_s = now_s
         self._scopes: dict[str, dict[str | None, trio.CancelScope]] = {}
         self._checkups: dict[str, dict[str | None, Checkup]] = {}
+        self._port_scopes: dict[str, trio.CancelScope] = {}
         self._notes: dict[str, HealthRecord] = {}
 
     def start(
@@ -77,6 +82,38 @@ class Prober:
         scope = self._scopes.setdefault(task_id, {})[service] = trio.CancelScope()
         nursery.start_soon(self._follow, task_id, scope, checkup, checks, changed)
 
+    def start_port_check(
+        self,
+        nursery: trio.Nursery,
+        task_id: str,
+        target: PortTarget,
+        container: ContainerState,
+        *,
+        serves: bool,
+        changed: Changed,
+    ) -> None:
+        """Probe the awaited ports of a container in `nursery` until they listen, or until `stop`."""
+        self.stop_port_check(task_id)
+        scope = self._port_scopes[task_id] = trio.CancelScope()
+        age_s = 0.0 if container.started_at_s is None else self._now_s() - container.started_at_s
+
+        def tell(verdict: Verdict) -> None:
+            if not scope.cancel_called:
+                if task_id not in self._checkups:
+                    self.note(task_id, verdict.health if verdict.message else Health.NONE, verdict.message or NO_CHECK)
+                changed(verdict)
+
+        async def check() -> None:
+            with scope:
+                run = partial(check_ports, target, container, serves=serves, age_s=age_s, changed=tell)
+                await keep_running(f"container {task_id}", run)
+
+        nursery.start_soon(check)
+
+    def stop_port_check(self, task_id: str) -> None:
+        if (scope := self._port_scopes.pop(task_id, None)) is not None:
+            scope.cancel()
+
     def note(self, task_id: str, health: Health, message: str) -> None:
         """Record a health that no probe found: the task runs without a check, or its run has failed."""
         record = HealthRecord(self._now_s(), health, message)
@@ -89,6 +126,7 @@ class Prober:
     def stop(self, task_id: str) -> None:
         """Stop all checks of a task, and forget the results of its services' checks."""
         self._stop(task_id, None)
+        self.stop_port_check(task_id)
         for service in list(self._checkups.get(task_id, ())):
             if service is not None:
                 self.stop_service(task_id, service)

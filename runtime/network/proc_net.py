@@ -42,6 +42,17 @@ def listening_udp(lines: Iterable[str], bind: str, matters: Callable[[int], bool
             yield from _conflicts(local, bind, "udp")
 
 
+def list_listeners(
+    lines: Iterable[str], protocol: str
+) -> Iterator[tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int, int]]:
+    """Yield address, port and inode of each socket that waits for clients. `lines` may be those of several files."""
+    for line in lines:
+        _, local, _, state, _, _, _, _, _, inode, *_ = line.split()
+        if state == (_LISTEN if protocol == "tcp" else _UNCONNECTED):
+            address, port = local.split(":")
+            yield _address(address), int(port, 16), int(inode)
+
+
 def _conflicts(local: str, bind: str, protocol: str) -> Iterator[PublishedPort]:
     """A socket bound to one address leaves its port free on the others, but not on the wildcard address."""
     address, port = local.split(":")

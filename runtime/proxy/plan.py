@@ -118,6 +118,11 @@ def _port(spec: AppSpec, newest: AppSpec, route: HttpRoute) -> int | None:
     """The container port of replicas with `spec`, which may be older than the route and number its ports otherwise."""
     if route.redirect is not None:
         return None
+    if spec.routes is not newest.routes and route.key in spec.route_keys:
+        # Each version listens where its own route says, also before and after the deployment's promotion.
+        own = next(each for each in spec.routes if each.key == route.key)
+        if own.redirect is None:
+            return spec.port_of(own)
     if isinstance(route.port, str) and route.port in spec.tcp_port_names:
         return spec.tcp_port_names[route.port]
     if route.port is None and (first := spec.first_tcp_port) is not None:

@@ -4,6 +4,7 @@ lifecycle          pure: decides the next operation of one task; takes `inputs`,
 status             pure: how the reported status follows the container
 restarts           pure: whether, and after what pause, an exited container is restarted; `pauses`: all other pauses
 probing            pure: which health probes a task needs
+observations       pure: what closed ports and crash loops add to the results of the checks
 port_names         pure: replaces the names of ports in checks by their numbers
 container_exit     pure: why a container ended
 former_container   pure: what the labels of an unknown container say

@@ -14,7 +14,7 @@ from consensus.model.wait import AwaitsWriter, sentence
 from runtime import labels
 from runtime.health.checkup import Verdict
 from runtime.health.plan import Action
-from runtime.health.prober import Prober, contain_probe
+from runtime.health.prober import NO_CHECK, Prober, contain_probe
 from runtime.supervision.containment import contain, contained, explain
 from runtime.tasks.effects import (
     Cancel,
@@ -30,8 +30,10 @@ from runtime.tasks.effects import (
     ReportRemoved,
     RetryAt,
     Start,
+    StartPortCheck,
     StartProbes,
     Stop,
+    StopPortCheck,
     StopProbes,
     StopServiceProbes,
 )
@@ -45,6 +47,7 @@ from runtime.tasks.inputs import (
     Input,
     LoginsChanged,
     Permitted,
+    PortsProbed,
     Probed,
     Progressed,
     Seen,
@@ -197,6 +200,10 @@ class TaskDriver:
                 self._nursery.start_soon(self._wake_at, lifecycle, at_s)
             case StartProbes():
                 self._start_probes(lifecycle, effect)
+            case StartPortCheck():
+                self._start_port_check(lifecycle, effect)
+            case StopPortCheck():
+                self._prober.stop_port_check(task_id)
             case StopProbes():
                 self._prober.stop(task_id)
             case StopServiceProbes(service):
@@ -220,7 +227,7 @@ class TaskDriver:
     def _start_probes(self, lifecycle: TaskLifecycle, effect: StartProbes) -> None:
         run, service = effect.restart_count, effect.service
         if effect.checks is None:
-            self._prober.note(lifecycle.task_id, effect.health, "running; no health check is set")
+            self._prober.note(lifecycle.task_id, effect.health, effect.message or NO_CHECK)
             return
         self._prober.start(
             self._nursery,
@@ -229,6 +236,16 @@ class TaskDriver:
             since=Verdict(effect.health, effect.message),
             changed=lambda new: self._feed(lifecycle, Probed(run, new.health, new.message, service)),
             service=service,
+        )
+
+    def _start_port_check(self, lifecycle: TaskLifecycle, effect: StartPortCheck) -> None:
+        self._prober.start_port_check(
+            self._nursery,
+            lifecycle.task_id,
+            effect.target,
+            effect.container,
+            serves=effect.serves,
+            changed=lambda new: self._feed(lifecycle, PortsProbed(effect.restart_count, new.health, new.message)),
         )
 
     async def _operate(self, lifecycle: TaskLifecycle, operation: Operation, scope: trio.CancelScope) -> None:

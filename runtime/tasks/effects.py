@@ -8,8 +8,9 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import DEFAULT
 from consensus.model.task import Health, Task, TaskStatus
 from consensus.model.wait import AwaitsWriter
-from runtime.engine.base import PullPolicy
+from runtime.engine.base import ContainerState, PullPolicy
 from runtime.health.plan import Action, Checks
+from runtime.health.port_verdict import PortTarget
 from runtime.logs.former_container import FormerContainer
 
 
@@ -100,6 +101,19 @@ class StartProbes(Struct, frozen=True):
     message: str = ""
 
 
+class StartPortCheck(Struct, frozen=True):
+    """Probe the awaited ports in run `restart_count` until they listen. `serves`: the task gets requests already."""
+
+    restart_count: int
+    target: PortTarget
+    container: ContainerState
+    serves: bool
+
+
+class StopPortCheck(Struct, frozen=True):
+    """Stop the probes of the awaited ports."""
+
+
 class StopProbes(Struct, frozen=True):
     """Stop all probes of the task."""
 
@@ -137,6 +151,8 @@ Effect = (
     | Cancel
     | RetryAt
     | StartProbes
+    | StartPortCheck
+    | StopPortCheck
     | StopProbes
     | StopServiceProbes
     | NoteEnd

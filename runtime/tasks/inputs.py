@@ -10,18 +10,22 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, Task
 from consensus.model.wait import AwaitsWriter
+from consensus.queries.awaited_ports import AwaitedPorts
 from runtime.engine.base import ContainerState
 
 
 class Desired(Struct, frozen=True):
     """The cluster's state assigns the task to this node, to run or to be removed.
 
-    `service_checks` are the health checks of the services of the task's app; "" is its own service.
+    `service_checks` are the health checks of the services of the task's app; "" is its own service. `is_observed` and
+    `awaited_ports` are as `is_enabled` and `awaited` of `Observations`.
     """
 
     task: Task
     spec: AppSpec
     service_checks: Mapping[str, ServiceCheck] = {}
+    is_observed: bool = False
+    awaited_ports: AwaitedPorts | None = None
 
 
 class Unassigned(Struct, frozen=True):
@@ -124,6 +128,14 @@ class Probed(Struct, frozen=True):
     service: str | None = None
 
 
+class PortsProbed(Struct, frozen=True):
+    """The verdict on the awaited ports in run `restart_count` changed."""
+
+    restart_count: int
+    health: Health
+    message: str = ""
+
+
 class Due(Struct, frozen=True):
     """The time of a RetryAt has come."""
 
@@ -143,5 +155,6 @@ Input = (
     | Cancelled
     | Progressed
     | Probed
+    | PortsProbed
     | Due
 )

@@ -17,7 +17,7 @@ from consensus.model.restart import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import Verdict, adopted_verdict, first_verdict
+from runtime.health.checkup import Verdict, first_verdict
 from runtime.health.plan import Checks
 from runtime.logs.former_container import FormerContainer
 from runtime.tasks import status as task_status
@@ -50,6 +50,7 @@ from runtime.tasks.inputs import (
     Input,
     LoginsChanged,
     Permitted,
+    PortsProbed,
     Probed,
     ProcessExited,
     Progressed,
@@ -57,6 +58,7 @@ from runtime.tasks.inputs import (
     Succeeded,
     Unassigned,
 )
+from runtime.tasks.observations import Observations
 from runtime.tasks.pauses import Pauses
 from runtime.tasks.probing import Probing, checks_of, pre_stop_of
 from runtime.tasks.restarts import Restarts
@@ -103,6 +105,7 @@ class TaskLifecycle:
         # The results of the container's checks, and the messages of its services' checks.
         self._verdict = Verdict(Health.UNKNOWN)
         self._service_messages: dict[str, str] = {}
+        self._observations = Observations()
         self._removed_reported = False
         # Whether the task had failed, or did not serve, when it was removed. The end of its log is then kept.
         self._has_failed = False
@@ -199,7 +202,11 @@ class TaskLifecycle:
             case Probed() if item.restart_count == self.status.restart_count:
                 if self.status.state is TaskState.RUNNING:
                     self._probed(item, now_s)
-            case Succeeded() | Failed() | Cancelled() | Progressed() | Probed() | Due():
+            case PortsProbed() if item.restart_count == self.status.restart_count:
+                self._observations.note_ports(Verdict(item.health, item.message))
+                if self.status.state is TaskState.RUNNING and not task_status.is_interrupted(self.status):
+                    self._update(health=self._combine(now_s).health)
+            case Succeeded() | Failed() | Cancelled() | Progressed() | Probed() | PortsProbed() | Due():
                 pass
             case _:
                 assert_never(item)
@@ -214,13 +221,14 @@ class TaskLifecycle:
         # flight when the daemon ended is applied after its restart.
         if self._task is None or not self._permitted.start or not self.status.follows(task.status):
             self.status = self._reported = task.status
-            self._verdict = adopted_verdict(task.status.health, task.status.message)
+            self._verdict = self._observations.adopt(task.status)
         if self._task is not None and self._task.desired_state is not task.desired_state:
             self._pauses.until_s = 0.0
         if not (task.wanted or task.run):
             self._has_failed = self._has_failed or task.failing or task_status.does_not_serve(task.status)
         self._task, self._spec, self._service_checks = task, desired.spec, desired.service_checks
         self._last_task = task
+        self._observations.is_enabled, self._observations.awaited = desired.is_observed, desired.awaited_ports
         if self._restarts is None:
             self._restarts = Restarts(RestartPolicy(policy="no") if self._runs_once else desired.spec.restart)
 
@@ -234,11 +242,18 @@ class TaskLifecycle:
             self._update(service_health=task_status.joined(results))
             return
         self._verdict = Verdict(verdict.health, verdict.message)
-        self._update(health=verdict.health)
+        self._update(health=self._combine(now_s).health)
         spec = self._spec
         if served and self._must_stop and spec is not None and (spec.pre_stop or spec.readiness_check) is not None:
             # The container can still answer requests, so the replica first leaves the endpoints.
             self._effects.append(RetryAt(self._pauses.delay_restart(now_s + spec.drain_timeout_s)))
+
+    def _combine(self, now_s: float) -> Verdict:
+        """Return the verdict of the running container's checks together with the other observations."""
+        if self._checks is None:
+            return self._verdict
+        container, _, checks = self._checks
+        return self._observations.combine(self._verdict, checks, container, now_s)
 
     def _note_event(self, event: ContainerEvent) -> None:
         known = self.container
@@ -320,7 +335,7 @@ class TaskLifecycle:
         if (self._runs_once and state.terminal) or (container is None and not self._permitted.start):
             return
         if container is not None and container.status in _ALIVE:
-            self._note_running(container)
+            self._note_running(container, now_s)
             if self._may_start and self._must_stop and self._pauses.over(now_s):
                 self._stop(container)
         elif container is not None and container.interrupted and state is TaskState.RUNNING and self._resumes:
@@ -385,7 +400,7 @@ class TaskLifecycle:
             self._update(engine_id=container.engine_id)
             self._start(container)
 
-    def _note_running(self, container: ContainerState) -> None:
+    def _note_running(self, container: ContainerState, now_s: float) -> None:
         assert self._spec is not None
         if self._checks is None or self._checks[0] is not container or self._checks[1] is not self._spec:
             self._checks = container, self._spec, checks_of(self._spec, container)
@@ -394,21 +409,26 @@ class TaskLifecycle:
             self._verdict, self._service_messages = first_verdict(checks), {}
             service_health = dict.fromkeys(self._service_checks, Health.STARTING)
             self.status = task_status.started(self.status, container, self._verdict.health, service_health)
+            self._effects += self._observations.note_start(self.status.restart_count, now_s)
         elif self._service_checks.keys() != (known := self.status.health_by_service).keys():
             # A service check was added or removed. The task serves until a new check finds it unhealthy.
             results = {name: known.get(name, Health.HEALTHY) for name in self._service_checks}
             self._update(service_health=task_status.joined(results))
-        message = self._verdict.message
+        run = self.status.restart_count
+        self._effects += self._observations.follow(self._verdict, checks, container, run)
+        verdict = self._combine(now_s)
+        message = verdict.message
         if self._service_checks and not message:
             message = next(filter(None, map(self._service_messages.get, self._service_checks)), "")
         self._update(
+            health=verdict.health,
             message=message,
             engine_id=container.engine_id,
             ip_address=container.address,
             ip6_address=container.address6,
             port_map=dict(container.port_map),
         )
-        self._effects += self._probes.follow(checks, self.status.restart_count, self._verdict)
+        self._effects += self._probes.follow(checks, run, verdict if checks is None else self._verdict)
         self._effects += self._probes.follow_services(self._service_checks, container, self._spec, self.status)
 
     def _exited(self, container: ContainerState | None, now_s: float) -> None:
@@ -422,6 +442,8 @@ class TaskLifecycle:
         message = self.status.message if unhealthy else exit_message(container, has_memory_limit=is_limited)
         if unhealthy and not self._failed_post_start:
             message = f"unhealthy: {message}"
+        is_crash = failed and not unhealthy and not container.interrupted
+        self._observations.note_exit(message, ran_s=ran_s(container), is_crash=is_crash)
         self._end_run(TaskState.FAILED if failed else TaskState.COMPLETED, message)
         # The container may have exited before the agent saw it run, so its status can lack a start time.
         started_at_s = container.started_at_s or self.status.started_at_s
@@ -507,4 +529,5 @@ class TaskLifecycle:
             self._effects.append(NoteEnd(message))
 
     def _stop_probes(self) -> None:
+        self._observations.note_probes_stopped()
         self._effects += self._probes.stop()

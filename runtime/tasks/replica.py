@@ -130,7 +130,7 @@ class Replica:
             waits_for=None,
             containers={},
         )
-        return Desired(task, self.specs[name])
+        return Desired(task, self.specs[name], is_observed=self.desired.is_observed)
 
     def look(self, members: Members) -> list[RunAgain | Halt]:
         """Note what has changed, and return what must happen outside of the lifecycles' own decisions."""

@@ -54,3 +54,16 @@ def test_replicas_on_a_lost_node_have_an_unknown_status() -> None:
     seen, unseen = (container_item(feed.state, task) for task in feed.tasks())
     assert (seen.status, seen.health.status, seen.message) == ("running", "healthy", "")
     assert (unseen.status, unseen.health.status, unseen.message) == ("unknown", "unknown", "node n2 is lost")
+
+
+def test_replicas_on_a_node_that_restarts_have_an_unknown_status() -> None:
+    """The machine may be off."""
+    feed = Feed()
+    feed.add_nodes(1)
+    feed.accepted(c.DeployApp(spec("web", 1)))
+    feed.accepted(c.PlaceTasks([c.Placement(feed.tasks()[0].id, "n1")]))
+    feed.report(running(), feed.tasks()[0].id)
+    feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.RESTARTING))
+    item, unseen = app_item(feed.state, feed.state.apps["web"]), container_item(feed.state, feed.tasks()[0])
+    assert (item.status, item.running_replicas) == ("unknown", 0)
+    assert (unseen.status, unseen.health.status, unseen.message) == ("unknown", "unknown", "node n1 is restarting")

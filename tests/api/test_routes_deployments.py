@@ -49,7 +49,7 @@ async def test_a_deployment_responds_as_in_the_api_reference(admin: Any, world: 
     )
     progress = await admin.get(f"/deployments/{deployment_id}/status")
     assert (progress["status"], progress["current_step"], progress["current_replicas"]) == ("in_progress", 1, 0)
-    message = "Deploying new containers: 0 of 3 new replicas healthy"
+    message = "Deploying new containers: 0 of 3 new replicas ready"
     (item,) = (await admin.get("/deployments"))["deployments"]
     detail, app = await admin.get(f"/deployments/{deployment_id}"), await admin.get("/apps/web")
     assert {progress["message"], item["message"], detail["message"], app["deployment_message"]} == {message}

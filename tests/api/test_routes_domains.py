@@ -55,7 +55,7 @@ async def test_a_domain_says_why_it_does_not_answer(admin: Any, world: World) ->
     await closed(world, "shop.example.com: secret staff: expected htpasswd")
     domains = (await admin.get("/domains"))["domains"]
     assert {each["name"]: (each["answering_nodes"], each["nodes"], each["message"]) for each in domains} == {
-        "plain.example.com": (1, 1, "app 'web' has no replica that serves"),
+        "plain.example.com": (0, 1, "app 'web' has no replica that serves"),
         "shop.example.com": (0, 1, "node node-1: secret staff: expected htpasswd"),
     }
 
@@ -125,4 +125,5 @@ async def test_the_problem_of_a_deleted_domain_concerns_no_other(admin: Any, wor
         "POST", "/deploy", {"name": "web", "image": "i", "ports": [{"container_port": 80}], "routes": ROUTES}
     )
     await closed(world, "gone.example.com: route /admin is left out: haproxy refuses it")
-    assert (await admin.get("/domains/plain.example.com"))["answering_nodes"] == 1
+    (node,) = (await admin.get("/domains/plain.example.com"))["by_node"]
+    assert node["reason"] == "app 'web' has no replica that serves"

@@ -47,7 +47,7 @@ def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
     page.get_by_role("spinbutton", name="Replicas").fill("2")
     expect(page.get_by_role("dialog")).to_contain_text("hivemind app scale shop 2")
     page.get_by_role("dialog").get_by_role("button", name="Scale").click()
-    expect(page.get_by_role("row", name="shop-2").get_by_text("healthy")).to_be_visible()
+    expect(page.get_by_role("row", name="shop-2").get_by_text("no check")).to_be_visible()
 
     page.get_by_role("button", name="Restart", exact=True).click()
     page.get_by_role("dialog").get_by_role("button", name="Restart").click()

@@ -22,7 +22,8 @@ from runtime import labels
 from tests.lab.host import Host
 from tests.lab.lab import Lab
 from tests.lab.process import HostProcess
-from tests.support.cluster import Cluster, Node
+from tests.support.apps import is_up
+from tests.support.cluster import NO_WATCH, Cluster, Node
 from tests.support.waiting import wait_until
 
 NOT_YET = (httpx2.TransportError,)
@@ -48,7 +49,7 @@ class LabNode(Node):
 
     def start(self) -> None:
         assert not self.is_running(), f"{self.name} runs already"
-        self._on_host = self.host.popen(self.argv, log=self.log)
+        self._on_host = self.host.popen(self.argv, NO_WATCH, log=self.log)
 
     def start_again(self) -> int:
         """Tries to start a second daemon while the first one runs. Returns its exit status."""
@@ -168,7 +169,7 @@ class LabCluster(Cluster):
             found = self.containers(number, app)
             seen.clear()
             seen.extend((each["node_id"], each["status"]) for each in found)
-            all_run = all(each["status"] == "running" and each["node_id"] in allowed for each in found)
+            all_run = all(is_up(each) and each["node_id"] in allowed for each in found)
             return found if all_run and len(found) == replicas else None
 
         seen: list[tuple[str | None, str]] = []

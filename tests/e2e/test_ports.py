@@ -37,7 +37,8 @@ def test_services_and_published_ports_lead_to_container_ports(cluster: LabCluste
     only = cluster.node(2).address
     ports = [*PORTS, {"container_port": 8080, "service_port": 81, "host_port": HOST_PORT, "host_address": only}]
     web = cluster.deploy(1, "web", 3, command=SERVE_HOSTNAME, ports=ports)
-    cluster.deploy(1, "other", 1, ports=[{"container_port": 1, "host_port": HOST_PORT, "host_address": "127.0.0.1"}])
+    unused = {"container_port": 1, "host_port": HOST_PORT, "host_address": "127.0.0.1"}
+    cluster.deploy(1, "other", 1, ports=[unused], health_check={"disable": True})
     names = {each["engine_id"][:12] for each in web}
     assert len({each["node_id"] for each in web}) == 3
     services = {each["name"]: each["virtual_ip"] for each in cluster.get(3, "/services")["services"]}

@@ -85,11 +85,13 @@ def test_a_daemon_ends_on_sigterm_and_its_containers_stay(cluster: LabCluster, v
 
     assert cluster.node(number).sigterm() == 0
     cluster.wait_status(other, number, "restarting")
+    away = cluster.node(number).name
+    unobserved = [(*each[:3], "unknown", *each[4:]) if each[1] == away else each for each in listed]
     # Longer than it takes to detect a lost node that did not announce a restart (see test_node_loss).
     until_s = time.monotonic() + 8
     while time.monotonic() < until_s:
         assert cluster.get(other, f"/nodes/{cluster.node(number).name}")["status"] == "restarting"
-        assert [summary(each) for each in cluster.containers(other, "web")] == listed
+        assert [summary(each) for each in cluster.containers(other, "web")] == unobserved
         time.sleep(0.3)
     assert runs(cluster, "web") == engines
 

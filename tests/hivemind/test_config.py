@@ -143,6 +143,7 @@ _VALUES: dict[str, tuple[str, object]] = {
     "overlay_range": ("10.246.0.0/16", "10.246.0.0/16"),
     "service_range": ("10.247.0.0/20", "10.247.0.0/20"),
     "restart_grace": ("8", 8.0),
+    "deploy_watch": ("30s", 30.0),
     "lost_after": ("9s", 9.0),
     "voter_grace": ("10s", 10.0),
     "offline_start_after": ("11", 11.0),

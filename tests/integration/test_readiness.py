@@ -75,7 +75,7 @@ def test_no_request_reaches_a_replica_that_is_not_ready_or_leaves(cluster: Clust
         failed, messages = _update(cluster, "1000", "10s")
         assert failed["status"] == "rolled_back"
         assert failed["message"] == f"0 of 1 new replicas serve, no progress for 10 s: {WHY}"
-        assert any(message.endswith(f"new replicas healthy; {WHY}") for message in messages), messages
+        assert any(message.endswith(f"new replicas ready; {WHY}") for message in messages), messages
     assert requests.problems == []
     assert requests.answers.total() > 100
     assert {item["restart_count"] for item in containers(cluster, 1, "lazy")} == {0}

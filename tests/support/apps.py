@@ -8,6 +8,7 @@ from typing import Any
 import httpx2
 import psutil
 
+from consensus.model.findings import is_about_ports
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
 
@@ -66,13 +67,18 @@ def containers(cluster: Cluster, number: int, app: str) -> list[dict[str, Any]]:
         return items
 
 
+def is_up(container: dict[str, Any]) -> bool:
+    """Return whether the container runs, and does not wait for its routed or published ports."""
+    return container["status"] == "running" and not is_about_ports(container["message"])
+
+
 def wait_running(cluster: Cluster, number: int, app: str, replicas: int, timeout_s: float = 60.0) -> None:
-    """Wait until a node shows exactly `replicas` containers of the app, all of them running."""
+    """Wait until a node shows exactly `replicas` containers of the app, all of them up."""
 
     def complete() -> bool:
         shown = containers(cluster, number, app)
         seen[:] = [(item["id"], item["node_id"], item["status"], item["message"]) for item in shown]
-        return len(shown) == replicas and all(item["status"] == "running" for item in shown)
+        return len(shown) == replicas and all(map(is_up, shown))
 
     seen: list[tuple[str, ...]] = []
     try:

@@ -34,6 +34,8 @@ from tests.support.waiting import wait_until
 API_PORT = 4483
 PEER_PORT = 7946
 _STOP_TIMEOUT_S = 30.0
+NO_WATCH = {"HIVEMIND_DEPLOY_WATCH": "0"}
+"""Deploys are not watched for late crashes, unless a test gives `--deploy-watch`."""
 PROGRAM = (sys.executable, "-m", "hivemind")
 
 
@@ -282,7 +284,7 @@ def clean_environment() -> dict[str, str]:
     this machine.
     """
     inherited = {key: value for key, value in os.environ.items() if not key.startswith("HIVEMIND_")}
-    return {**inherited, "HIVEMIND_TRIVY": "off", "HIVEMIND_ALLOWED_TARGETS": "127.0.0.0/8"}
+    return {**inherited, "HIVEMIND_TRIVY": "off", "HIVEMIND_ALLOWED_TARGETS": "127.0.0.0/8", **NO_WATCH}
 
 
 def _write_secret(path: Path, secret: str) -> Path:

@@ -60,6 +60,7 @@ class Daemon:
             *("--advertise", self.address, "--data-dir", str(self._data_dir), "--admin-password", PASSWORD),
             *("--runtime", "docker", "--rate-limit", "off", "--trivy", "off", "--allowed-targets", "127.0.0.0/8"),
             *("--overlay-range", "10.244.0.0/16", "--service-range", "10.245.0.0/16", "--log-format", "json"),
+            *("--deploy-watch", "0"),
         ]
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(argv, env=self._environment, stdout=log, stderr=log)

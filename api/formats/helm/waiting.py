@@ -11,12 +11,13 @@ from api.formats.helm.hooks import Hook
 from api.http.errors import Conflict
 from consensus.model.namespace import short
 from consensus.model.run import Run, RunStatus
+from consensus.queries.first_start import describe_failed_start, find_proven_at_s
 from consensus.queries.namespaces import map_homes
 from consensus.store.names import find_or_make_key
-from consensus.store.state import State
 from runtime.container_access import LINES, GatewayError, shortened
 
 _LOG_TIMEOUT_S = 5.0
+_LOOK_AGAIN_S = 1.0
 _SETTLE_S = 0.2
 """Between two looks at the apps, because the log gets many entries while they start."""
 
@@ -71,16 +72,24 @@ async def wait_until_ready(deps: Deps, apps: Sequence[str], timeout_s: float) ->
     """Return when all `apps`, which are keys, are ready. Raises Conflict."""
     waiting = list(apps)
     with trio.move_on_after(timeout_s):
-        while waiting := [app for app in waiting if not _is_ready(deps.replica.state, app)]:
-            await deps.replica.watch.wait_past(deps.replica.watch.index)
+        while waiting := [app for app in waiting if not _is_ready(deps, app)]:
+            # The end of a watch is no entry of the log.
+            with trio.move_on_after(_LOOK_AGAIN_S):
+                await deps.replica.watch.wait_past(deps.replica.watch.index)
             await trio.sleep(_SETTLE_S)
         return
     raise Conflict(f"not ready after {timeout_s:g} s: {', '.join(map(short, waiting))}")
 
 
-def _is_ready(state: State, key: str) -> bool:
+def _is_ready(deps: Deps, key: str) -> bool:
+    """Raises Conflict if waiting does not help."""
+    state, now_s = deps.replica.state, deps.now_s()
     app = state.apps.get(key)
     if app is None:
         return True
+    if not app.rollout and (why := describe_failed_start(state, app)):
+        raise Conflict(f"{short(key)} fails: {why}")
+    if now_s < find_proven_at_s(state, app, now_s, deps.deploy_watch_s):
+        return False
     serving = sum(task.serving for task in state.list_app_tasks(key))
     return not app.rollout and serving >= (1 if app.spec.is_global else app.spec.replicas)

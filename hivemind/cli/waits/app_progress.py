@@ -5,25 +5,28 @@ from __future__ import annotations
 import sys
 import time
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 import click
 import trio
 from msgspec import Struct
 
+from consensus.model.findings import is_about_crashes, is_about_wrong_port
 from hivemind.cli.connection.session import Session
 from hivemind.cli.exits import Exit, explain_interrupt
 from hivemind.cli.output.printing import warn
 from hivemind.cli.output.progress import Bar, show_bar
-from hivemind.cli.waits.diagnosis import explain, is_failing
+from hivemind.cli.waits.diagnosis import SERVING, explain, is_failing
 from hivemind.cli.waits.polling import look_on_events
 from hivemind.cli.waits.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
 from hivemind.client import Client
 from hivemind.client.address import path_part
 
-_SERVING = ("healthy", "degraded")
 _MOST_RESTARTS = 8
 """Then a program has failed for half a minute. Some fail until their database is there."""
+_LOOPS_FROM, _LOOPS_FOR_S = 2, 20.0
+"""A program that runs some seconds before each crash has failed with fewer restarts: if one comes after this time."""
 _PROOF_S, _PROOF_AFTER_RESTART_S = 3.0, 10.0
 """How long a container must run until it counts as started. Programs that fail mostly end at once, of which the cluster
 learns within a second. After a run of ten seconds, the pauses between restarts begin with the shortest one again."""
@@ -53,10 +56,32 @@ class _Result(Struct, frozen=True):
     warnings: tuple[str, ...] = ()
 
 
-def wait_for_replicas(session: Session, name: str, timeout_s: float, *, accepts_rollback: bool = False) -> None:
+class _CrashWatch:
+    """Counts the restarts of containers during one wait. Earlier ones may have had a cause that is gone."""
+
+    def __init__(self) -> None:
+        self._first: dict[str, tuple[int, float]] = {}
+        self._latest: dict[str, int] = {}
+
+    def record(self, container: dict[str, Any]) -> bool:
+        """Note the container's restarts, and return whether waiting for it does not help."""
+        if not container.get("started_at"):
+            return False
+        (key, count), now_s = _run(container), trio.current_time()
+        first_count, since_s = self._first.setdefault(key, (count, now_s))
+        if container["status"] != "failed" and not is_about_crashes(container["message"]):
+            return False
+        has_restarted, self._latest[key] = count > self._latest.get(key, first_count), count
+        return has_restarted and count - first_count >= _LOOPS_FROM and now_s - since_s >= _LOOPS_FOR_S
+
+
+def wait_for_replicas(
+    session: Session, name: str, timeout_s: float, *, accepts_rollback: bool = False, is_deploy: bool = False
+) -> None:
     """Return when exactly the wanted number of replicas runs and is healthy, or when the app is completed.
 
-    Exits 1 after `timeout_s`, or when a replica ends again and again, with its last lines.
+    Exits 1 after `timeout_s`, or when a replica ends again and again or has the wrong port, with its last lines.
+    `is_deploy`: no deployment has tried this version, so its replicas must keep running for the cluster's watch.
     `accepts_rollback`: whether the app is wanted as a rollback that is under way leaves it.
     """
     full = name if session.namespace is None else f"{session.namespace}/{name}"
@@ -64,7 +89,7 @@ def wait_for_replicas(session: Session, name: str, timeout_s: float, *, accepts_
         f"{name} goes on starting: `hivemind wait {full}` waits again, `hivemind stop {full}` ends it"
     ):
         with show_bar(f"{name}: starting") as progress:
-            result = session.run(lambda client: _wait(client, name, timeout_s, progress))
+            result = session.run(lambda client: _wait(client, name, timeout_s, progress, is_deploy=is_deploy))
         if result.problem is not None and not result.rollout:
             outcome = "fails" if result.is_final else f"is not ready after {timeout_s:g} s"
             click.echo(f"hivemind: {name} {outcome}: {result.problem}", err=True)
@@ -80,27 +105,30 @@ def wait_for_replicas(session: Session, name: str, timeout_s: float, *, accepts_
         wait_for_replicas(session, name, timeout_s)
 
 
-async def _wait(client: Client, name: str, timeout_s: float, progress: Bar) -> _Result:
+async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, is_deploy: bool) -> _Result:
     result = _Result("no answer yet")
+    look_once = partial(_look, client, name, progress, _CrashWatch(), is_deploy=is_deploy)
 
     async def look() -> bool:
         nonlocal result
-        result = await _look(client, name, progress)
+        result = await look_once()
         while result.look_again_s:
             await trio.sleep(result.look_again_s)
-            result = await _look(client, name, progress, proven=result.running)
+            result = await look_once(proven=result.running)
         return result.problem is None or result.is_final or bool(result.rollout)
 
     await look_on_events(client, f"app/{name}", look, timeout_s)
     return result
 
 
-async def _look(client: Client, name: str, progress: Bar, proven: Running = frozenset()) -> _Result:
+async def _look(
+    client: Client, name: str, progress: Bar, crashes: _CrashWatch, *, is_deploy: bool, proven: Running = frozenset()
+) -> _Result:
     """Check the app's replicas once. `proven`: containers that have run long enough since the last look."""
     app = await client.get(f"/apps/{path_part(name)}")
     containers, wanted = [c for c in app["containers"] if not c.get("standby")], app["replicas"]
     # Nodes of older versions do not report the health of containers, their restarts, and what is outdated.
-    ready = [c for c in containers if c["status"] == "running" and c.get("health", _SERVING[0]) in _SERVING]
+    ready = [c for c in containers if _is_ready(c)]
     messages = sorted({c["message"] for c in containers if wanted and is_failing(c)})
     outdated = app.get("outdated_replicas", 0)
     done = max(len(ready) - outdated, 0)
@@ -113,14 +141,18 @@ async def _look(client: Client, name: str, progress: Bar, proven: Running = froz
     if culprit := app.get("failed_dependency"):
         problem = f"it depends on {culprit}, which has exited or failed"
         return _Result(problem, is_final=True, culprit=culprit if "/" in culprit else f"{app['namespace']}/{culprit}")
-    unproven = {c["id"]: left_s for c in ready if _run(c) not in proven and (left_s := _compute_unproven_s(app, c)) > 0}
+    watch_s = app.get("deploy_watch_s", 0.0) if is_deploy else 0.0
+    left = {c["id"]: _compute_unproven_s(app, c, watch_s) for c in ready if _run(c) not in proven}
+    unproven = {key: left_s for key, left_s in left.items() if left_s > 0}
     unplaced = app.get("mode") == "global" and not wanted and app["status"] != "scaled_down"
     is_complete = len(ready) == wanted == len(containers) and not (unplaced or outdated)
     if is_complete and not unproven:
         progress.update(done, wanted, f"{name}: {'running' if wanted else 'stopped'}")
         return _Result(None, warnings=tuple(app.get("warnings", ())) if wanted else ())
     progress.update(done, wanted, f"{name}: {waits_for}")
-    lost = any(_is_lost(c, app["restart"]) for c in containers if not c.get("retired"))
+    staying = [c for c in containers if not c.get("retired")]
+    looping = [c for c in staying if crashes.record(c)]
+    lost = bool(looping) or any(_is_lost(c, app["restart"]) for c in staying)
     up = max(done - len(unproven), 0)
     return _Result(
         problem=f"{up} of {wanted} replicas are ready" + (f" ({'; '.join(messages)})" if messages else ""),
@@ -130,25 +162,33 @@ async def _look(client: Client, name: str, progress: Bar, proven: Running = froz
     )
 
 
+def _is_ready(container: dict[str, Any]) -> bool:
+    serves = container["status"] == "running" and container.get("health", SERVING[0]) in SERVING
+    return serves and not is_about_crashes(container.get("message", ""))
+
+
 def _run(container: dict[str, Any]) -> tuple[str, int]:
     return container["id"], container.get("restart_count", 0)
 
 
 def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
-    """Return whether the container does not start again, or has failed too often."""
+    """Return whether the container does not start again, has failed too often, or has the wrong port."""
+    if container.get("health") == "unready" and is_about_wrong_port(container["message"]):
+        return True
     most = 0 if policy["policy"] == "no" else policy["max_attempts"] or _MOST_RESTARTS
     return container["status"] == "failed" and bool(container.get("restart_count", 0) >= most)
 
 
-def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any]) -> float:
+def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any], watch_s: float) -> float:
     """Return how long the container must still run until it counts as started.
 
-    A health check is proof enough at first.
+    That is `watch_s` at least. Without a watch, a health check is proof enough at first.
     """
     if not container.get("started_at"):
         return 0.0
     checks = (app.get(name) for name in ("health_check", "startup_check", "readiness_check"))
     is_checked = any(check and not check.get("disable") for check in checks)
     needed_s = _PROOF_AFTER_RESTART_S if container["restart_count"] else 0.0 if is_checked else _PROOF_S
+    needed_s = max(needed_s, watch_s)
     # The clocks of this machine and of the node may differ.
     return min(datetime.fromisoformat(container["started_at"]).timestamp() + needed_s - time.time(), needed_s)

@@ -7,13 +7,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from consensus.model.findings import is_about_crashes, is_about_ports
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
     from hivemind.cli.connection.session import Session
     from hivemind.client._async.requests import AsyncRequests
 
-_SERVING = ("healthy", "degraded")
+SERVING = ("healthy", "none", "degraded")
+"""The health of containers that get requests."""
 _LEAVING = ("stopping", "stopped", "completed")
 _LOG_LINES = 5
 _MOST = 3
@@ -21,6 +23,7 @@ _MOST = 3
 _STEPS = (
     ("pull", "check the image's name; `hivemind registry login HOST` gives access to a private registry"),
     ("no node fits", "`hivemind node ls` shows what is free; `hivemind app update {app}` changes what the app needs"),
+    ("nothing listens on", "give the route or the published port the number on which the program listens, at 0.0.0.0"),
     (
         "health check",
         "`hivemind logs {app}` shows its output, `hivemind app update {app} --health-http [PORT]/PATH` changes it",
@@ -50,7 +53,9 @@ def is_failing(container: Mapping[str, Any]) -> bool:
     """Return whether a container lacks something for which there is a reason."""
     health = container.get("health")
     word = health["status"] if isinstance(health, Mapping) else health
-    return bool(container.get("message")) and not (container["status"] == "running" and word in _SERVING)
+    message = container.get("message") or ""
+    is_faulty = is_about_crashes(message) or is_about_ports(message)
+    return is_faulty or (bool(message) and not (container["status"] == "running" and word in SERVING))
 
 
 def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
@@ -75,7 +80,8 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
 
     containers = (await client.get(f"/apps/{path_part(app)}"))["containers"]
     texts = []
-    troubled = [each for each in containers if each.get("health") not in _SERVING and each["status"] not in _LEAVING]
+    staying = [each for each in containers if each["status"] not in _LEAVING]
+    troubled = [each for each in staying if each.get("health") not in SERVING or is_failing(each)]
     for container in troubled[:_MOST]:
         try:
             reason = container["message"] or await _fetch_failed_check(client, container["id"])

@@ -251,6 +251,7 @@ class AppDetail(App, frozen=True, kw_only=True):
     generation: int = 0
     outdated_replicas: int = 0
     failed_dependency: str | None = None
+    deploy_watch_s: float = 0.0
     entrypoint: list[str] | None = None
     working_dir: str | None = None
     user: str | None = None
@@ -421,7 +422,11 @@ class Revision(Struct, frozen=True, kw_only=True):
 
 
 class ContainerHealth(Struct, frozen=True, kw_only=True):
-    """The health of a container."""
+    """The health of a container.
+
+    Attributes:
+        status: `none` for a running container without a check.
+    """
 
     status: str
     last_check: datetime | None = None

@@ -32,7 +32,7 @@ class Domain(Struct, frozen=True, kw_only=True):
         url: the shortest address that the domain answers.
         apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
-        answering_nodes: how many nodes answer it, of `nodes`.
+        answering_nodes: how many nodes answer it, of `nodes`; 0 while none of its apps has a replica that serves.
         message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is
             well.
     """

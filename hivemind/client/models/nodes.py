@@ -304,12 +304,16 @@ class Overlay(Struct, frozen=True, kw_only=True):
 class Component(Struct, frozen=True, kw_only=True):
     """The health of all nodes, all containers or all services. With the status ``unknown``, the numbers are the last
     ones that this node has learned.
+
+    Attributes:
+        unchecked: the containers that run without a check. They count as neither healthy nor unhealthy.
     """
 
     status: str
     total: int
     healthy: int
     unhealthy: int
+    unchecked: int = 0
 
 
 class FailingPart(Struct, frozen=True, kw_only=True):

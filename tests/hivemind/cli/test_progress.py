@@ -11,7 +11,7 @@ from hivemind.cli.commands.images.image import sum_pulls
 from hivemind.cli.output.progress import show_bar
 from hivemind.cli.waits.rollout_progress import follow
 
-_LONG = "step 1/3: Deploying new containers: 0 of 1 new replicas healthy"
+_LONG = "step 1/3: Deploying new containers: 0 of 1 new replicas ready"
 
 
 def test_a_line_for_each_change(capsys: pytest.CaptureFixture[str]) -> None:
@@ -25,7 +25,7 @@ class _Waiting:
     """A client whose deployment waits for its user, and then completes."""
 
     def __init__(self) -> None:
-        self.left = ["Waiting for promotion: 1 of 1 new replicas healthy", "Deployment completed"]
+        self.left = ["Waiting for promotion: 1 of 1 new replicas ready", "Deployment completed"]
 
     async def events(self, **options: Any) -> AsyncIterator[None]:
         for _ in self.left:

@@ -103,7 +103,7 @@ def test_the_deployment_says_at_once_what_it_waits_for(
     until = format_utc(max(task.created_at_s for task in feed.tasks()) + 600)
     wanted = 4 if isinstance(strategy, BlueGreen) else batch_size(strategy, 4)
     assert message == (
-        f"Deploying new containers: 0 of {wanted} new replicas healthy;"
+        f"Deploying new containers: 0 of {wanted} new replicas ready;"
         f" no node fits: 2 nodes lack cpu (need 3 cores){reason}; awaited until {until}, then it is rolled back"
     )
 

@@ -21,6 +21,7 @@ from consensus.model.pipeline_cache import PipelineCache
 from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRun, RunState
 from consensus.model.pipeline_step import PipelineStep, StepSecret
 from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.task import TaskState, TaskStatus
 from consensus.model.tenant import Quotas, Tenant
 from consensus.outcomes import Refusal, RunStarted
 from hivemind.orchestrator import pipelines
@@ -160,6 +161,24 @@ def test_a_run_fails_if_its_new_app_does_not_serve_in_time() -> None:
     assert commands == []
     _plan(feed, due_s)
     assert _run(feed, run_id).message.startswith("deploy: 0 of 1 replicas of app 'web' serve")
+
+
+def test_the_new_app_of_a_run_must_keep_running() -> None:
+    feed = _feed()
+    run_id = _trigger(feed)
+    _plan(feed)
+    feed.accepted(c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
+    (task,) = feed.tasks()
+    feed.accepted(c.PlaceTasks([c.Placement(task.id, _run(feed, run_id).node_id)]))
+    feed.report(running(), task.id)
+    since_s = feed.tasks()[0].serving_since_s
+    assert pipelines.plan(feed.state, since_s + 3, 10.0) == ([], since_s + 10)
+    assert [end.reason for end in pipelines.plan(feed.state, since_s + 10, 10.0)[0]] == [""]
+    crashed = TaskStatus(
+        state=TaskState.FAILED, restart_count=3, exit_code=137, message="killed", started_at_s=since_s + 24
+    )
+    feed.report(crashed, task.id)
+    assert [end.reason for end in pipelines.plan(feed.state, since_s + 32, 10.0)[0]] == ["deploy: web-1: killed"]
 
 
 def test_a_canceled_run_deploys_nothing() -> None:

@@ -168,9 +168,9 @@ def test_a_round_decides_once_about_each_rollout(monkeypatch: pytest.MonkeyPatch
     judged: list[str] = []
     decide = rollout._decide_app
 
-    def noted(state: State, app: App, wall_s: float) -> object:
+    def noted(state: State, app: App, wall_s: float, watch_s: float) -> object:
         judged.append(app.name)
-        return decide(state, app, wall_s)
+        return decide(state, app, wall_s, watch_s)
 
     monkeypatch.setattr(rollout, "_decide_app", noted)
     plans = Plans(Observer("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, feed.state)

@@ -6,12 +6,22 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.commands import DeleteApp, ReportTasks, SetNodeStatus, TaskReport
+from consensus.commands import (
+    CreateDeployment,
+    CreateTasks,
+    DeleteApp,
+    Placement,
+    PlaceTasks,
+    ReportTasks,
+    SetNodeStatus,
+    TaskReport,
+)
 from consensus.model.app_spec import AppSpec, Port
+from consensus.model.deployment import Change
 from consensus.model.http_route import HttpRoute
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
-from runtime.proxy.plan import TargetTable
+from runtime.proxy.plan import TargetTable, app_targets
 from tests.runtime.local_cluster import NODE, LocalCluster
 
 SHOP = HttpRoute(domain="shop.example.com")
@@ -65,6 +75,23 @@ async def test_only_replicas_that_serve_are_behind_a_route() -> None:
     await cluster.do(DeleteApp(name="web"))
     assert table.update()
     assert table.ports() == []
+
+
+async def test_each_version_gets_requests_at_the_port_of_its_own_route() -> None:
+    cluster = LocalCluster()
+    await cluster.add_node()
+    (old,) = await cluster.deploy(spec(replace(SHOP, port=80), replicas=1))
+    moved = Change(spec=spec(replace(SHOP, port=90), replicas=1, image="other"))
+    await cluster.do(CreateDeployment(app="web", change=moved, execute=True))
+    state = cluster.fsm.state
+    await cluster.do(CreateTasks("web", [1], state.find_deployment(state.apps["web"]).new_revision))
+    (new,) = set(cluster.fsm.state.tasks) - {old}
+    await cluster.do(PlaceTasks([Placement(new, NODE)]))
+    await report(cluster, old)
+    await report(cluster, new)
+    state = cluster.fsm.state
+    (target,) = app_targets(state, state.apps["web"])
+    assert {each.backend.task_id: each.backend.port for each in target.replicas} == {old: 8000, new: 9000}
 
 
 async def test_apps_without_routes_change_nothing() -> None:

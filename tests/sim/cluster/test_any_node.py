@@ -155,7 +155,7 @@ class TestContainers:
                 stats = data(client.get(f"/api/containers/{chatty['id']}/stats"))
                 assert stats["memory_usage"] > 0
                 assert stats["cpu_usage"] >= 0
-                assert data(client.get(f"/api/health/container/{chatty['id']}"))["status"] == "healthy"
+                assert data(client.get(f"/api/health/container/{chatty['id']}"))["status"] == "none"
                 path = f"/api/health/node/{three.node(3).name}"
                 wait_until(
                     lambda client=client, path=path: data(client.get(path))["cpu_usage"] is not None,

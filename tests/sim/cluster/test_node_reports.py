@@ -10,6 +10,7 @@ import trio
 from tests.support.apps import NOT_YET, containers, delete, deploy, wait_running
 from tests.support.cluster import Node
 from tests.support.leaders import catch_up, leader
+from tests.support.rollouts import make_app
 from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.programs import Process
@@ -91,7 +92,7 @@ def port_alert(cluster: SimulatedCluster, node: Node) -> str | None:
 def test_replicas_avoid_nodes_where_another_program_holds_their_port(three: SimulatedCluster) -> None:
     taken, free = three.node(2), [three.node(1).name, three.node(3).name]
     with socket.create_server((taken.address, HOST_PORT)):
-        body = Sleeper(three, "shy").body(3, ports=[{"container_port": 80, "host_port": HOST_PORT}])
+        body = make_app("shy", ports=[{"container_port": 80, "host_port": HOST_PORT}])
         deploy(three, 1, body, running=False)
 
         def elsewhere() -> bool:
@@ -107,7 +108,7 @@ def test_replicas_avoid_nodes_where_another_program_holds_their_port(three: Simu
         wait_until(
             lambda: port_alert(three, taken) == f"node {taken.name}: {words}", 30, "its alert", errors=NOT_YET, poll_s=1
         )
-        body = Sleeper(three, "stuck").body(1, node_affinity=f"node.id={taken.name}", ports=body["ports"])
+        body = make_app("stuck", replicas=1, node_affinity=f"node.id={taken.name}", ports=body["ports"])
         delete(three, 1, "shy")
         deploy(three, 1, body, running=False)
         words = f"where another program has host port {HOST_PORT}/tcp"

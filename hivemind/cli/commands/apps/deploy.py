@@ -47,7 +47,7 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
     if not detach:
         from hivemind.cli.waits.app_progress import wait_for_replicas
 
-        wait_for_replicas(session, body["name"], timeout)
+        wait_for_replicas(session, body["name"], timeout, is_deploy=True)
     show(session.output, answer)
 
 

@@ -41,7 +41,10 @@ def status(session: Session) -> None:
     show("table", {"status": health["status"], "leader": health["leader"], "alerts": counts or "none"})
     rows = [{"component": name, **component} for name, component in health["components"].items()]
     rows = [{**row, "healthy": None, "unhealthy": None} if row["status"] == "unknown" else row for row in rows]
-    show("table", rows, {name.upper(): name for name in ("component", "status", "total", "healthy", "unhealthy")})
+    columns = {name.upper(): name for name in ("component", "status", "total", "healthy", "unhealthy")}
+    if any(row.get("unchecked") and row["status"] != "unknown" for row in rows):
+        rows, columns = [{"unchecked": None, **row} for row in rows], {**columns, "NO CHECK": "unchecked"}
+    show("table", rows, columns)
     # Nodes of older versions do not report them.
     if failing := health.get("failing_parts"):
         show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})

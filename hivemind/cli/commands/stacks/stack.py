@@ -374,4 +374,4 @@ def wait_for(session: Session, change: dict[str, Any], timeout_s: float) -> None
     if change.get("deployment_id"):
         wait_for_deployment(session, change["deployment_id"], timeout_s)
     elif change["kind"] == "app" and change["change"] != "delete":
-        wait_for_replicas(session, change["name"], timeout_s, accepts_rollback=True)
+        wait_for_replicas(session, change["name"], timeout_s, accepts_rollback=True, is_deploy=True)

@@ -466,7 +466,8 @@ type Strategy struct {
 	Order string `json:"order,omitempty"`
 	// BatchDelay: the pause between two batches.
 	BatchDelay Quantity `json:"batch_delay,omitempty"`
-	// Monitor: how long all replicas must serve before the update is complete; by default 2 s.
+	// Monitor: how long all replicas must serve before the update is complete. By default they are watched for the
+	// daemon's deploy_watch, 10 s, and the new spec is the app's after 2 s.
 	Monitor Quantity `json:"monitor,omitempty"`
 	// VerificationTimeout: another name for ProgressDeadline, by default 5 minutes.
 	VerificationTimeout Quantity `json:"verification_timeout,omitempty"`
@@ -743,6 +744,7 @@ type AppDetail struct {
 	Generation         int               `json:"generation"`
 	OutdatedReplicas   int               `json:"outdated_replicas"`
 	FailedDependency   string            `json:"failed_dependency"`
+	DeployWatchS       float64           `json:"deploy_watch_s"`
 	Entrypoint         []string          `json:"entrypoint"`
 	WorkingDir         string            `json:"working_dir"`
 	User               string            `json:"user"`

@@ -33,6 +33,7 @@ type Container struct {
 
 // ContainerHealth is the health of a container.
 type ContainerHealth struct {
+	// Status: none for a running container without a check.
 	Status    string     `json:"status"`
 	LastCheck *time.Time `json:"last_check"`
 }

@@ -15,7 +15,7 @@ type Domain struct {
 	Apps []string `json:"apps"`
 	// Certificate: null for plain HTTP.
 	Certificate *DomainCertificate `json:"certificate"`
-	// AnsweringNodes: how many nodes answer it, of Nodes.
+	// AnsweringNodes: how many nodes answer it, of Nodes; 0 while none of its apps has a replica that serves.
 	AnsweringNodes int `json:"answering_nodes"`
 	Nodes          int `json:"nodes"`
 	// Message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is

@@ -26,6 +26,8 @@ type Component struct {
 	Total     int    `json:"total"`
 	Healthy   int    `json:"healthy"`
 	Unhealthy int    `json:"unhealthy"`
+	// Unchecked: the containers that run without a check. They count as neither healthy nor unhealthy.
+	Unchecked int `json:"unchecked"`
 }
 
 // FailingPart is a part of a node's daemon that has met an unexpected error. Its alert names the object that caused the

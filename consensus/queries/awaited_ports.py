@@ -1,0 +1,53 @@
+"""The ports on which a replica must listen before it gets requests."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.log.features import MEASURED_STATES
+from consensus.model.app_spec import AppSpec
+from consensus.model.task import Task
+from consensus.store.state import State
+
+
+class AwaitedPorts(Struct, frozen=True, kw_only=True):
+    """Container ports that clients from outside use.
+
+    Attributes:
+        replica: the name of the replica, for messages.
+        tcp: the ports of the routes, or without routes the published ones.
+        udp: without routes, the published UDP ports.
+        is_routed: whether they are those of routes, which must all listen. Of published ports one is enough, because
+            programs often use only some of them.
+        holds_traffic: false for a spec that an earlier version stored. Its replicas have served without these ports,
+            for example other apps at another port, so a closed port is only reported.
+    """
+
+    replica: str
+    tcp: frozenset[int]
+    udp: frozenset[int] = frozenset()
+    is_routed: bool = False
+    holds_traffic: bool = True
+
+
+def find_awaited_ports(state: State, task: Task) -> AwaitedPorts | None:
+    """Return the ports that the task's node waits for; None if there are none."""
+    if task.run or state.feature_level < MEASURED_STATES:
+        return None
+    spec = state.specs[task.app, task.revision]
+    if not spec.ports or (spec.health_check is not None and spec.health_check.disable):
+        return None
+    upgrade = state.upgrades.get(str(MEASURED_STATES))
+    # Further specs of one entry have negative revisions, see `Draft.put_spec`.
+    index = task.revision if task.revision > 0 else -task.revision // 64
+    holds_traffic = upgrade is None or index > upgrade.index
+    if spec.routed_ports:
+        return AwaitedPorts(replica=task.name, tcp=spec.routed_ports, is_routed=True, holds_traffic=holds_traffic)
+    tcp, udp = (spec.published_container_ports.get(protocol, frozenset()) for protocol in ("tcp", "udp"))
+    return AwaitedPorts(replica=task.name, tcp=tcp, udp=udp, holds_traffic=holds_traffic) if tcp else None
+
+
+def moves_route(before: AppSpec, after: AppSpec) -> bool:
+    """Return whether a route of both specs leads to a port in `after` that no route has used before."""
+    untried = after.routed_ports - before.routed_ports
+    return any(route.key in before.route_keys and after.port_of(route) in untried for route in after.routes)

@@ -1,0 +1,79 @@
+"""Probes the awaited ports of a container until they listen. From then on, only clients connect to it."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Sequence
+
+import trio
+
+from runtime.engine.base import ContainerState
+from runtime.health import sockets
+from runtime.health.checkup import Verdict
+from runtime.health.port_verdict import LISTENS, PortJudge, PortTarget, Sighting
+
+_PORTS_AT_ONCE = 16
+_CONNECT_TIMEOUT_S = 1.0
+_SHORTEST_PAUSE_S, _LONGEST_PAUSE_S = 0.01, 2.0
+_PAUSE_SHARE = 0.03
+"""The pause between probes as a share of the time so far: a replica serves at most 3 % later than it could."""
+_FIRST_SIGHTING_S, _SIGHTING_INTERVAL_S = 0.5, 1.0
+_UNREACHABLE_FOR_S = 3.0
+
+
+async def check_ports(
+    target: PortTarget, container: ContainerState, *, serves: bool, age_s: float, changed: Callable[[Verdict], None]
+) -> None:
+    """Call `changed` with each new verdict, and return after `LISTENS`. `serves` and `age_s` are as in `PortJudge`."""
+    began_at_s = refused_at_s = trio.current_time()
+    judge = PortJudge(target, serves=serves, age_s=age_s, now_s=began_at_s)
+    turns = itertools.cycle(sorted(judge.closed))
+    sighting_at_s = began_at_s + _FIRST_SIGHTING_S
+    told: Verdict | None = None
+    while True:
+        ports = [port for port in itertools.islice(turns, _PORTS_AT_ONCE) if port in judge.closed]
+        answers = await _connect_all(target, list(dict.fromkeys(ports)))
+        judge.record_open(port for port, accepted in answers.items() if accepted)
+        now_s = trio.current_time()
+        refused_at_s = now_s if answers or not ports else refused_at_s
+        if judge.closed and now_s >= sighting_at_s:
+            sighting_at_s = now_s + _SIGHTING_INTERVAL_S
+            if (sighting := await _sight(container)) is not None:
+                judge.record_sighting(sighting, now_s)
+            elif target.ports.udp or now_s - refused_at_s >= _UNREACHABLE_FOR_S:
+                # Neither a connection nor /proc can show that the replica is not ready, so it must not be held.
+                break
+            if judge.closed and (verdict := judge.judge(now_s)) != told:
+                told = verdict
+                changed(verdict)
+        if not judge.closed:
+            break
+        await trio.sleep(min(_LONGEST_PAUSE_S, max(_SHORTEST_PAUSE_S, _PAUSE_SHARE * (now_s - began_at_s))))
+    changed(LISTENS)
+
+
+async def _sight(container: ContainerState) -> Sighting | None:
+    return await trio.to_thread.run_sync(sockets.inspect_sockets, container, abandon_on_cancel=True)
+
+
+async def _connect_all(target: PortTarget, ports: Sequence[int]) -> dict[int, bool]:
+    """Return whether each container port accepts or refuses a connection. Ports without any answer are left out."""
+    answers: dict[int, bool] = {}
+
+    async def connect(port: int) -> None:
+        family = trio.socket.AF_INET6 if ":" in target.address else trio.socket.AF_INET
+        try:
+            with trio.socket.socket(family) as probe:
+                await probe.connect((target.address, target.port_map.get(port, port)))
+                # A connection to a free port of this machine can get that port as its own, and meet itself.
+                answers[port] = probe.getsockname() != probe.getpeername()
+        except ConnectionRefusedError:
+            answers[port] = False
+        except OSError:
+            return
+
+    with trio.move_on_after(_CONNECT_TIMEOUT_S):
+        async with trio.open_nursery() as nursery:
+            for port in ports:
+                nursery.start_soon(connect, port)
+    return answers

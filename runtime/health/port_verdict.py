@@ -1,0 +1,130 @@
+"""Decides whether a container listens where clients expect it, still starts, or has the wrong port. Pure.
+
+A program that listens nowhere may need minutes to start, so it is awaited. A program has the wrong port if it has
+listened elsewhere for `SETTLED_AFTER_S` and is idle. Programs that open a port for their cluster, for metrics or for
+their first setup before the main one use the CPU meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Mapping
+from ipaddress import IPv4Address, IPv6Address
+
+from msgspec import Struct
+
+from consensus.model.findings import describe_closed_ports
+from consensus.model.task import Health
+from consensus.queries.awaited_ports import AwaitedPorts
+from runtime.health.checkup import READY_WITHIN_S, Verdict
+
+SETTLED_AFTER_S = 20.0
+_IDLE_WINDOW_S = 5.0
+_IDLE_CORES = 0.05
+LISTENS = Verdict(Health.HEALTHY)
+
+
+class Listener(Struct, frozen=True):
+    """A TCP socket that listens, or a bound UDP socket."""
+
+    protocol: str
+    address: IPv4Address | IPv6Address
+    port: int
+
+
+class Sighting(Struct, frozen=True):
+    """The sockets of a container's processes, and the CPU time that they have used since their start."""
+
+    listeners: frozenset[Listener]
+    cpu_s: float
+
+
+class PortTarget(Struct, frozen=True):
+    """The awaited ports of one container. `port_map` is as in `ContainerState`."""
+
+    ports: AwaitedPorts
+    address: str
+    port_map: Mapping[int, int]
+
+
+def await_first_probe(ports: AwaitedPorts) -> Verdict:
+    """Return the verdict on a container whose ports were not probed yet."""
+    return Verdict(Health.STARTING, describe_closed_ports(ports.replica, ports.tcp, is_late=False))
+
+
+class PortJudge:
+    """Collects the results of probes until the ports listen.
+
+    Args:
+        serves: whether the container gets requests already. It keeps them, and is `degraded` at worst.
+        age_s: how long the container has run at `now_s`, which is by the clock of all later calls.
+    """
+
+    def __init__(self, target: PortTarget, *, serves: bool, age_s: float, now_s: float) -> None:
+        self._target = target
+        self._serves = serves
+        self._began_at_s = now_s
+        self._has_started = serves and age_s >= SETTLED_AFTER_S
+        self._container_ports = {port: container_port for container_port, port in target.port_map.items()}
+        self.closed = set(target.ports.tcp)
+        """The TCP ports that were not seen to listen."""
+        self._others: tuple[str, ...] = ()
+        self._others_since_s = now_s
+        self._cpu: deque[tuple[float, float]] = deque()
+
+    def record_open(self, ports: Iterable[int]) -> None:
+        """Note container ports that listen."""
+        before = len(self.closed)
+        self.closed.difference_update(ports)
+        if len(self.closed) < before and not self._target.ports.is_routed:
+            self.closed.clear()
+
+    def record_sighting(self, sighting: Sighting, now_s: float) -> None:
+        reached = [each for each in sighting.listeners if self._is_reached(each)]
+        self.record_open(port for each in reached if each.protocol == "tcp" for port in self._find_declared(each))
+        if any(each.protocol == "udp" and self._target.ports.udp & self._find_declared(each) for each in reached):
+            self.closed.clear()
+        tcp = sorted((each for each in sighting.listeners if each.protocol == "tcp"), key=lambda each: each.port)
+        reached_ports = {each.port for each in reached if each.protocol == "tcp"}
+        # A server on both loopback addresses is named once.
+        by_port = {each.port: each for each in sorted(tcp, key=lambda each: (each.port, -each.address.version))}
+        others = tuple(self._describe(each, is_reached=port in reached_ports) for port, each in by_port.items())
+        if others != self._others:
+            self._others, self._others_since_s = others, now_s
+        self._cpu.append((now_s, sighting.cpu_s))
+        while len(self._cpu) > 2 and self._cpu[1][0] <= now_s - _IDLE_WINDOW_S:
+            self._cpu.popleft()
+
+    def judge(self, now_s: float) -> Verdict:
+        if not self.closed:
+            return LISTENS
+        is_settled = bool(self._others) and now_s - self._others_since_s >= SETTLED_AFTER_S and self._is_idle
+        is_late = self._has_started or is_settled or now_s - self._began_at_s >= READY_WITHIN_S
+        self._has_started = is_late
+        if self._serves and not is_late:
+            return LISTENS
+        health = Health.DEGRADED if self._serves else Health.UNREADY if is_late else Health.STARTING
+        message = describe_closed_ports(self._target.ports.replica, self.closed, self._others, is_late=is_late)
+        return Verdict(health, message)
+
+    @property
+    def _is_idle(self) -> bool:
+        (first_at_s, first_cpu_s), (last_at_s, last_cpu_s) = self._cpu[0], self._cpu[-1]
+        return abs(last_cpu_s - first_cpu_s) <= _IDLE_CORES * (last_at_s - first_at_s)
+
+    def _is_reached(self, listener: Listener) -> bool:
+        return listener.address.is_unspecified or str(listener.address) == self._target.address
+
+    def _find_declared(self, listener: Listener) -> set[int]:
+        """Return the container port that the socket serves, if any. The process engine gives it another number."""
+        port = self._container_ports.get(listener.port)
+        return {port} if port is not None else set() if listener.port in self._target.port_map else {listener.port}
+
+    def _describe(self, listener: Listener, *, is_reached: bool) -> str:
+        port = self._container_ports.get(listener.port, listener.port)
+        if not self._find_declared(listener):
+            return f"{port} of the node instead of $HIVEMIND_PORT_{port}"
+        if is_reached:
+            return str(port)
+        address = f"[{listener.address}]" if listener.address.version == 6 else listener.address
+        return f"{address}:{port} only (bind it to 0.0.0.0)"

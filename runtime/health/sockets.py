@@ -1,0 +1,81 @@
+"""Reads from /proc where a container's processes listen, and how much CPU time they have used."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from ipaddress import IPv4Address
+from pathlib import Path
+
+import psutil
+
+from runtime.engine.base import ContainerState
+from runtime.health.port_verdict import Listener, Sighting
+from runtime.network.proc_net import list_listeners
+
+_DOCKER_DNS = IPv4Address("127.0.0.11")
+"""Docker's resolver listens in the network of each container."""
+_SAME_START_S = 60.0
+
+
+def inspect_sockets(container: ContainerState) -> Sighting | None:
+    """Return what the container's processes do; None if this daemon cannot see them. Blocks."""
+    if container.pid is None or container.address is None:
+        return None
+    try:
+        main = psutil.Process(container.pid)
+        # The pid is another process's if the engine is on another machine, or in another pid namespace.
+        if abs(main.create_time() - (container.started_at_s or 0.0)) > _SAME_START_S:
+            return None
+        processes = [main, *main.children(recursive=True)]
+        is_shared = container.network_of is not None or _is_own_address(container.address)
+        inodes = frozenset(_list_inodes(processes)) if is_shared else None
+        listeners = frozenset(
+            Listener(protocol, address, port)
+            for protocol in ("tcp", "udp")
+            for address, port, inode in list_listeners(_read_tables(container.pid, protocol), protocol)
+            if address != _DOCKER_DNS and (inodes is None or inode in inodes)
+        )
+        return Sighting(listeners, _sum_cpu_s(processes))
+    except (psutil.Error, OSError):
+        # The container has just ended, or its processes are another user's.
+        return None
+
+
+def _is_own_address(address: str) -> bool:
+    """Return whether the container has the network of this daemon."""
+    with socket.socket() as probe:
+        try:
+            probe.bind((address, 0))
+        except OSError:
+            return False
+    return True
+
+
+def _read_tables(pid: int, protocol: str) -> Iterator[str]:
+    for name in (protocol, f"{protocol}6"):
+        # A kernel without IPv6 lacks the second table.
+        with suppress(FileNotFoundError):
+            yield from Path(f"/proc/{pid}/net/{name}").read_text().splitlines()[1:]
+
+
+def _list_inodes(processes: Sequence[psutil.Process]) -> Iterator[int]:
+    """Yield the inodes of the processes' sockets. Processes and descriptors that go meanwhile are left out."""
+    for process in processes:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            for descriptor in list(Path(f"/proc/{process.pid}/fd").iterdir()):
+                with suppress(FileNotFoundError):
+                    kind, _, inode = os.fspath(descriptor.readlink()).partition(":[")
+                    if kind == "socket":
+                        yield int(inode.rstrip("]"))
+
+
+def _sum_cpu_s(processes: Sequence[psutil.Process]) -> float:
+    total_s = 0.0
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            times = process.cpu_times()
+            total_s += times.user + times.system + times.children_user + times.children_system
+    return total_s

@@ -1,0 +1,112 @@
+"""Derives a running container's health from its checks and from what the node sees without any. Pure."""
+
+from __future__ import annotations
+
+from consensus.model.findings import describe_crashes, is_about_crashes, is_about_ports
+from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.queries.awaited_ports import AwaitedPorts
+from runtime.engine.base import ContainerState
+from runtime.health.checkup import Verdict, adopted_verdict
+from runtime.health.plan import Checks
+from runtime.health.port_verdict import LISTENS, PortTarget, await_first_probe
+from runtime.tasks.effects import Effect, RetryAt, StartPortCheck, StopPortCheck
+from runtime.tasks.restarts import STEADY_AFTER_S
+
+_LOOPS_FROM = 2
+"""The number of restarts from which a crash is part of a loop."""
+_LONGEST_CRASH_S = 60.0
+"""A container that fails after a longer run does not keep crashing."""
+
+
+class Observations:
+    """Whether the awaited ports of one task listen, and whether its container keeps crashing.
+
+    Attributes:
+        is_enabled: whether the cluster's feature level allows these findings, and the health `none`.
+        awaited: the ports that the cluster's state names.
+    """
+
+    def __init__(self) -> None:
+        self.is_enabled = False
+        self.awaited: AwaitedPorts | None = None
+        # None until the first result in this run.
+        self._ports: Verdict | None = None
+        self._probed: PortTarget | None = None
+        # Why the last run ended and its length in seconds, if it was a crash.
+        self._crash: tuple[str, float] | None = None
+        self._loop_message = ""
+        self._loops_until_s = 0.0
+
+    def adopt(self, status: TaskStatus) -> Verdict:
+        """Continue from a status that an earlier daemon reported. Returns the verdict of the checks in it."""
+        runs = status.state is TaskState.RUNNING
+        is_closed = runs and is_about_ports(status.message)
+        ports = Verdict(status.health, status.message) if is_closed else LISTENS if status.health.serves else None
+        if ports != self._ports:
+            # The probes begin again, because they may have ended with another verdict.
+            self._ports, self._probed = ports, None
+        if is_closed or status.health is Health.NONE or (runs and is_about_crashes(status.message)):
+            return Verdict(Health.HEALTHY)
+        return adopted_verdict(status.health, status.message)
+
+    def note_exit(self, reason: str, *, ran_s: float, is_crash: bool) -> None:
+        self._crash = (reason, ran_s) if is_crash and ran_s < _LONGEST_CRASH_S else None
+
+    def note_start(self, restart_count: int, now_s: float) -> list[Effect]:
+        """Begin a run. In a crash loop it is doubted until it has lasted twice as long as the one before."""
+        crash, self._crash, self._loops_until_s = self._crash, None, 0.0
+        self._ports = self._probed = None
+        if crash is None or restart_count < _LOOPS_FROM or not self.is_enabled:
+            return []
+        reason, ran_s = crash
+        self._loop_message = describe_crashes(restart_count, reason)
+        self._loops_until_s = now_s + max(STEADY_AFTER_S, 2 * ran_s)
+        return [RetryAt(self._loops_until_s)]
+
+    def note_ports(self, verdict: Verdict) -> None:
+        self._ports = verdict
+
+    def note_probes_stopped(self) -> None:
+        self._probed = None
+
+    def follow(self, own: Verdict, checks: Checks | None, container: ContainerState, run: int) -> list[Effect]:
+        """Probe the awaited ports from the time at which the container's checks let it serve."""
+        target = self._find_target(checks, container)
+        if target == self._probed or (target is not None and not own.health.serves):
+            return []
+        serves = self._judge_ports(target).health.serves
+        if self._probed is not None:
+            # The last verdict is about other ports.
+            self._ports = LISTENS if serves or target is None else None
+        self._probed = target
+        return [StopPortCheck() if target is None else StartPortCheck(run, target, container, serves)]
+
+    def combine(self, own: Verdict, checks: Checks | None, container: ContainerState, now_s: float) -> Verdict:
+        """Return the verdict for the cluster. `own` is that of the container's checks."""
+        if not self.is_enabled or not own.health.serves:
+            return own
+        ports = self._judge_ports(self._find_target(checks, container))
+        if now_s < self._loops_until_s and ports.health is not Health.UNREADY:
+            # While it waits for a port, the message must say so, for a daemon that adopts the container.
+            return Verdict(Health.DEGRADED, self._loop_message) if ports.health.serves else ports
+        if ports != LISTENS:
+            return ports
+        return own if _is_checked(checks) else Verdict(Health.NONE)
+
+    def _judge_ports(self, target: PortTarget | None) -> Verdict:
+        if target is None:
+            return LISTENS
+        return self._ports or (await_first_probe(target.ports) if target.ports.holds_traffic else LISTENS)
+
+    def _find_target(self, checks: Checks | None, container: ContainerState) -> PortTarget | None:
+        """A check decides instead of the published ports. It says nothing about the port of a route."""
+        awaited = self.awaited
+        has_check = _is_checked(checks) or (checks is not None and checks.startup is not None)
+        if awaited is None or container.address is None or (has_check and not awaited.is_routed):
+            return None
+        return PortTarget(awaited, container.address, container.port_map)
+
+
+def _is_checked(checks: Checks | None) -> bool:
+    """Return whether a check runs for as long as the container does."""
+    return checks is not None and (checks.health is not None or checks.readiness is not None)

@@ -1,0 +1,121 @@
+"""The ports that a replica without a check must listen on: which they are, how they are judged, and real sockets."""
+
+from __future__ import annotations
+
+import os
+import socket
+from ipaddress import ip_address
+
+import psutil
+import pytest
+import trio
+from hypothesis import given
+from hypothesis import strategies as st
+
+from consensus.model.findings import describe_closed_ports, is_about_wrong_port, names_closed_port
+from consensus.model.task import Health
+from consensus.queries.awaited_ports import AwaitedPorts
+from runtime.engine.base import ContainerState
+from runtime.health.checkup import Verdict
+from runtime.health.port_check import check_ports
+from runtime.health.port_verdict import LISTENS, Listener, PortJudge, PortTarget, Sighting
+from runtime.health.sockets import inspect_sockets
+
+ADDRESS = "10.244.1.2"
+
+
+def judge_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=False, cores=0.0, port_map=None):
+    """Return the verdict after a sighting of `sockets`, such as ``tcp 0.0.0.0 80``, in each second."""
+    ports = AwaitedPorts(replica="web-1", tcp=frozenset(tcp), udp=frozenset(udp), is_routed=is_routed)
+    judge = PortJudge(PortTarget(ports, ADDRESS, port_map or {}), serves=serves, age_s=0, now_s=0)
+    listeners = frozenset(Listener(kind, ip_address(at), int(port)) for kind, at, port in map(str.split, sockets))
+    for now_s in range(seconds + 1):
+        judge.record_sighting(Sighting(listeners, cores * now_s), now_s)
+        verdict = judge.judge(now_s)
+    return verdict
+
+
+@pytest.mark.parametrize(
+    ("sockets", "others"),
+    [
+        (["tcp 0.0.0.0 80", "tcp :: 80", "tcp :: 443"], "80, 443"),
+        (["tcp 127.0.0.1 8080", "tcp ::1 8080"], "127.0.0.1:8080 only (bind it to 0.0.0.0)"),
+    ],
+)
+def test_a_wrong_port_names_those_that_listen(sockets, others):
+    assert judge_for(10, sockets) == Verdict(
+        Health.STARTING, f"nothing listens on 8080 in web-1 yet; it listens on {others}"
+    )
+    assert judge_for(21, sockets) == Verdict(
+        Health.UNREADY, f"nothing listens on 8080 in web-1; it listens on {others}"
+    )
+
+
+def test_a_process_that_ignores_its_given_port_is_told():
+    verdict = judge_for(21, ["tcp 0.0.0.0 8080"], port_map={8080: 41000})
+    assert verdict.message.endswith("8080 of the node instead of $HIVEMIND_PORT_8080")
+
+
+@pytest.mark.parametrize(("sockets", "cores"), [([], 0.0), (["tcp 0.0.0.0 9300"], 0.5)], ids=["silent", "busy"])
+def test_a_slow_start_is_no_wrong_port(sockets, cores):
+    verdict = judge_for(300, sockets, cores=cores)
+    assert (verdict.health, is_about_wrong_port(verdict.message)) == (Health.STARTING, False)
+    assert judge_for(600, sockets, cores=cores).health is Health.UNREADY
+
+
+def test_one_published_port_is_enough_but_each_route_needs_its_port():
+    assert judge_for(0, ["tcp :: 40500"], tcp=range(40_000, 50_000)) == LISTENS
+    assert judge_for(0, ["udp 0.0.0.0 53"], udp=[53]) == LISTENS
+    assert judge_for(0, [f"tcp {ADDRESS} 80", "tcp :: 81"], tcp=[80, 81], is_routed=True) == LISTENS
+    verdict = judge_for(21, ["tcp :: 80"], tcp=[80, 81], is_routed=True)
+    assert verdict.message == "nothing listens on 81 in web-1; it listens on 80"
+
+
+def test_a_replica_that_serves_keeps_its_requests():
+    assert judge_for(10, ["tcp :: 80"], serves=True) == LISTENS
+    assert judge_for(21, ["tcp :: 80"], serves=True).health is Health.DEGRADED
+
+
+@given(st.sets(st.integers(1, 30), min_size=1, max_size=8), st.integers(1, 30), st.booleans())
+def test_a_message_is_read_as_it_was_written(ports, port, is_late):
+    message = describe_closed_ports("in-7-9", ports, ["12"], is_late=is_late)
+    assert (names_closed_port(message, port), is_about_wrong_port(message)) == (port in ports, is_late)
+
+
+def this_process(address):
+    started_at_s = psutil.Process().create_time()
+    return ContainerState(
+        engine_id="e",
+        name="n",
+        image="i",
+        labels={},
+        status="running",
+        created_at_s=started_at_s,
+        started_at_s=started_at_s,
+        address=address,
+        pid=os.getpid(),
+    )
+
+
+def test_the_sockets_of_a_process_are_found():
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        ports = {each.port for each in inspect_sockets(this_process("127.0.0.1")).listeners if each.protocol == "tcp"}
+        assert server.getsockname()[1] in ports
+        assert bound.getsockname()[1] not in ports
+
+
+async def test_probes_end_when_the_port_accepts_connections():
+    verdicts = []
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+
+        def note(verdict):
+            verdicts.append(verdict.health)
+            server.listen()
+
+        ports = AwaitedPorts(replica="web-1", tcp=frozenset([80]))
+        target = PortTarget(ports, "127.0.0.1", {80: server.getsockname()[1]})
+        with trio.fail_after(60):
+            await check_ports(target, this_process("127.0.0.1"), serves=False, age_s=0, changed=note)
+    assert verdicts == [Health.STARTING, Health.HEALTHY]

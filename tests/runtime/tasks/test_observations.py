@@ -1,0 +1,66 @@
+"""Which replicas wait for their ports, also after an upgrade and after a restart of the daemon."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.model.app_spec import Port
+from consensus.model.health_check import HealthCheck
+from consensus.model.task import Health
+from consensus.queries.awaited_ports import AwaitedPorts, find_awaited_ports
+from runtime.tasks.effects import StartPortCheck
+from runtime.tasks.inputs import Desired, Permitted, PortsProbed, Seen
+from tests.consensus.apply.test_naming import founded
+from tests.consensus.making import spec
+from tests.runtime.tasks.test_transitions import Bench, container
+
+AWAITED = AwaitedPorts(replica="web-1", tcp=frozenset([80]))
+
+
+def publish(feed, name, host_port, **more):
+    protocol = more.pop("protocol", "tcp")
+    feed.accepted(c.DeployApp(spec(name, ports=[Port(80, host_port, protocol)], **more)))
+    return feed.tasks(name)[0]
+
+
+def test_only_apps_of_this_version_are_held_for_a_published_tcp_port():
+    feed = founded(3)
+    stored = publish(feed, "stored", 8000)
+    assert find_awaited_ports(feed.state, stored) is None
+    feed.accepted(c.RaiseFeatureLevel(4))
+    assert not find_awaited_ports(feed.state, stored).holds_traffic
+    web = publish(feed, "web", 8001)
+    assert find_awaited_ports(feed.state, web) == AWAITED
+    free = [
+        publish(feed, "inner", None),
+        publish(feed, "dns", 8002, protocol="udp"),
+        publish(feed, "disabled", 8003, health_check=HealthCheck(disable=True)),
+    ]
+    assert [find_awaited_ports(feed.state, task) for task in free] == [None] * 3
+
+
+def follow(ports, status=None):
+    """Return a new daemon's lifecycle that has found the running container."""
+    bench = Bench()
+    task = bench.task if status is None else replace(bench.task, status=status)
+    desired = Desired(task, bench.spec, is_observed=True, awaited_ports=ports)
+    bench.give(Permitted(True, True), desired, Seen(container()))
+    return bench
+
+
+@pytest.mark.parametrize("holds_traffic", [True, False])
+def test_a_replica_serves_when_its_port_listens_or_if_it_is_older_than_the_wait(holds_traffic):
+    bench = follow(replace(AWAITED, holds_traffic=holds_traffic))
+    assert bench.status.serves is bench.only(StartPortCheck).serves is not holds_traffic
+    bench.give(PortsProbed(0, Health.HEALTHY))
+    assert (bench.status.health, bench.status.message) == (Health.NONE, "")
+
+
+def test_a_new_daemon_continues_the_wait_and_takes_no_traffic_away():
+    waiting = follow(AWAITED).status
+    adopted = follow(AWAITED, waiting)
+    assert (adopted.status, adopted.only(StartPortCheck).serves) == (waiting, False)
+    adopted = follow(AWAITED, replace(waiting, health=Health.HEALTHY, message=""))
+    assert (adopted.status.health, adopted.only(StartPortCheck).serves) == (Health.NONE, True)
