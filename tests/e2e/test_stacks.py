@@ -77,7 +77,7 @@ def test_a_compose_project_runs_as_it_is(cluster: LabCluster, tmp_path: Path) ->
     # The volume keeps its changes.
     wait_until(lambda: answer() == "two\ns3cret\nmigrated\nseen\n", 60, "the page with the new file", errors=NOT_YET)
 
-    assert changes_of_stored(cluster, 3, "shop") == {"none"}, "without the secret's file"
+    assert changes_of_stored(cluster, 3, "shop") == {"none", "start"}, "without the secret's file; `migrate` runs again"
 
     removed = run("stack", "rm", "shop", "--volumes")
     assert removed.exit_code == 0, removed.output

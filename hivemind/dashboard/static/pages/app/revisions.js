@@ -23,6 +23,12 @@ export const Differences = ({ before, after, values = false }) => {
   )}</pre>`;
 };
 
+/** The spec of a revision, with the versions of config files and secrets that its replicas get. @param {any} revision */
+function withVersions(revision) {
+  const versions = ["config_versions", "secret_versions"].filter((key) => Object.keys(revision?.[key] ?? {}).length);
+  return { ...revision?.spec, ...Object.fromEntries(versions.map((key) => [key, revision[key]])) };
+}
+
 /** @param {{app: any}} props */
 export function Revisions({ app }) {
   const { name, namespace } = app;
@@ -49,12 +55,12 @@ export function Revisions({ app }) {
               run=${() => back(row.number)}>
               <${StackNote} of=${app} effect="undoes this rollback" />
               <p>The rollback changes these settings:</p>
-              <${Differences} before=${current?.spec ?? {}} after=${{ ...row.spec, replicas: current?.spec.replicas }} values=${values} />
+              <${Differences} before=${withVersions(current)} after=${{ ...withVersions(row), replicas: current?.spec.replicas }} values=${values} />
             <//>`}
           </div>
         </header>
-        <p class="faint">${row.reason.replace(/^deployment-\w+: /, "")}</p>
-        ${before ? html`<${Differences} before=${before.spec} after=${row.spec} values=${values} />` : html`<${Differences} before=${{}} after=${row.spec} values=${values} />`}
+        <p class="faint">${row.summary}</p>
+        <${Differences} before=${withVersions(before)} after=${withVersions(row)} values=${values} />
       </li>`;
     })}
   </ol>`;
