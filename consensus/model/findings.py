@@ -45,7 +45,9 @@ def is_about_wrong_port(message: str) -> bool:
 def names_closed_port(message: str, port: int) -> bool:
     """Return whether the message says that nothing listens on `port`."""
     closed = message.partition(" in ")[0].partition(" and ")[0] if is_about_ports(message) else ""
-    return any(int(first) <= port <= int(last or first) for first, last in re.findall(r"(\d+)(?:-(\d+))?", closed))
+    return any(
+        int(first) <= port <= int(last or first) for first, last in re.findall(r"([0-9]+)(?:-([0-9]+))?", closed)
+    )
 
 
 def describe_crashes(restarts: int, reason: str) -> str:
