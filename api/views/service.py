@@ -13,6 +13,7 @@ from consensus.model.namespace import domain, short
 from consensus.model.quantity import Duration
 from consensus.model.service import Protocol, Service, ServiceCheck, ServicePort
 from consensus.model.task import Health, Task, TaskState
+from consensus.queries.endpoints import is_endpoint
 from consensus.store.state import State
 
 
@@ -135,7 +136,7 @@ def service_item(state: State, service: Service) -> ServiceItem:
             Endpoint(task.id, address, port)
             for app in apps
             for task in state.list_app_tasks(app)
-            if state.takes_traffic(task, service.name)
+            if is_endpoint(state, task, service.name)
             for address, port in _places(state, service, task)
         ]
         + [Endpoint(None, address, port) for address, port in _given(service)],

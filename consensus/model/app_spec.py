@@ -81,15 +81,19 @@ class VirtualPort(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 
 
 class VirtualService(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A service of the app that behaves as a Service of Kubernetes with a cluster IP.
+    """A service of the app that behaves as a Service of Kubernetes.
 
     Attributes:
         name: the app's own service, or one that its ports name.
         ports: the ports that `service_links` announces.
+        headless: whether the name leads to the replicas' addresses instead, and is not announced.
+        includes_unready: whether replicas get connections as soon as they run, as with `publishNotReadyAddresses`.
     """
 
     name: Name
     ports: list[VirtualPort] = field(default_factory=list)
+    headless: bool = False
+    includes_unready: bool = False
 
 
 # `dict` lets a spec keep what is derived from its ports and routes. It may have thousands, and is asked often.
@@ -153,7 +157,10 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def find_endpoint_mode(self, service: str) -> EndpointMode | None:
         """Return the mode that the app asks for in `service`, which is one of its services."""
-        return self.own_endpoint_mode if self.find_virtual_service(service) is None else "vip"
+        virtual = self.find_virtual_service(service)
+        if virtual is None:
+            return self.own_endpoint_mode
+        return "dnsrr" if virtual.headless else "vip"
 
     def find_virtual_service(self, service: str) -> VirtualService | None:
         return self._virtual_services_by_name.get(short(service)) if self.virtual_services else None

@@ -38,6 +38,14 @@ def is_named_as_in_docker(state: State, spec: AppSpec, service: str) -> bool:
     return is_asked and state.feature_level >= STABLE_ADDRESSES
 
 
+def is_endpoint(state: State, task: Task, service: str) -> bool:
+    """Return whether a replica of an app in `service` takes traffic, or runs and may be unready there."""
+    if state.takes_traffic(task, service):
+        return True
+    virtual = state.apps[task.app].spec.find_virtual_service(service)
+    return virtual is not None and virtual.includes_unready and task.wanted and _is_running(state, task)
+
+
 def list_receivers(state: State, service: Service) -> list[Task]:
     """Return the replicas that get the connections to the name of `service`.
 
@@ -46,16 +54,21 @@ def list_receivers(state: State, service: Service) -> list[Task]:
     A readiness check and a check of the service exist to keep requests away, and do so even then.
     """
     tasks = list(state.list_service_tasks(service.name))
-    serving = [task for task in tasks if state.takes_traffic(task, service.name)]
+    serving = [task for task in tasks if is_endpoint(state, task, service.name)]
     if serving or service.health_check is not None:
         return serving
     running = [task for task in tasks if _may_stand_in(state, task, service.name)]
     return [task for task in running if task.wanted] or running
 
 
-def _may_stand_in(state: State, task: Task, service: str) -> bool:
+def _is_running(state: State, task: Task) -> bool:
     node = state.nodes.get(task.node_id or "")
-    if task.status.state is not TaskState.RUNNING or node is None or not node.holds_tasks or state.is_on_standby(task):
+    is_up = task.status.state is TaskState.RUNNING and node is not None and node.holds_tasks
+    return is_up and not state.is_on_standby(task)
+
+
+def _may_stand_in(state: State, task: Task, service: str) -> bool:
+    if not _is_running(state, task):
         return False
     is_guarded = state.specs[task.app, task.revision].readiness_check is not None
     return not is_guarded and is_named_as_in_docker(state, state.apps[task.app].spec, service)

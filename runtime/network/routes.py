@@ -10,6 +10,7 @@ from consensus.model.app import App
 from consensus.model.quantity import duration_s
 from consensus.model.service import GivenEndpoint, Service, ServicePort, Strategy
 from consensus.model.task import Task
+from consensus.queries.endpoints import is_endpoint
 from consensus.steps import Steps, run_steps, split_work
 from consensus.store.state import State
 from runtime.network.frontends import Frontend as Frontend
@@ -132,7 +133,7 @@ def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple
         variants.append((app, app.spec))
         index_by_revision: dict[int, int] = {}
         for task in state.list_app_tasks(app.name):
-            if not state.takes_traffic(task, service.name):
+            if not is_endpoint(state, task, service.name):
                 continue
             if task.revision not in index_by_revision:
                 spec = state.resolve_spec(task)

@@ -27,7 +27,7 @@ def make_service_links(state: State, namespace: str) -> dict[str, str]:
         deployment = state.find_deployment(app)
         coming = () if deployment is None else deployment.new_revisions
         for spec in (app.spec, *(state.specs[app.name, revision] for revision in coming)):
-            services |= {service.name: service for service in spec.virtual_services}
+            services |= {service.name: service for service in spec.virtual_services if not service.headless}
     variables: dict[str, str] = {}
     for name in sorted(services):
         row = state.services.get(find_or_make_key(map_homes(state, "services"), namespace, name))

@@ -142,6 +142,11 @@ async def test_the_endpoint_mode_of_a_service_changes_without_new_replicas(world
     assert after.revision == before.revision
 
 
+async def test_replicas_drain_without_declared_ports_unless_their_successors_wait_for_their_volumes(world, admin):
+    await deploy(admin, api={}, db={"volumes": [{"type": "volume", "source": "data", "target": "/data"}]})
+    assert [world.fsm.state.apps[name].spec.drain_timeout_s > 0 for name in ("shop/api", "shop/db")] == [True, False]
+
+
 async def test_an_endpoint_mode_without_the_overlay_is_named(admin):
     answer = await deploy(admin, db={"deploy": {"endpoint_mode": "vip"}})
     assert answer["warnings"] == ["app db.endpoint_mode: ignored: no node is in the overlay, which names need"]

@@ -108,7 +108,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         **_all(FREE, "kind schedule time_zone concurrency_policy starting_deadline suspended completions parallelism"),
         **_all(FREE, "backoff_limit retry_delay timeout history"),
     },
-    VirtualService: _all(CONFINED, "name ports"),
+    VirtualService: _all(CONFINED, "name ports headless includes_unready"),
     VirtualPort: _all(CONFINED, "port protocol name"),
     SideContainer: {**_CONTAINER, "name": CONFINED, "health_check": CONFINED},
     VolumeMount: {

@@ -365,7 +365,7 @@ class _Manifests:
                 self._add_service(app, apps[app], name, service, _format_place(document))
 
     def _add_service(self, app: str, fields: dict[str, Any], name: str, service: ServiceSettings, place: str) -> None:
-        """Add the ports of a Service to the `fields` of an app, and its cluster IP unless it is headless."""
+        """Add the ports of a Service to the `fields` of an app, and how its name leads to them."""
         known = _PortIndex(fields["ports"])
         self._allowance.spend(values=len(known.ports) // 10 + 9 * len(service.ports or ()))
         announced = []
@@ -378,9 +378,14 @@ class _Manifests:
             announced.append({"port": port.port, "protocol": added["protocol"], **named})
             if service.type == "NodePort" and "host_port" not in added:
                 self._unnumbered.setdefault(app, []).append(added)
-        if announced and service.cluster_ip != "None":
+        options = {
+            "headless": service.cluster_ip == "None",
+            "includes_unready": bool(service.publish_not_ready_addresses),
+        }
+        # Other headless Services behave as the names of all apps do.
+        if announced and (options["includes_unready"] or not options["headless"]):
             others = [each for each in fields.get("virtual_services", ()) if each["name"] != name]
-            fields["virtual_services"] = [*others, {"name": name, "ports": announced}]
+            fields["virtual_services"] = [*others, {"name": name, "ports": announced, **options}]
 
     def _add_port(
         self, ports: _PortIndex, name: str, service: ServiceSettings, port: ServicePortSettings, place: str

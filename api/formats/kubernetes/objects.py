@@ -451,6 +451,7 @@ class ServiceSettings(_Object, frozen=True, kw_only=True):
     ports: list[ServicePortSettings] | None = None
     type: str = "ClusterIP"
     cluster_ip: str | None = field(default=None, name="clusterIP")
+    publish_not_ready_addresses: bool | None = None
 
 
 class BackendPort(_Object, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ _WITHOUT_EFFECT = frozenset((
     "accessModes", "allocateLoadBalancerNodePorts", "apiVersion", "capacity", "clusterIPs",
     "externalTrafficPolicy", "fsGroupChangePolicy", "internalTrafficPolicy", "ipFamilies", "ipFamilyPolicy", "kind",
     "persistentVolumeReclaimPolicy", "podManagementPolicy", "preemptionPolicy",
-    "preferredDuringSchedulingIgnoredDuringExecution", "publishNotReadyAddresses", "revisionHistoryLimit",
+    "preferredDuringSchedulingIgnoredDuringExecution", "revisionHistoryLimit",
     "schedulerName", "seccompProfile", "serviceAccount", "status", "successThreshold", "terminationMessagePath",
     "terminationMessagePolicy", "trafficDistribution", "ttlSecondsAfterFinished", "type",
     "unhealthyPodEvictionPolicy", "volumeMode",

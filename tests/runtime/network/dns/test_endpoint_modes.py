@@ -5,7 +5,9 @@ from __future__ import annotations
 import dns.message
 import pytest
 import trio
+import yaml
 
+from api.formats.kubernetes.manifests import translate_manifests
 from consensus import commands as c
 from consensus.model.app_spec import Port, VirtualService
 from consensus.model.health_check import HealthCheck
@@ -17,6 +19,8 @@ from runtime.network.dns.records import Forward, answer
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.upstream import Upstream
+from runtime.network.routes import service_routes
+from runtime.tasks.service_links import make_service_links
 from tests.consensus.making import spec
 from tests.runtime.network.named_cluster import STACK, NamedCluster
 
@@ -150,6 +154,23 @@ def test_services_of_kubernetes_have_their_address_also_for_their_pods_unless_th
     ready, starting = cluster.deploy("pods", HEALTHY, STARTING, ports=ports, virtual_services=[VirtualService("db")])
     assert resolve(cluster, "db.default.svc.cluster.local", starting) == [cluster.get_virtual_ip("db")]
     assert resolve(cluster, "peers", starting) == resolve(cluster, "pods", starting) == [ready]
+
+
+def test_services_that_publish_unready_addresses_lead_to_all_replicas_that_run():
+    cluster = NamedCluster()
+    text = "kind: Pod\nmetadata: {name: pods, labels: {a: b}}\nspec: {containers: [{name: c, image: i}]}"
+    for name, address in (("db", "null"), ("peers", "None")):
+        text += f"\n---\nkind: Service\nmetadata: {{name: {name}}}\nspec: {{selector: {{a: b}}, clusterIP: {address},"
+        text += " publishNotReadyAddresses: true, ports: [{port: 80}]}"
+    app = translate_manifests(yaml.safe_load_all(text), "default").apps["pods"]
+    both = cluster.deploy("pods", HEALTHY, STARTING, ports=app.ports, virtual_services=app.virtual_services)
+    assert resolve(cluster, "peers", both[1]) == both
+    assert resolve(cluster, "db", both[1]) == [cluster.get_virtual_ip("db")]
+    (route,) = service_routes(cluster.state, cluster.state.services["db"]).values()
+    assert [backend.address for backend in route.backends] == both
+    assert {name.partition("_")[0] for name in make_service_links(cluster.state, "default")} == {"DB"}
+    cluster.retire(both[1])
+    assert resolve(cluster, "peers", both[0]) == both[:1]
 
 
 def test_names_of_other_networks_do_not_exist():

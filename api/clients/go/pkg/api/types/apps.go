@@ -615,12 +615,16 @@ type Redirect struct {
 	rest string // of a newer server
 }
 
-// VirtualService is a service of the app that behaves as a Service of Kubernetes with a cluster IP.
+// VirtualService is a service of the app that behaves as a Service of Kubernetes.
 type VirtualService struct {
 	// Name: the app's own service, or one that its ports name.
 	Name string `json:"name"`
 	// Ports: the ports that service_links announces.
 	Ports []VirtualPort `json:"ports,omitempty"`
+	// Headless: whether the name leads to the replicas' addresses instead, and is not announced.
+	Headless bool `json:"headless,omitempty"`
+	// IncludesUnready: whether replicas get connections as soon as they run, as with publishNotReadyAddresses.
+	IncludesUnready bool `json:"includes_unready,omitempty"`
 
 	rest string // of a newer server
 }
