@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.auth.access import Access, Need
+from api.auth.authenticator import bearer
 from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.deps import ClusterView
@@ -28,6 +29,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Severity
 from consensus.model.part_alerts import list_failing_parts
 from consensus.model.task import Health, Task, TaskState, TaskStatus
+from consensus.queries.drain import omit_waiting_successors
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 from runtime.container_access import ContainerGone, HealthReport
@@ -147,8 +149,8 @@ def _component(total: int, healthy: int, unhealthy: int, unchecked: int = 0) -> 
 
 
 def _unhealthy(task: Task) -> bool:
-    """Whether a container has failed. One whose image is being pulled, or that starts, is neither healthy nor not."""
-    is_faulty = task.status.keeps_crashing or task.status.has_wrong_port
+    """Whether a container has failed or finds no node. While it pulls or starts, it is neither healthy nor not."""
+    is_faulty = task.status.keeps_crashing or task.status.has_wrong_port or task.lacks_place
     return is_faulty or _ended_badly(task) or task.health in (Health.UNHEALTHY, Health.UNREADY)
 
 
@@ -161,7 +163,7 @@ def _ended_badly(task: Task) -> bool:
 def _components(state: State, reach: Reach) -> Components:
     nodes = list(state.nodes.values())
     ready = sum(health_word(node) == "healthy" for node in nodes)
-    wanted = [task for task in state.tasks.values() if task.wanted and not task.ended]
+    wanted = omit_waiting_successors(state, [task for task in state.tasks.values() if task.wanted and not task.ended])
     apps, services = list(state.apps.values()), list(state.services.values())
     if not reach.everywhere:
         wanted = [task for task in wanted if reach.holds(state.specs[task.app, task.revision].namespace)]
@@ -232,19 +234,26 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach) -> HealthAns
 async def get_health(call: Call) -> Response:
     """Get the health of the cluster.
 
-    If there are tenants, only containers and services count that the client may see: without credentials, none.
+    For a user of some namespaces, only their containers, services and alerts count. If there are tenants, none count
+    without credentials.
     """
     return Response(health_answer(call.state, call.deps.cluster, await _counted(call)))
 
 
 async def _counted(call: Call) -> Reach:
-    if not call.state.tenants:
-        return EVERYWHERE
+    public, authorization = NOWHERE if call.state.tenants else EVERYWHERE, call.headers.get("authorization")
     try:
-        identity = await call.services.authenticator.identify(call.headers.get("authorization"), call.address)
+        if call.state.tenants:
+            identity = await call.services.authenticator.identify(authorization, call.address)
+        elif (token := bearer(authorization or "")) is not None:
+            # Monitors poll this route, so it neither asks the leader nor counts a wrong password towards a lockout.
+            identity = call.services.authenticator.identify_token(token)
+        else:
+            return public
     except ApiError:
-        return NOWHERE
-    return identity.reach(COUNTED)
+        return public
+    reach = identity.reach(COUNTED)
+    return public if reach.nowhere else reach
 
 
 async def get_container_health(call: Call) -> Response:

@@ -47,6 +47,7 @@ from consensus.queries.endings import find_failed_dependency
 from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
 from consensus.queries.namespaces import map_homes
+from consensus.queries.stranded import list_stranded_volumes
 from consensus.store.anonymous_volumes import describe_loss
 from consensus.store.names import make_reference
 from consensus.store.state import State
@@ -313,6 +314,7 @@ def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
     if wanted and working >= wanted:
         return "running"
     failed = [task for task in replicas if _has_failed(task) or out_of_sight(state, task)]
+    failed += [task for task in replicas if task.lacks_place and list_stranded_volumes(state, task)]
     if failed and working:
         return "degraded"
     if failed:

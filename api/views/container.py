@@ -15,6 +15,7 @@ from consensus.model.quantity import Memory
 from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task, TaskState, TaskStatus
+from consensus.queries.stranded import describe_stranded
 from consensus.store.state import State
 
 
@@ -163,7 +164,10 @@ def why(state: State, task: Task) -> str:
     if out_of_sight(state, task) and is_node_restarting(state, task):
         return f"node {task.node_id} is restarting"
     if out_of_sight(state, task):
-        return f"node {task.node_id} is lost"
+        return (task.wanted and describe_stranded(state, task)) or f"node {task.node_id} is lost"
+    node = state.nodes.get(task.node_id or "")
+    if node is not None and node.status is NodeStatus.RESTARTING and task.serving and not task.message:
+        return f"last known state: the daemon of node {node.id} has stopped, for a restart or a reboot"
     return task.message or task.placement_message
 
 

@@ -155,12 +155,14 @@ class DrainRemaining(Struct, frozen=True):
     Attributes:
         message: what it waits for.
         blocked: whether it will not move by itself.
+        pinned: whether it is blocked by a volume on the node, so that waiting does not help.
     """
 
     id: str
     app: str
     message: str
     blocked: bool
+    pinned: bool = False
 
 
 class DrainView(Struct, frozen=True):
@@ -176,7 +178,7 @@ def drain_view(state: State, node: Node, reach: Reach) -> DrainView | None:
     if progress is None:
         return None
     remaining = [
-        DrainRemaining(one.task_id, one.app, one.message, one.blocked)
+        DrainRemaining(one.task_id, one.app, one.message, one.blocked, one.pinned)
         for one in progress.remaining
         if reach.holds(find_namespace(state, "tasks", one.task_id))
     ]

@@ -19,7 +19,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     """A volume.
 
     Attributes:
-        used_by: the containers that mount it.
+        used_by: the containers that mount it, without the finished ones of jobs.
         mount_options: with ``<hidden>`` in place of a password.
         status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
             `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
@@ -46,9 +46,9 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
 
 
 def users_by_volume(state: State) -> dict[str, list[str]]:
-    """Volume → the ids of the tasks that mount it, for all volumes in one pass."""
+    """Volume → the ids of the tasks that mount it, for all volumes in one pass. Finished attempts are left out."""
     users: dict[str, list[str]] = {}
-    for task in state.tasks.values():
+    for task in (task for task in state.tasks.values() if not task.ended):
         for name in {mount.name for mount in state.resolve_spec(task).all_volumes}:
             users.setdefault(name, []).append(task.id)
     return users

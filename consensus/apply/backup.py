@@ -17,11 +17,11 @@ from consensus.commands import (
     UpdateBackupSchedule,
 )
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import FIELDS_SINCE
+from consensus.log.features import BACKUP_ADVICE, FIELDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec
 from consensus.model.event import EventType
-from consensus.model.namespace import in_url
+from consensus.model.namespace import in_command, in_url
 from consensus.model.node import NodeStatus
 from consensus.outcomes import AnyOutcome, BackupStarted, Done, Refusal, conflict, invalid, not_found
 from consensus.store.state import State
@@ -178,6 +178,9 @@ def end(draft: Draft, command: EndBackup) -> AnyOutcome:
 
 def _raise_alert(draft: Draft, schedule: BackupSchedule, reason: str) -> None:
     kind, volume = AlertKind.BACKUP_FAILED, schedule.spec.volume
+    if draft.state.feature_level >= BACKUP_ADVICE and volume in draft.state.volumes:
+        name = in_command(schedule.name, draft.state.volumes[volume].namespace)
+        reason += f"; correct that, then try again with `hivemind volume backup-schedule run {name} --wait`"
     raised = Alert(
         id=kind.id_of(schedule.name),
         severity=Severity.WARNING,

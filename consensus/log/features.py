@@ -154,6 +154,8 @@ GUARDED_SERVERS = 4
 """From this level on, volumes and backup schedules note that a user without power over nodes has named their server."""
 ENDING_APPS = 4
 """From this level on, the cluster records stopped apps, and deployments note that they update a one-shot."""
+BACKUP_ADVICE = 4
+"""From this level on, the alert about a backup names the command that repeats it."""
 GUARDED_PLACEMENT = 4
 """From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
 MEASURED_STATES = 4
@@ -342,6 +344,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.VOLUME_MISSING: 4,
     AlertKind.COPY_KEPT: 4,
     AlertKind.NO_ISOLATION: 4,
+    AlertKind.JOB_FAILED: 4,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {

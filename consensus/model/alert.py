@@ -42,6 +42,7 @@ class AlertKind(enum.StrEnum):
     VOLUME_MISSING = "volume-missing"
     COPY_KEPT = "copy-kept"
     NO_ISOLATION = "no-isolation"
+    JOB_FAILED = "job-failed"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

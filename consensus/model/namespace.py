@@ -61,6 +61,14 @@ def in_url(reference: str) -> str:
     return name if namespace is None else f"{name}?namespace={namespace}"
 
 
+def in_command(reference: str, namespace: str) -> str:
+    """The arguments that name a row of `namespace` on the command line: ``web -n shop``.
+
+    They name `default`, too, because the reader may have chosen another namespace by HIVEMIND_NAMESPACE.
+    """
+    return f"{short(reference)} -n {namespace}"
+
+
 def domain(reference: str) -> str:
     """The name under which containers of every namespace find a service: ``web.shop``."""
     namespace, name = split(reference)

@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from msgspec import Struct
 
 from consensus.model.app import App
 from consensus.model.node import Node
-from consensus.model.task import Task
+from consensus.model.task import Task, TaskState
+from consensus.queries.stranded import describe_stranded
 from consensus.queries.writers import list_single_writer_volumes
 from consensus.store.state import State
 
 
 class Remaining(Struct, frozen=True):
     """A task that is still on the node, and the reason. `blocked` means that it does not leave without a user's
-    action."""
+    action, and `pinned` that its data on the node is the cause, which no other node can remove."""
 
     task_id: str
     app: str
     message: str
     blocked: bool = False
+    pinned: bool = False
 
 
 class DrainProgress(Struct, frozen=True):
@@ -45,6 +49,16 @@ def count_available(state: State, app: App) -> int:
     return len({task.slot for task in serving if not state.is_on_standby(task)})
 
 
+def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]:
+    """Return `tasks` without those that have no node, while the replica that they replace serves on a draining node.
+
+    They block the drain, and are no failure of their app.
+    """
+    draining = {node.id for node in state.nodes.values() if node.draining and node.holds_tasks}
+    served = {(task.app, task.slot, task.revision) for task in tasks if task.node_id in draining and task.serving}
+    return [task for task in tasks if task.node_id is not None or (task.app, task.slot, task.revision) not in served]
+
+
 def is_held(state: State, app: App, task: Task, available: int) -> bool:
     """Return whether a drain must leave the task on its node, to keep enough replicas of its app available.
 
@@ -64,9 +78,19 @@ def is_held(state: State, app: App, task: Task, available: int) -> bool:
     return once and state.serves(task) and available <= app.spec.least_available
 
 
+def _stays_for_data(state: State, app: App, task: Task) -> bool:
+    """Return whether a drain leaves the task running if its successor finds no node."""
+    if app.spec.is_global or app.spec.keep_lost or app.rollout or task.revision != app.revision:
+        return False
+    return task.status.state is TaskState.RUNNING and count_available(state, app) <= app.spec.least_available
+
+
 def _explain_remaining(state: State, task: Task) -> Remaining:
     if not task.wanted:
         return Remaining(task.id, task.app, "stops")
+    app = state.apps.get(task.app)
+    if app is not None and _stays_for_data(state, app, task) and (reason := describe_stranded(state, task)):
+        return Remaining(task.id, task.app, reason, blocked=True, pinned=True)
     successors = [
         other
         for other in state.list_app_tasks(task.app)
@@ -78,7 +102,6 @@ def _explain_remaining(state: State, task: Task) -> Remaining:
                 task.id, task.app, f"its successor finds no place: {successor.placement_message}", blocked=True
             )
         return Remaining(task.id, task.app, f"its successor {successor.id} is not healthy yet")
-    app = state.apps.get(task.app)
     if app is not None and is_held(state, app, task, count_available(state, app)):
         reason = (
             "it must not run twice and so would stop first,"

@@ -47,7 +47,7 @@ _IF_UNTRUSTED = (
 )
 _SERVICE_OF_APPS = re.compile(r"service '\S+' is that of (\S+): it goes with its last app")
 _BUSY = re.compile(r"deployment '(\S+)' of app '(\S+)' (?:goes on; wait for it|is paused; promote it) or roll it back")
-_MOUNTED = re.compile(r"(is used by (\S+)\.\d+\.[0-9a-f]{10}): scale its apps to 0 first")
+_MOUNTED = re.compile(r"(volume '(?:(\S+)/)?\S+' is used by (.+?)): scale its apps to 0 first")
 _CALL = re.compile(r"PUT /(?:security/)?([a-z-]+)/([^\s/?]+)(?:\?namespace=(\S+))?")
 _COMMANDS = {
     "apps": "app update {}",
@@ -75,9 +75,16 @@ def suggest_commands(message: str) -> str:
     if (busy := _BUSY.search(message)) is not None:
         wait = f"wait {busy[2]}" if "wait for it" in busy[0] else f"deployment promote {busy[1]}"
         message = message.replace(busy[0], f"{busy[0]}: `hivemind {wait}` or `hivemind app rollback {busy[2]}`")
-    message = _MOUNTED.sub(r"\1: `hivemind stop \2` first", message)
+    message = _MOUNTED.sub(_suggest_stop, message)
     message = _SERVICE_OF_APPS.sub(r"\g<0>: `hivemind rm \1` deletes both", message)
     return _CALL.sub(command, message)
+
+
+def _suggest_stop(mounted: re.Match[str]) -> str:
+    problem, namespace, containers = mounted.groups()
+    apps = dict.fromkeys(re.sub(r"\.\d+(\.[0-9a-f]{10})?$", "", each) for each in containers.split(", "))
+    scope = f" -n {namespace}" if namespace else ""
+    return f"{problem}: `hivemind stop {' '.join(apps)}{scope}` first"
 
 
 def choose_exit_code(error: ClientError) -> Exit:

@@ -41,6 +41,7 @@ dry_run.py          what a deploy would do
 
 Alerts:
 failure_alerts.py   alerts about apps, rollouts and nodes that fail
+job_alerts.py       alerts about scheduled jobs whose runs fail
 image_alerts.py     alerts about new vulnerabilities of running images
 alerts.py           creates an alert
 

@@ -14,10 +14,13 @@ from msgspec.structs import replace
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
+from consensus.model.namespace import in_command
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.part_alerts import list_failing_parts, name_subject
 from consensus.model.task import Health, Task, TaskState
+from consensus.queries.drain import omit_waiting_successors
 from consensus.store.state import State
+from hivemind.orchestrator import job_alerts
 from hivemind.orchestrator.alerts import raise_alert
 from runtime.supervision.containment import collect
 
@@ -75,7 +78,7 @@ def plan(state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = Tr
     for node_id, part in list_failing_parts(state.alerts.values()):
         if node_id not in state.nodes:
             commands.append(ResolveAlert(AlertKind.PART_FAILED.id_of(name_subject(node_id, part))))
-    return commands
+    return [*commands, *job_alerts.plan_deleted(state)]
 
 
 def apps_with_alerts(state: State) -> Iterator[str]:
@@ -123,7 +126,10 @@ def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Proble
     """By kind of alert and node id. Conditions of a lost node are left out, because its last report is outdated."""
     for node in state.nodes.values():
         if node.status is NodeStatus.LOST:
-            message = f"node {node.id} is lost: {node.status_message}"
+            message = (
+                f"node {node.id} is lost: {node.status_message}; check the machine and its network,"
+                f" or if it is gone for good, remove it with `hivemind node rm {node.id} --force`"
+            )
             yield (AlertKind.NODE_LOST, node.id), Problem(Severity.CRITICAL, f"node/{node.id}", message)
         if node.holds_tasks:
             for condition in node.conditions:
@@ -138,7 +144,7 @@ def _wanted(state: State, app: App) -> list[Task]:
 
 
 def _app_problem(state: State, app: App) -> Problem | None:
-    tasks = _wanted(state, app)
+    tasks = omit_waiting_successors(state, _wanted(state, app))
     failing = [task for task in tasks if _fails(task)]
     if not failing:
         return None
@@ -191,7 +197,8 @@ def _data_problem(state: State, app: str) -> Problem | None:
     more = f" and {len(left) - _REASONS} more" if len(left) > _REASONS else ""
     message = (
         f"replicas of {app} run without their earlier data, which stays in volume {places}{more}:"
-        " mount it by its name to return to it, or delete it with `hivemind volume rm`"
+        " mount it by its name to return to it,"
+        f" or delete it with `hivemind volume rm {in_command(left[-1].name, left[-1].namespace)}`"
     )
     return Problem(Severity.WARNING, f"app/{app}", message)
 

@@ -1,4 +1,4 @@
-"""Starts the runs of jobs by schedule, and forgets the oldest finished runs.
+"""Starts the runs of jobs by schedule, raises their alerts, and forgets the oldest finished runs.
 
 If several instants of a schedule have passed without a leader, only one run is started. Applying a command twice for
 the same instant starts one run, so two leaders may propose it.
@@ -8,20 +8,24 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from consensus.commands import ForgetRuns, ScheduleRun
+from consensus.commands import ForgetRuns, RaiseAlert, ResolveAlert, ScheduleRun
 from consensus.model.job import Job
 from consensus.model.run import Run, RunStatus
 from consensus.model.schedule import last_due_s, next_due_s
 from consensus.store.state import State
+from hivemind.orchestrator import job_alerts
+
+Command = ScheduleRun | ForgetRuns | RaiseAlert | ResolveAlert
 
 
-def plan(state: State, names: Iterable[str], wall_s: float) -> list[ScheduleRun | ForgetRuns]:
+def plan(state: State, names: Iterable[str], wall_s: float) -> list[Command]:
     """For the jobs among `names`. `wall_s` is Unix time."""
-    commands: list[ScheduleRun | ForgetRuns] = []
+    commands: list[Command] = []
     for name in sorted(names):
         job = state.jobs.get(name)
         if job is None:
             continue
+        commands += job_alerts.plan(state, job, wall_s)
         due = _due(job, wall_s)
         if due is not None:
             late_s = wall_s - due

@@ -4,8 +4,9 @@ The reasons, in the order of the checks:
 
 1. Its app waits for other apps (`dependencies`).
 2. Another task must stop writing to a volume first (`consensus.queries.writers`), or give up a port of its node.
-3. No node fits. Each filter in `scheduler.filters` rejects nodes, and words its reason.
-4. No node fits yet: less important tasks are being stopped to make room (`scheduler.preempt`).
+3. Its data is on a node that is down or drained (`consensus.queries.stranded`).
+4. No node fits. Each filter in `scheduler.filters` rejects nodes, and words its reason.
+5. No node fits yet: less important tasks are being stopped to make room (`scheduler.preempt`).
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from consensus.commands import Placement, PlaceTasks, RemoveTasks
 from consensus.log.features import FIELDS_SINCE
 from consensus.model.task import Task
 from consensus.model.wait import AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
+from consensus.queries.stranded import describe_stranded
 from consensus.queries.writers import find_contested_volume, follows_when_ready, map_blockers
 from consensus.store.state import State
 from hivemind.orchestrator import dependencies
@@ -37,8 +39,9 @@ Request = tuple[Task, PendingTask]
 def basis(state: State) -> tuple[Any, ...]:
     """The parts of the state that placement depends on. While they are the same objects, its decisions are the same."""
     anonymous = state.app_volumes, state.task_volumes
+    data = state.volumes, state.backup_schedules
     rules = state.settings, state.network_policies, state.tenants
-    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.volumes, *rules, *anonymous)
+    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, *data, *rules, *anonymous)
 
 
 def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = None) -> list[PlaceTasks | RemoveTasks]:
@@ -88,13 +91,20 @@ def _place_or_make_room(
     news = []
     for (task, wish), decision in decided:
         if decision.node_id is None:
-            decision = awaited_rooms.get(task.id, decision)
+            decision = awaited_rooms.get(task.id) or _name_stranded_data(state, task, wish, decision)
             if (wish.demand.bound_ports or wish.demand.host_ports) and decision.waits_for is None:
                 decision = _await_port(state, snapshot, task, wish) or decision
             if not _is_news(state, decision) or (not settled and awaits_room(task)):
                 continue
         news.append(decision)
     return news, made
+
+
+def _name_stranded_data(state: State, task: Task, wish: PendingTask, decision: Placement) -> Placement:
+    """If the node with the task's data is the cause, say that in place of what all the other nodes lack."""
+    if decision.node_id is not None or decision.waits_for is not None or not wish.demand.volumes:
+        return decision
+    return replace(decision, message=describe_stranded(state, task) or decision.message)
 
 
 def _waiting(task: Task, wait: Wait) -> Placement:
@@ -146,8 +156,8 @@ def _follow_writers(
             reserved[writer.node_id] = reserved[writer.node_id].without(state.resolve_spec(writer).all_resources)
     decisions = place(replace(snapshot, reserved=reserved), [wish for _, wish in pending])
     news = []
-    for (task, _), decision in zip(pending, decisions, strict=True):
-        writer = writers[task.id]
+    for (task, wish), decision in zip(pending, decisions, strict=True):
+        writer, decision = writers[task.id], _name_stranded_data(state, task, wish, decision)
         if decision.node_id is not None and (decision.node_id != writer.node_id or not follows_when_ready(state)):
             decision = _waiting(task, AwaitsWriter(writer.id, find_contested_volume(state, task, writer)))
         if decision.node_id is not None or _is_news(state, decision):

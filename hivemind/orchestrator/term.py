@@ -15,12 +15,12 @@ from functools import partial
 import structlog
 import trio
 
-from consensus.commands import AdvanceDeployment, AnyCommand
+from consensus.commands import AdvanceDeployment, AnyCommand, RaiseAlert
 from consensus.log.errors import ConsensusError
 from consensus.model.deployment import Move
 from consensus.outcomes import Refusal
 from consensus.raft.errors import RaftError
-from hivemind.orchestrator import failure_alerts, mass_loss, rescheduling, voters
+from hivemind.orchestrator import failure_alerts, job_alerts, mass_loss, rescheduling, voters
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.cpu_reader import CpuReader
 from hivemind.orchestrator.deps import Deps
@@ -155,6 +155,9 @@ class Term:
                 # The deployment must fail, also if the last lines of its replicas cannot be added.
                 with contained("last lines of failed replicas"):
                     command = await with_failed_replicas(command, self._deps.fsm.state, self._deps.last_lines)
+            elif isinstance(command, RaiseAlert):
+                with contained("last lines of a failed run"):
+                    command = await job_alerts.add_last_lines(command, self._deps.fsm.state, self._deps.last_lines)
             try:
                 committed = await self._deps.proposer.propose(command, timeout_s=self._config.propose_timeout_s)
             except ConsensusError:

@@ -155,9 +155,7 @@ def test_postgres_loses_no_row(cluster: LabCluster) -> None:
     def drain() -> None:
         path = f"/nodes/{home.name}/maintenance"
         cluster.post(door, path, {"enable": True, "drain": True})
-        wait_until(
-            lambda: "without the data of volume pg-1-" in str(cluster.get(door, f"/nodes/{home.name}")), 60, "why"
-        )
+        wait_until(lambda: "the data of volume pg-1-" in str(cluster.get(door, f"/nodes/{home.name}")), 60, "why")
         cluster.post(door, path, {"enable": False})
 
     def stop_and_start() -> None:

@@ -423,7 +423,7 @@ async def test_a_drain_leaves_the_replica_with_its_data(tmp_path: Path, autojump
         assert progress is not None
         (remaining,) = progress.remaining
         assert remaining.blocked
-        assert f"without the data of volume {min(state.volumes)}" in remaining.message
+        assert f"the data of volume {min(state.volumes)}" in remaining.message
         assert state.tasks[remaining.task_id].serving
 
 

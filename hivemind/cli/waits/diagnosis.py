@@ -20,7 +20,16 @@ _LEAVING = ("stopping", "stopped", "completed")
 _LOG_LINES = 5
 _MOST = 3
 """Containers that are explained. The others mostly have the same problem."""
+_ADVICE = "`hivemind "
+"""Marks a reason that names its own next step."""
+_FULL = "o space left on device"
+"""The text of ENOSPC, which C programs begin with a capital and Go programs without."""
 _STEPS = (
+    (
+        _FULL,
+        "a volume or a disk is full: `hivemind volume ls{scope}` shows the size limits, and `hivemind node ls` full"
+        " disks; `hivemind help disk-space` says how to free space",
+    ),
     ("pull", "check the image's name; `hivemind registry login HOST` gives access to a private registry"),
     ("no node fits", "`hivemind node ls` shows what is free; `hivemind app update {app}` changes what the app needs"),
     ("nothing listens on", "give the route or the published port the number on which the program listens, at 0.0.0.0"),
@@ -35,13 +44,18 @@ _STEPS = (
 
 
 def suggest_next_step(app: str, reason: str) -> str:
-    """Return the command that helps with a problem of an app."""
+    """Return the command that helps with a problem of an app; empty if `reason` names one."""
+    if _ADVICE in reason:
+        return ""
     return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
 
 
 def _find_remedy(app: str, reason: str) -> str:
     """Return the command for this kind of problem; empty if there is none."""
-    return next((step for part, step in _STEPS if part in reason), "").format(app=app)
+    if _ADVICE in reason:
+        return ""
+    scope = "".join(app.partition(" ")[1:]) or (f" -n {app.partition('/')[0]}" if "/" in app else "")
+    return next((step for part, step in _STEPS if part in reason), "").format(app=app, scope=scope)
 
 
 def _format_app(app: str, namespace: str | None) -> str:
@@ -63,9 +77,24 @@ def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
     seen = set()
     for container in containers:
         app, reason = container.get("app"), container.get("message")
-        if app and app not in seen and container["status"] != "completed" and is_failing(container):
-            seen.add(app)
-            yield f"{app}: {reason}; {suggest_next_step(_format_app(app, container.get('namespace')), str(reason))}"
+        key = app, container.get("namespace")
+        if app and key not in seen and container["status"] != "completed" and is_failing(container):
+            seen.add(key)
+            step = suggest_next_step(_format_app(app, container.get("namespace")), str(reason))
+            yield f"{app}: {reason}; {step}" if step else f"{app}: {reason}"
+
+
+def describe_alert(alert: Mapping[str, Any]) -> str:
+    """Return an alert's message, with the next step unless it names one."""
+    message, kind = str(alert["message"]), alert.get("kind")
+    if _ADVICE in message:
+        return message
+    if kind in ("app-failing", "rollout-failed"):
+        app = _format_app(alert["subject"].rpartition("/")[2], alert.get("namespace"))
+        return f"{message}; {suggest_next_step(app, message)}"
+    if kind == "disk-full":
+        return f"{message}; `hivemind help disk-space` says how to free space"
+    return message
 
 
 def explain(session: Session, app: str) -> None:
@@ -78,7 +107,8 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
     """Return a text for each container that does not serve, up to `_MOST`."""
     from hivemind.client import ClientError
 
-    containers = (await client.get(f"/apps/{path_part(app)}"))["containers"]
+    details = await client.get(f"/apps/{path_part(app)}")
+    containers, argument = details["containers"], _format_app(app, details.get("namespace", client.namespace))
     texts = []
     staying = [each for each in containers if each["status"] not in _LEAVING]
     troubled = [each for each in staying if each.get("health") not in SERVING or is_failing(each)]
@@ -92,7 +122,7 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
         if reason:
             where = f" on {container['node_id']}" if container["node_id"] else ""
             # `app info` prints these texts, so they do not name it as the next command.
-            remedy = _find_remedy(_format_app(app, client.namespace), reason)
+            remedy = _find_remedy(argument, _FULL if _FULL in output and _ADVICE not in reason else reason)
             step = f"Next: {remedy}" if remedy else ""
             texts.append(f"\n{container['id']}{where}: {reason}\n{output}{step}".rstrip("\n"))
     return texts

@@ -15,7 +15,10 @@ from hivemind.client import Client
 
 
 def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None:
-    """Return when no container is left. Exits 1 after `timeout_s`, or if the drain is cancelled."""
+    """Return when no container is left.
+
+    Exits 1 after `timeout_s`, if the drain is cancelled, or as soon as all others stay because of their volumes.
+    """
     with show_bar(f"{node_id}: draining") as progress:
         reported: set[str] = set()
 
@@ -31,7 +34,8 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None
         click.echo(f"hivemind: the drain of {node_id} was cancelled", err=True)
         sys.exit(Exit.GENERAL)
     if last["remaining"]:
-        click.echo(f"hivemind: {len(last['remaining'])} containers are left on {node_id}", err=True)
+        count = len(last["remaining"])
+        click.echo(f"hivemind: {count} container{' is' if count == 1 else 's are'} left on {node_id}", err=True)
         for container in last["remaining"]:
             click.echo(f"  {container['id']}: {container['message']}", err=True)
         sys.exit(Exit.GENERAL)
@@ -50,8 +54,11 @@ async def _wait(client: Client, node_id: str, timeout_s: float, show: Any) -> di
         drain = (await client.get(f"/nodes/{node_id}"))["drain"]
         if drain is None:
             return True
-        show(drain)
-        return not drain["remaining"]
+        # Nodes of older versions do not report `pinned`.
+        is_over = all(container.get("pinned") for container in drain["remaining"])
+        if not (is_over and drain["remaining"]):
+            show(drain)
+        return is_over
 
     await look_until(look, timeout_s)
     return drain

@@ -22,13 +22,14 @@ class AsyncClusterMethods(AsyncOperations):
         return typed(await self.get(f"/alerts/{path_part(alert_id)}"), models.Alert)
 
     async def acknowledge_alert(self, alert_id: str) -> models.Done:
-        """Mark an alert as seen. The alert itself ends when its cause does."""
+        """Acknowledge an alert. The alert itself ends when its cause does."""
         return typed(await self.post(f"/alerts/{path_part(alert_id)}/acknowledge"), models.Done)
 
     async def health(self) -> models.Health:
         """Get the health of the cluster.
 
-        If there are tenants, only containers and services count that the client may see: without credentials, none.
+        For a user of some namespaces, only their containers, services and alerts count. If there are tenants, none
+        count without credentials.
         """
         return typed(await self.get("/health"), models.Health)
 

@@ -74,7 +74,7 @@ class Volume(Struct, frozen=True, kw_only=True):
     """A volume.
 
     Attributes:
-        used_by: the containers that mount it.
+        used_by: the containers that mount it, without the finished ones of jobs.
         mount_options: with ``<hidden>`` in place of a password.
         status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
             `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
@@ -174,12 +174,14 @@ class DrainRemaining(Struct, frozen=True, kw_only=True):
     Attributes:
         message: what it waits for.
         blocked: whether it will not move by itself.
+        pinned: whether it is blocked by a volume on the node, so that waiting does not help.
     """
 
     id: str
     app: str
     message: str
     blocked: bool = False
+    pinned: bool = False
 
 
 class Drain(Struct, frozen=True, kw_only=True):

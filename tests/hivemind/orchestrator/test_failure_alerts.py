@@ -160,10 +160,10 @@ def test_waiting_for_another_app_is_no_failure() -> None:
 
 def test_a_lost_node_is_critical_until_it_is_back_or_removed() -> None:
     feed = _app()
-    feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST, message="dead in gossip"))
+    feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST, message="no response"))
     _plan(feed)
     (alert,) = _alerts(feed)
-    assert (alert.id, alert.message) == ("node-lost.n2", "node n2 is lost: dead in gossip")
+    assert (alert.id, alert.message.partition(";")[0]) == ("node-lost.n2", "node n2 is lost: no response")
     feed.accepted(c.SetNodeStatus("n2", NodeStatus.LOST, NodeStatus.READY))
     _plan(feed)
     assert _alerts(feed) == []

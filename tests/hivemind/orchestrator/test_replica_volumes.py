@@ -82,7 +82,7 @@ def test_a_replica_finds_its_volume_again() -> None:
     settle(feed)
     (waiting,) = [task for task in feed.tasks("db") if task.slot == 2]
     assert waiting.node_id is None
-    assert waiting.placement_message == "no node fits: 2 nodes without the data of volume data-2 on n2, 1 not ready"
+    assert waiting.placement_message.startswith("the data of volume data-2 is on node n2, which is down: ")
     feed.accepted(c.StartNode("n2", boot_id="n2-2", facts=node.facts))
     settle(feed)
     assert homes(feed) == before

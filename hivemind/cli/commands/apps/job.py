@@ -158,7 +158,31 @@ def create(session: Session, file: Path | None, wait: bool, **options: Any) -> N
         _wait(session, body["name"], answer["run_id"])
 
 
-@job.command(cls=WithContainerArgs)
+class _WithName(WithContainerArgs):
+    """Takes the first word before ``--`` as the job's name, unless --name or --file names the job."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        end = args.index("--") if "--" in args else len(args)
+        given, _, _ = self.make_parser(ctx).parse_args(args[:end])
+        words = given.get("args")
+        if (
+            not isinstance(words, tuple)
+            or not words
+            or any(isinstance(given.get(key), str) for key in ("name", "file"))
+        ):
+            return super().parse_args(ctx, args)
+        # The value of a flag may be the same word.
+        for at in (at for at in range(end) if args[at] == words[0]):
+            named = [*args[:at], f"--name={words[0]}", *args[at + 1 :]]
+            if self.make_parser(ctx).parse_args(named[:end])[0].get("name") == words[0]:
+                return super().parse_args(ctx, named)
+        return super().parse_args(ctx, args)
+
+    def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
+        return ["[OPTIONS]", "[NAME]", "[-- ARGS...]"]
+
+
+@job.command(cls=_WithName)
 @_add_spec_options
 @unset_option
 @pass_session
@@ -180,7 +204,7 @@ def update(session: Session, file: Path | None, unset: Sequence[str], **options:
 
 def _fetch_spec(session: Session, name: str | None) -> dict[str, Any]:
     if not name:
-        raise click.UsageError("--name is required (or `name` in the file)")
+        raise click.UsageError("expected the job's name: as an argument, by --name, or as `name` in the file")
     spec: dict[str, Any] = session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))["spec"]
     return spec
 

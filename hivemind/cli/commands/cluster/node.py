@@ -9,10 +9,12 @@ import click
 
 from hivemind.cli.commands.cluster.node_add import add
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.client import ApiError
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -82,7 +84,8 @@ def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: boo
 def drain(session: Session, node_id: Sequence[str], wait: bool, timeout: float) -> None:
     """Move all containers to other nodes, and stop scheduling new ones on these nodes.
 
-    If possible, replacements start before the old containers stop.
+    If possible, replacements start before the old containers stop. Containers with a local volume stay until you move
+    it; --wait exits 1 when only such containers are left.
     """
     _put_into_maintenance(session, node_id, drain=True, wait=wait, timeout=timeout)
 
@@ -97,6 +100,8 @@ def _put_into_maintenance(
     async def work(client: AsyncRequests, node_id: str) -> Any:
         answer = await client.post(f"/nodes/{path_part(node_id)}/maintenance", {"enable": True, "drain": drain})
         changed.append(node_id)
+        if drain and not wait:
+            await _warn_of_pinned(client, node_id)
         return answer
 
     def wait_for_all() -> None:
@@ -106,6 +111,19 @@ def _put_into_maintenance(
             wait_until_drained(session, node_id, timeout)
 
     run_for_each(session, node_ids, work, before_output=wait_for_all)
+
+
+async def _warn_of_pinned(client: AsyncRequests, node_id: str) -> None:
+    """Name the containers that will stay on a draining node because of their volumes."""
+    try:
+        drain = (await client.get(f"/nodes/{path_part(node_id)}"))["drain"]
+    except ApiError as error:
+        if error.status != 403:
+            raise
+        return  # A key may have the permission to drain, and not to read.
+    for container in drain["remaining"] if drain else ():
+        if container.get("pinned"):
+            print_remark(f"warning: {container['id']} stays: {container['message']}")
 
 
 @node.command()

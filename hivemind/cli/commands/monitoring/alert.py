@@ -14,7 +14,9 @@ from consensus.model.quantity import duration_s
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.exits import Exit
 from hivemind.cli.output.printing import show
+from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.waits.diagnosis import describe_alert
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -25,7 +27,7 @@ _COLUMNS = {
     "SEVERITY": "severity",
     "RESOURCE": "resource",
     "SINCE": "created_at",
-    "SEEN BY": "acknowledged_by",
+    "ACKNOWLEDGED BY": "acknowledged_by",
     "MESSAGE": "message",
 }
 
@@ -35,8 +37,12 @@ def alert() -> None:
     """Manage alerts."""
 
 
-add_list(alert, "/alerts", "alerts", _COLUMNS, "List active alerts, newest first.")
-add_request(alert, "info", "GET", "/alerts/{alert_id}", "Show one alert.")
+def _add_next_step(row: Row) -> Row:
+    return {**row, "message": describe_alert(row)}
+
+
+add_list(alert, "/alerts", "alerts", _COLUMNS, "List active alerts, newest first.", row=_add_next_step)
+add_request(alert, "info", "GET", "/alerts/{alert_id}", "Show one alert.", readable=_add_next_step)
 add_request(alert, "ack", "POST", "/alerts/{alert_id}/acknowledge", "Acknowledge an alert.")
 
 

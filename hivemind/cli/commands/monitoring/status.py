@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING
 import click
 
 from hivemind.cli.connection.link import are_local
-from hivemind.cli.connection.listing import fetch_labelled_apps
+from hivemind.cli.connection.listing import fetch_all_rows, fetch_labelled_apps
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit
+from hivemind.cli.exits import Exit, print_remark
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.installed_version import read_installed_version
 from hivemind.cli.output.printing import show
+from hivemind.cli.output.terminal_text import escape_controls
 from hivemind.client import ApiError, ClientError, UntrustedServer
 from hivemind.client.address import path_part
 
@@ -25,12 +26,13 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _CONTAINER = re.compile(r".+[.-]\d+(\.[0-9a-f]{10})?")
+_MOST_ALERTS = 5
 
 
 @click.command()
 @pass_session
 def status(session: Session) -> None:
-    """Show the health of the cluster."""
+    """Show the health of the cluster, and its most urgent alerts."""
     health = session.ask(lambda client: client.get("/health"))
     if session.output != "table":
         show(session.output, health)
@@ -48,6 +50,24 @@ def status(session: Session) -> None:
     # Nodes of older versions do not report them.
     if failing := health.get("failing_parts"):
         show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
+    if any(health["alerts"].values()) and health["leader"] is not None and session.credentials is not None:
+        _print_alerts(session)
+
+
+def _print_alerts(session: Session) -> None:
+    from hivemind.cli.waits.diagnosis import describe_alert
+
+    try:
+        alerts = fetch_all_rows(session, "/alerts", "alerts")
+    except ApiError as error:
+        if error.status not in (401, 403):
+            raise
+        return  # The health is public, and the alerts are not.
+    alerts = sorted(alerts, key=lambda alert: alert["severity"] != "critical")
+    for alert in alerts[:_MOST_ALERTS]:
+        print_remark(escape_controls(f"{alert['severity']}: {describe_alert(alert)}"))
+    if alerts[_MOST_ALERTS:]:
+        print_remark(f"and {len(alerts) - _MOST_ALERTS} more: `hivemind alert ls`")
 
 
 def _parse_condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:

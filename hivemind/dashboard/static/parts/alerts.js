@@ -33,6 +33,7 @@ export const REMEDIES = {
   "machine-failed": ["Check the cloud provider's error message.", "machines"],
   "node-pool": ["Raise the pool's limits, or check the cloud provider's error message.", "machines/pools"],
   "backup-failed": ["Check the target of the backup schedule and its secret.", "backups"],
+  "job-failed": ["Check the run's logs for the cause. The alert ends with the next successful run.", "jobs"],
   "pipeline-failed": ["Check the run's log for the step that failed.", "pipelines"],
   "vulnerable-image": ["Update the app to an image without these vulnerabilities.", ""],
   "overlay-exhausted": ["Add a range of addresses to the overlay: hivemind overlay extend.", "network/overlay"],
@@ -64,12 +65,13 @@ export function Alerts({ rows }) {
   return html`<ul class="alerts">
     ${rows.slice(0, shown).map((alert) => {
       const [remedy, page, tab] = REMEDIES[alert.kind] ?? ["", ""];
+      const hasAdvice = alert.kind === "app-failing" && alert.message.includes("`hivemind ");
       const isHomeless = alert.kind === "app-failing" && alert.message.includes("no node fits");
       const name = alert.subject.split("/").at(-1);
       return html`<li key=${alert.id}>
         <div>
           <p><${Status} of=${alert.severity} tone=${alert.severity === "critical" ? "bad" : "busy"} /> <b>${prose(alert.message)}</b></p>
-          ${remedy && html`<p class="faint">${isHomeless ? "Add a machine that fits, or change what the app asks for." : remedy}</p>`}
+          ${remedy && !hasAdvice && html`<p class="faint">${isHomeless ? "Add a machine that fits, or change what the app asks for." : remedy}</p>`}
           <p class="faint">Started <${Ago} at=${alert.created_at} />${alert.acknowledged_by && `, acknowledged by ${alert.acknowledged_by}`}</p>
         </div>
         <div class="actions">

@@ -125,6 +125,8 @@ type DrainRemaining struct {
 	Message string `json:"message"`
 	// Blocked: whether it will not move by itself.
 	Blocked bool `json:"blocked"`
+	// Pinned: whether it is blocked by a volume on the node, so that waiting does not help.
+	Pinned bool `json:"pinned"`
 }
 
 // NodeLabelChange is a change of single labels and taints.

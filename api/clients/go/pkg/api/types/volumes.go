@@ -12,7 +12,7 @@ type StoredVolume struct {
 	Type      string            `json:"type"`
 	Labels    map[string]string `json:"labels"`
 	CreatedAt time.Time         `json:"created_at"`
-	// UsedBy: the containers that mount it.
+	// UsedBy: the containers that mount it, without the finished ones of jobs.
 	UsedBy     []string `json:"used_by"`
 	NodeID     string   `json:"node_id"`
 	Path       string   `json:"path"`

@@ -1,0 +1,80 @@
+"""Tasks whose data is on a node that cannot run them, and the ways out in words for users. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from consensus.model.backup import S3Target
+from consensus.model.namespace import in_command, short
+from consensus.model.node import NodeStatus
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.store.state import State
+
+
+def list_stranded_volumes(state: State, task: Task) -> list[Volume]:
+    """Return the task's volumes on the first node that takes no such task now; empty if all are within its reach."""
+    names = sorted({mount.name for mount in state.resolve_spec(task).all_volumes})
+    volumes = (volume for name in names if (volume := state.volumes.get(name)) is not None and volume.is_bound)
+    stranded = [volume for volume in volumes if volume.node_id is not None and not _takes(state, volume.node_id, task)]
+    return [volume for volume in stranded if volume.node_id == stranded[0].node_id]
+
+
+def describe_stranded(state: State, task: Task) -> str:
+    """Say where the task's data is, why the task cannot run there, and which commands help; "" if it can."""
+    volumes = list_stranded_volumes(state, task)
+    if not volumes:
+        return ""
+    node_id = str(volumes[0].node_id)
+    node = state.nodes.get(node_id)
+    names = ", ".join(short(volume.name) for volume in volumes)
+    place = f"the data of volume{'s' * (len(volumes) > 1)} {names} is on node {node_id}"
+    activate = f"`hivemind node activate {node_id}`"
+    is_inactive = node is not None and (node.draining or node.maintenance)
+    if node is None or node.status is NodeStatus.LEFT:
+        cause, ways = "has left the cluster", ["let that machine join again", _suggest_restore(state, task, volumes)]
+    elif node.status is NodeStatus.LOST:
+        start = f"start that machine and run {activate}" if is_inactive else "start that machine"
+        cause, ways = "is down", [start, _suggest_restore(state, task, volumes)]
+    elif node.status is not NodeStatus.READY:
+        cause, ways = f"is {node.status}", [f"when it is ready, run {activate}" if is_inactive else "wait for it"]
+    elif is_inactive:
+        cause = "is drained" if node.draining else "is in maintenance"
+        ways = [f"keep using that node with {activate}", _suggest_move(state, task, volumes)]
+    else:
+        cause = f"cannot start containers ({node.obstacle and node.obstacle.message})"
+        ways = [f"repair that machine, whose state `hivemind node info {node_id}` shows"]
+    return f"{place}, which {cause}: {', or '.join(filter(None, ways))}"
+
+
+def _takes(state: State, node_id: str, task: Task) -> bool:
+    node = state.nodes.get(node_id)
+    return node is not None and (node.may_have_bound if task.bound_to else node.schedulable)
+
+
+def _suggest_move(state: State, task: Task, volumes: Sequence[Volume]) -> str:
+    commands = [f"`hivemind volume move {short(volume.name)} NODE -n {volume.namespace}`" for volume in volumes]
+    return _suggest_steps(state, task, volumes, "move the data to another node", commands)
+
+
+def _suggest_restore(state: State, task: Task, volumes: Sequence[Volume]) -> str:
+    commands = [_choose_restore(state, volume) for volume in volumes]
+    return _suggest_steps(state, task, volumes, "restore a backup on another node", commands)
+
+
+def _choose_restore(state: State, volume: Volume) -> str:
+    """Backups in a directory are on the volume's own node, so only those in a bucket are within reach."""
+    for name, schedule in sorted(state.backup_schedules.items()):
+        if schedule.spec.volume == volume.name and isinstance(schedule.spec.target, S3Target) and schedule.last_good:
+            return f"`hivemind volume backup-schedule restore {in_command(name, volume.namespace)}`"
+    return f"`hivemind volume restore {short(volume.name)} FILE -n {volume.namespace}`"
+
+
+def _suggest_steps(state: State, task: Task, volumes: Sequence[Volume], goal: str, commands: Sequence[str]) -> str:
+    """Return `commands` between the stop and the start of the task's app; "" if the cluster cannot copy the data."""
+    if any(volume.type != "local" for volume in volumes):
+        return ""
+    if task.app in state.apps:
+        app = in_command(task.app, state.apps[task.app].spec.namespace)
+        commands = [f"`hivemind stop {app}`", *commands, f"`hivemind start {app}`"]
+    return f"{goal} with {', then '.join(commands)}"
