@@ -220,7 +220,9 @@ class _Loader(yaml.SafeLoader):
 
 def _from_file(path: Path) -> dict[str, Any]:
     try:
-        content = bounded_yaml.load(path.read_text(), _Loader)
+        text = path.read_text()
+        content = bounded_yaml.load(text, _Loader)
+        bounded_yaml.check_spaces(text)
     except OSError as error:
         raise ConfigError(f"config file {path}: {error.strerror}") from error
     except (yaml.YAMLError, ValueError) as error:

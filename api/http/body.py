@@ -12,17 +12,12 @@ from msgspec import Struct, inspect, structs
 from api.http.body_values import Problems, find_near_json_problems, find_value_problems
 from api.http.errors import InvalidRequest
 from consensus.model.expansion import MAX_DEPTH, TooLarge, check_nesting
-from consensus.model.namespace import NAME_PATTERN, REFERENCE_PATTERN
+from consensus.model.pattern_words import reword_pattern
 
 T = TypeVar("T")
 _STEP = re.compile(r"[^.\[\]]+")
 _AT_PATH = re.compile(r"(?P<what>.*) - at `(?P<path>[^`]*)`", re.DOTALL)
 _VALUE = re.compile(r"Invalid (enum )?value (?P<given>.*)", re.DOTALL)
-_WORDS = re.compile(r"Expected `str` matching regex '\(\?i\)\^\((?P<words>[\w|]+)\)\$'")
-"""The complaint about a field that takes some words in any letter case."""
-_PATTERN = re.compile(r"Expected `str` matching regex '(?P<pattern>.*)'")
-_FORMS = dict.fromkeys((NAME_PATTERN, REFERENCE_PATTERN), "a name such as my-app: up to 63 of a-z, 0-9, . _ and -")
-"""What people read in place of a pattern."""
 _FIELD = re.compile(r"Object (missing required|contains unknown) field `(?P<field>[^`]*)`")
 
 
@@ -117,10 +112,8 @@ def explain(complaint: str, kind: Any) -> str:
         what = "required, but missing" if "missing" in what else unknown
     elif (about_value := _VALUE.fullmatch(what)) and (possible := list_values_at(kind, path)):
         what = f"expected one of {', '.join(map(str, possible))}, got {about_value['given']}"
-    elif words := _WORDS.fullmatch(what):
-        what = f"expected one of {', '.join(words['words'].split('|'))}"
-    elif (form := _PATTERN.fullmatch(what)) and form["pattern"] in _FORMS:
-        what = f"expected {_FORMS[form['pattern']]}"
+    else:
+        what = reword_pattern(what)
     what = what[:1].lower() + what[1:]
     return f"{path}: {what}" if path else what
 

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 from api.http.proxies import came_by_domain
 from api.http.responses import Reply
+from consensus.model.node import Node
 from consensus.store.state import State
 
 _METHODS = "GET, HEAD, POST, PUT, PATCH, DELETE"
@@ -31,13 +32,13 @@ def list_member_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str
     if came_by_domain(scope):
         return frozenset()
     scheme = "https" if scope["scheme"] in ("https", "wss") else "http"
-    return frozenset(
-        f"{scheme}://{_format_host(node.facts.address)}:{node.facts.api_port}" for node in state.nodes.values()
-    )
+    return frozenset(format_origin(scheme, node) for node in state.nodes.values())
 
 
-def _format_host(address: str) -> str:
-    return f"[{address}]" if ":" in address else address
+def format_origin(scheme: str, node: Node) -> str:
+    """Return the URL of a node's API."""
+    address = node.facts.address
+    return f"{scheme}://{f'[{address}]' if ':' in address else address}:{node.facts.api_port}"
 
 
 def handle_preflight(method: str, headers: Mapping[str, str], origins: Set[str]) -> Reply | None:

@@ -13,6 +13,7 @@ from api.auth import api_keys, grants, tokens
 from api.auth.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
+from api.http.cors import format_origin
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.http.responses import Message, Response
 from api.http.times import parse_time
@@ -26,9 +27,12 @@ from consensus.apply.user import find_with_descendants
 from consensus.commands import CreateApiKey, DeleteApiKey, RevokeToken, RotateTokenKey
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import BOUND_CREDENTIALS
+from consensus.model.node import NodeStatus
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.user import ApiKey, Role, trace_lineage
+from consensus.store.state import State
 
+_MOST_SERVERS = 10
 MAX_GENERATIONS = 16
 """The longest chain of keys that created each other. Each of them is checked in every request of the last one."""
 
@@ -39,13 +43,34 @@ class LoginBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class LoginAnswer(Struct, frozen=True, kw_only=True):
-    """The token of a login."""
+    """The token of a login.
+
+    Attributes:
+        servers: the URLs of up to 10 nodes, at which a client with the cluster's CA can go on if this one fails.
+    """
 
     token: str
     user_id: str
     username: str
     role: str
     expires_at: str
+    servers: list[str] = []
+
+
+class IdentityAnswer(Struct, frozen=True, kw_only=True):
+    """The user who has sent the request.
+
+    Attributes:
+        role: the user's. An API key may have less.
+        api_key: the name of the request's API key; null for a login or a password.
+        expires_at: when the token or the key ends; null for never.
+    """
+
+    user_id: str
+    username: str
+    role: str
+    api_key: str | None
+    expires_at: str | None
 
 
 class KeyBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -126,6 +151,28 @@ async def login(call: Call) -> Response:
             username=user.username,
             role=user.role,
             expires_at=format_utc(expires_at_s),
+            servers=_list_servers(call.state),
+        )
+    )
+
+
+def _list_servers(state: State) -> list[str]:
+    """Return the URLs of the oldest members, which are the least likely to be removed, as machines of pools are."""
+    members = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT)
+    oldest = sorted(members, key=lambda node: (node.joined_at_s, node.id))[:_MOST_SERVERS]
+    return [format_origin("https", node) for node in oldest]
+
+
+async def get_identity(call: Call) -> Response:
+    """Get the user of this request."""
+    identity = call.identity
+    return Response(
+        IdentityAnswer(
+            user_id=identity.user_id,
+            username=identity.username,
+            role=identity.role,
+            api_key=identity.keys[0].name if identity.keys else None,
+            expires_at=time_or_none(identity.key_expires_at_s or identity.token_expires_at_s),
         )
     )
 
@@ -292,6 +339,7 @@ ROUTES = (
         answer=LoginAnswer,
         batchable=False,
     ),
+    Route(method="GET", path="/auth/me", access=Access.SELF, handler=get_identity, answer=IdentityAnswer),
     Route(method="POST", path="/auth/logout", access=Access.SELF, handler=logout, answer=Message),
     make_list_route(
         API_KEY,

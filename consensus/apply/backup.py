@@ -179,8 +179,8 @@ def end(draft: Draft, command: EndBackup) -> AnyOutcome:
 def _raise_alert(draft: Draft, schedule: BackupSchedule, reason: str) -> None:
     kind, volume = AlertKind.BACKUP_FAILED, schedule.spec.volume
     if draft.state.feature_level >= BACKUP_ADVICE and volume in draft.state.volumes:
-        name = in_command(schedule.name, draft.state.volumes[volume].namespace)
-        reason += f"; correct that, then try again with `hivemind volume backup-schedule run {name} --wait`"
+        argument = in_command(schedule.name, draft.state.volumes[volume].namespace)
+        reason += f"; correct that, then try again with `hivemind volume backup-schedule run {argument} --wait`"
     raised = Alert(
         id=kind.id_of(schedule.name),
         severity=Severity.WARNING,

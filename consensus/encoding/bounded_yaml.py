@@ -8,6 +8,7 @@ All functions raise yaml.YAMLError and `consensus.model.expansion.TooLarge`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -19,6 +20,42 @@ from consensus.model.expansion import MAX_DEPTH, Allowance, TooLarge, check_dept
 FastLoader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 MAX_KEY_CHARACTERS = 4096
 """Readers repeat a key in the path of each value below it."""
+_NO_BREAK = "\u00a0"
+_NO_BREAK_AS_SYNTAX = re.compile(rf"(-|[\w./-]+:)?{_NO_BREAK}")
+
+
+class MisleadingSpace(yaml.YAMLError):
+    """A line has a tab or a no-break space where YAML needs a space. The message names the line."""
+
+
+def check_spaces(text: str) -> None:
+    """Raise MisleadingSpace if a line of valid YAML has a no-break space in its indentation, or after its key or dash.
+
+    Web pages put these into what people copy. The parser takes them for text, and so builds another document.
+    """
+    if _NO_BREAK not in text:
+        return
+    lines = text.split("\n")
+    for event in _parse(text, FastLoader):
+        if isinstance(event, yaml.ScalarEvent) and not event.style and _NO_BREAK_AS_SYNTAX.match(event.value):
+            mark: Any = event.start_mark
+            if mark.line < len(lines) and not lines[mark.line][: mark.column].strip(" -"):
+                raise MisleadingSpace(f"line {mark.line + 1}: expected a plain space, got a no-break space")
+
+
+def _blame_spaces(text: str, error: yaml.MarkedYAMLError) -> None:
+    """Raise MisleadingSpace if a character that looks like a space is near the error."""
+    mark = error.problem_mark or error.context_mark
+    if mark is None:
+        return
+    # A line with a no-break space is text, at which only the next line fails.
+    for number, line in list(enumerate(text.split("\n"), 1))[max(0, mark.line - 1) : mark.line + 1]:
+        if "\t" in line[: len(line) - len(line.lstrip())]:
+            raise MisleadingSpace(f"line {number}: expected spaces before the text, got a tab")
+        if _NO_BREAK in line:
+            raise MisleadingSpace(f"line {number}: expected a plain space, got a no-break space")
+        if number == mark.line + 1 and line[mark.column : mark.column + 1] == "\t":
+            raise MisleadingSpace(f"line {number}: expected a plain space, got a tab")
 
 
 class _Size:
@@ -48,6 +85,8 @@ def _parse(text: str | bytes, loader_class: Any) -> Iterator[Any]:
         # Newer versions of libyaml have a higher limit of their own, which they may meet while they look ahead.
         if error.problem == "exceeded maximum nesting depth":
             check_depth(MAX_DEPTH + 1)
+        if isinstance(text, str):
+            _blame_spaces(text, error)
         raise
 
 

@@ -24,6 +24,7 @@ part_alerts.py       alerts about failing parts of daemons
 image.py             names and digests of images; image_pin.py: those in specs; architecture.py: CPU architectures
 cluster_image.py     images that the cluster itself holds
 container.py         checks of the texts in a container's spec
+pattern_words.py     words for the patterns of fields, in place of regular expressions
 expansion.py         limits on what a user's document may grow to while it is read
 quantity.py          sizes and durations as users write them; urls.py: checks of URLs and servers
 service.py           services; published_port.py: ports that nodes open for clients

@@ -8,7 +8,7 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.certificate import Certificate, IssuedCertificate
-from consensus.model.namespace import short
+from consensus.model.namespace import in_command, short
 from consensus.queries.certificates import CertificateChoice, list_used_keys
 from consensus.store.state import State
 from hivemind.orchestrator.failure_alerts import Problem, update
@@ -44,7 +44,8 @@ def _problem(row: Certificate, now_s: float) -> Problem | None:
         return Problem(Severity.WARNING, resource, f"{short(row.name)} has no certificate: {failure.reason}")
     if now_s < _warned_s(row):
         return None
-    remedy = f"`hivemind certificate update {short(row.name)}` replaces it" if failure is None else failure.reason
+    update = f"`hivemind certificate update {in_command(row.name, row.namespace)} CERTIFICATE KEY` replaces it"
+    remedy = update if failure is None else failure.reason
     message = f"certificate {row.name} {_end(issued, now_s)}: {remedy}"
     return Problem(Severity.CRITICAL if issued.not_after_s <= now_s else Severity.WARNING, resource, message)
 

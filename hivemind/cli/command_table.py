@@ -78,6 +78,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
     ACCESS: {
         "login": "commands.access.login:login",
         "logout": "commands.access.login:logout",
+        "whoami": "commands.access.login:whoami",
         "context": "commands.access.context:context",
         "user": "commands.access.user:user",
         "group": "commands.access.group:group",

@@ -6,7 +6,7 @@ The first byte of a binary message is the channel. Text messages are JSON. See a
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from urllib.parse import urlsplit
 
 import msgspec
@@ -167,8 +167,14 @@ async def _opened(
             except (OSError, HandshakeError, trio.BrokenResourceError, trio.TooSlowError) as error:
                 problem = (None if ca is None else untrusted(server, error)) or error
                 continue
-            _skip_late_pongs(socket)
-            yield ExecSession(socket)
+            _make_sends_harmless(socket)
+            try:
+                yield ExecSession(socket)
+            finally:
+                if socket.closed is not None:
+                    # After the server's Close frame, trio-websocket waits for ever for the server to hang up, and
+                    # then leaves the socket open.
+                    await trio.aclose_forcefully(socket._stream)
             return
     if isinstance(problem, ServerUnreachable):
         raise problem
@@ -176,16 +182,23 @@ async def _opened(
     raise ServerUnreachable(f"none of the servers {', '.join(servers)} answers: {reason}")
 
 
-def _skip_late_pongs(socket: WebSocketConnection) -> None:
-    """Work around trio-websocket 0.12, which answers a Ping after its own Close frame. wsproto refuses that, and the
-    error of the reader's task reaches the caller as `trio.Cancelled`."""
-    send = socket._send
+def _make_sends_harmless(socket: WebSocketConnection) -> None:
+    """Work around two faults of trio-websocket 0.12 at the end of a connection.
 
-    async def send_if_allowed(event: Event) -> None:
-        if not isinstance(event, Pong) or socket._wsproto.state is ConnectionState.OPEN:
-            await send(event)
+    It answers a Ping after its own Close frame. wsproto refuses that, and the error of the reader's task reaches the
+    caller as `trio.Cancelled`. And if a frame cannot be sent because the server has hung up, it drops the messages that
+    have arrived, such as the exit code. Here, only the reader ends the connection, after it has read everything.
+    """
 
-    socket._send = send_if_allowed  # type: ignore[method-assign]
+    async def send(event: Event) -> None:
+        if isinstance(event, Pong) and socket._wsproto.state is not ConnectionState.OPEN:
+            return
+        data = socket._wsproto.send(event)
+        async with socket._stream_lock:
+            with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+                await socket._stream.send_all(data)
+
+    socket._send = send  # type: ignore[method-assign]
 
 
 async def _verify(server: str, ca: str) -> None:

@@ -35,17 +35,22 @@ class Headers(dict[str, str]):
 class HttpConnection:
     """A connection to the server of `url`, for one request after the other. `tls` is used for https.
 
-    A Unix socket has a URL such as unix:///run/docker.sock.
+    A Unix socket has a URL such as unix:///run/docker.sock. `connected` is a socket that leads to the server already.
 
     Raises Unconnected. All methods raise OSError or h11.ProtocolError if the connection breaks.
     """
 
-    def __init__(self, url: str, timeout_s: float, tls: ssl.SSLContext | None) -> None:
+    def __init__(
+        self, url: str, timeout_s: float, tls: ssl.SSLContext | None, connected: socket.socket | None = None
+    ) -> None:
         parts = urlsplit(url)
         host = parts.hostname or ""
         self._host = parts.netloc or "localhost"
         self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=_LONGEST_HEADERS)
-        if parts.scheme == "unix":
+        if connected is not None:
+            self._socket = connected
+            connected.settimeout(timeout_s)
+        elif parts.scheme == "unix":
             self._socket = _connected_to_file(parts.path, timeout_s)
         else:
             self._socket = connect_to(host, parts.port or (443 if parts.scheme == "https" else 80), timeout_s)

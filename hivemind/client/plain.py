@@ -22,6 +22,7 @@ from hivemind.client.http_connection import HttpConnection, Unconnected, has_pro
 from hivemind.client.trust import are_known, trusted
 
 if TYPE_CHECKING:
+    import socket
     import ssl
 
     from hivemind.client.models import Scalar
@@ -58,12 +59,19 @@ class PlainClient(AsyncRequests):
     _connection: HttpConnection | None = None
     _connected_to: str | None = None
     _tls: ssl.SSLContext | None = None
+    _adopted: socket.socket | None = None
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self._disconnect()
+        if self._adopted is not None:
+            self._adopted.close()
+
+    def adopt(self, connection: socket.socket | None) -> None:
+        """Use and close `connection`, a new TCP connection to the first server, in place of the first own one."""
+        self._adopted = connection
 
     async def _send(
         self, server: str, method: str, url: str, content: bytes | None, headers: Mapping[str, str], timeout_s: float
@@ -111,7 +119,9 @@ class PlainClient(AsyncRequests):
             self._disconnect()
             if self._tls is None and server.lower().startswith("https:"):
                 self._tls = trusted(self._ca)
-            self._connection, self._connected_to = HttpConnection(server, CONNECT_TIMEOUT_S, self._tls), server
+            adopted, self._adopted = self._adopted, None
+            self._connection = HttpConnection(server, CONNECT_TIMEOUT_S, self._tls, adopted)
+            self._connected_to = server
         return self._connection
 
     def _disconnect(self) -> None:

@@ -110,8 +110,9 @@ def _owner(bind: str, port: int, protocol: str) -> str:
             continue
         if bind in everywhere or connection.laddr.ip in (bind, *everywhere):
             try:
-                return f", by {psutil.Process(connection.pid).name()} (pid {connection.pid})"
-            except psutil.NoSuchProcess:
+                process = psutil.Process(connection.pid)
+                return f", by {findings.name_program(process.name(), process.cmdline())} (pid {connection.pid})"
+            except (psutil.NoSuchProcess, psutil.AccessDenied):
                 return ""
     return ""
 

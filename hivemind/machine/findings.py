@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from ipaddress import ip_address
+from itertools import pairwise
 
 from msgspec import Struct
 
@@ -27,6 +28,8 @@ SLOW_SYNC_S = 0.02
 
 Port = tuple[int, str]
 """The number, and tcp or udp."""
+
+_DAEMON = "a Hivemind daemon"
 
 
 class Level(StrEnum):
@@ -76,7 +79,18 @@ def ports(taken: Mapping[Port, str], wanted: Mapping[Port, str]) -> list[Finding
     ]
 
 
+def name_program(name: str, arguments: Sequence[str]) -> str:
+    """Return the `name` of a process, or for a daemon of Hivemind, which may be called python, say that it is one."""
+    is_daemon = any(a.rpartition("/")[2] == "hivemind" and b == "daemon" for a, b in pairwise(arguments))
+    return _DAEMON if is_daemon else name
+
+
 def _port_advice(why: str, setting: str) -> str:
+    if _DAEMON in why:
+        return (
+            "to check that daemon, give `hivemind doctor` its --data-dir or --config;"
+            f" for a second daemon, choose another {setting}"
+        )
     if "dockerd" in why:
         return f"Docker Swarm uses this port: `docker swarm leave`, or choose another {setting} on all machines"
     return f"stop that program, or choose another {setting}"

@@ -262,7 +262,8 @@ class AnonymousVolumes:
         for volume in await self._engine.list_volumes({}):
             if volume.name == adoption.source:
                 return volume
-        raise VolumeNotFound(f"it was removed; to start empty, `hivemind volume rm --force {short(adoption.volume)}`")
+        argument = adoption.volume  # It has its namespace, as in shop/data, unless the name alone is unique.
+        raise VolumeNotFound(f"it was removed; to start empty, `hivemind volume rm --force {argument}`")
 
     def _holder(self, adoption: VolumeAdoption) -> ContainerState | None:
         """The container that has the data, whether it runs or not: it may be started again."""

@@ -86,7 +86,7 @@ async def test_an_image_without_a_registry_has_no_digest(world: Any, admin: Any)
 
 async def test_invalid_digests_are_refused_before_the_registry_is_asked(world: Any, admin: Any) -> None:
     for more, field in (
-        ({"image_digest": "sha256:12"}, "image_digest: expected `str` matching regex"),
+        ({"image_digest": "sha256:12"}, "image_digest: expected sha256: and 64 hexadecimal digits"),
         (
             {"image": f"web@{ONE}", "image_digest": TWO},
             "image_digest: expected none, or the digest in the name of the image",

@@ -14,6 +14,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
+from consensus.model.pattern_words import reword_pattern
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 
@@ -103,6 +104,6 @@ def convert_or_note(value: Any, kind: type[T], place: str, notes: list[Note]) ->
         return msgspec.convert(value, kind, strict=False)
     except msgspec.ValidationError as error:
         message, _, path = str(error).partition(" - at `$")
-        path = path.removesuffix("`")
+        message, path = reword_pattern(message), path.removesuffix("`")
         notes.append(Note(f"{place}{path}", message[:1].lower() + message[1:], refused=True))
         return None

@@ -259,6 +259,9 @@ ANSWERS = {
     "agent-info": "`hivemind node info NODE`, and `hivemind status`",
     "monitor ...": "`hivemind events --follow`, or `journalctl -u hivemind` on the node",
     "browse|dashboard|open|ui|url ...": "the dashboard is at / of every node: `hivemind context ls` shows the address",
+    "node reboot|restart ...": "reboot the machine itself: `hivemind help machines` says what to do before and after",
+    "node rename ...": "a node keeps its name; `hivemind node label NODE KEY=VALUE` describes it",
+    "domain rm|remove|delete ...": "`hivemind app update APP --domain DOMAIN` sets the domains that an app keeps",
     "plan ...": "`hivemind app plan -f FILE`",
     "log ...": "`hivemind logs {app}`",
     "backup|restore|snapshot ...": "`hivemind volume backup` is for data, and `hivemind admin backup` for the cluster's"

@@ -101,6 +101,19 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
     return _make_pinned_link(servers, ca)
 
 
+def find_pinned_link(servers: Sequence[str]) -> Link | None:
+    """Return the link by the CA that is pinned for `servers`, without asking them; None if there is no pin."""
+    pins = _list_pins(_load_contexts(), servers)
+    return _make_pinned_link(servers, pins[0]) if pins else None
+
+
+def list_saved_nodes(ca: str) -> Sequence[str]:
+    """Return the URLs of the nodes that the cluster with this CA named at a login. All have TLS."""
+    from hivemind.client.trust import urls_for
+
+    return urls_for(next((each.nodes for each in _load_contexts() if each.ca == ca and each.nodes), ()), ca)
+
+
 def _load_contexts() -> list[Context]:
     """Return the saved contexts, the current one first."""
     try:

@@ -5,6 +5,7 @@ The token of the current one is also in ~/.hivemind/token, where other clients r
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -25,11 +26,13 @@ class Context(Struct, frozen=True):
         server: as in `Session`, and as the user typed it.
         token: None after a logout.
         ca: the pinned CA certificate (PEM). With one, all requests use TLS, whatever the scheme of `server` is.
+        nodes: the URLs of nodes that take over if `server` is off, as of the login.
     """
 
     server: str
     token: str | None = None
     ca: str | None = None
+    nodes: tuple[str, ...] = ()
 
 
 class Contexts(Struct, frozen=True):
@@ -69,11 +72,11 @@ def load() -> Contexts:
         raise click.UsageError(f"{_get_path()}: {error}; repair or delete the file") from error
 
 
-def log_in(name: str | None, server: str, token: str, ca: str | None) -> None:
+def log_in(name: str | None, server: str, token: str, ca: str | None, nodes: Sequence[str] = ()) -> None:
     """Save a context, by default under the name of the server's host, and make it the current one."""
     name = name or _get_host(server)
     saved = load()
-    _save(Contexts(name, {**saved.contexts, name: Context(server, token, ca)}))
+    _save(Contexts(name, {**saved.contexts, name: Context(server, token, ca, tuple(nodes))}))
 
 
 def pin(context: Context, ca: str) -> None:

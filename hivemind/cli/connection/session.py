@@ -20,6 +20,8 @@ from hivemind.cli.connection.saved_contexts import find, load, read_saved_token
 from hivemind.client import Basic, Token
 
 if TYPE_CHECKING:
+    from socket import socket
+
     from click.shell_completion import CompletionItem
 
     from hivemind.client import Client, Credentials
@@ -44,6 +46,7 @@ class Session(Struct, frozen=True, dict=True):
         namespace: the namespace of new resources, and of names without a namespace.
         namespace_by_flag: whether `namespace` comes from --namespace, and not from HIVEMIND_NAMESPACE.
         given_link: replaces the link that follows from the saved contexts.
+        fails_over: whether another node may answer if `server` is off. Commands about that very node unset it.
     """
 
     server: str
@@ -53,6 +56,7 @@ class Session(Struct, frozen=True, dict=True):
     namespace_by_flag: bool = False
     server_is_given: bool = True
     given_link: Link | None = None
+    fails_over: bool = False
 
     @property
     def credentials(self) -> Credentials | None:
@@ -72,8 +76,22 @@ class Session(Struct, frozen=True, dict=True):
     @functools.cached_property
     def link(self) -> Link:
         """The URLs and the CA for all connections to the cluster. Raises as `find_link`."""
+        link, connection = self._choose_link()
+        if connection is not None:
+            connection.close()
+        return link
+
+    def _choose_link(self) -> tuple[Link, socket | None]:
+        """Return the link, and the connection to its first server if one was needed for the choice."""
+        if self.given_link is not None:
+            return self.given_link, None
         credentials = self.credentials
-        return self.given_link or find_link(self.servers, credentials.token if isinstance(credentials, Token) else None)
+        link = find_link(self.servers, credentials.token if isinstance(credentials, Token) else None)
+        if not self.fails_over or link.ca is None:
+            return link, None
+        from hivemind.cli.connection.other_nodes import choose_node
+
+        return choose_node(link)
 
     def make_client(self, *, anonymous: bool = False) -> Client:
         # Imported here, like trio below, so that `--help` does not wait for them.
@@ -81,6 +99,10 @@ class Session(Struct, frozen=True, dict=True):
 
         credentials = None if anonymous else self.credentials
         return Client(*self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca)
+
+    def qualify(self, name: str) -> str:
+        """Return `name` as an argument of a suggested command, with the namespace that this command was given."""
+        return name if self.namespace is None or "/" in name else f"{name} -n {self.namespace}"
 
     def narrow_to(self, spec: Mapping[str, Any]) -> Session:
         """Return the session for requests about the resource that `spec` describes.
@@ -102,12 +124,19 @@ class Session(Struct, frozen=True, dict=True):
         """
         from hivemind.client.plain import PlainClient, finished, is_plain
 
+        connection = None
+        if "link" not in self.__dict__:
+            # The first request uses the connection that has shown its node to be up, so the check costs no time.
+            self.__dict__["link"], connection = self._choose_link()
         if not is_plain(self.link.servers, self.link.ca):
+            if connection is not None:
+                connection.close()
             return self.run(work, anonymous=anonymous)
         credentials = None if anonymous else self.credentials
         with PlainClient(
             *self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca
         ) as client:
+            client.adopt(connection)
             return finished(work(client))
 
     def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
@@ -250,7 +279,7 @@ def pass_session(
             chosen["namespace"] = resolve_stack(str(chosen["namespace"]))
         given = "server" in by_flag or context.get_parameter_source("server") is ParameterSource.ENVIRONMENT
         session = Session(**chosen, namespace_by_flag="namespace" in by_flag, server_is_given=given)  # type: ignore[arg-type]
-        return command(session, **rest)
+        return command(replace(session, fails_over=not given), **rest)
 
     return _context_option(with_session) if with_context else with_session
 

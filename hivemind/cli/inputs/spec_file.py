@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from decimal import Decimal
 from pathlib import Path
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 BODY_FILE = click.Path(exists=True, allow_dash=True, path_type=Path)
 """The type of a command's `--file`."""
 URLS = ("http://", "https://")
+_NUMBER = re.compile(r"-?(0|[1-9][0-9]{0,17})(\.[0-9]{1,17})?")
 _TEXT_FIELDS = ("env", "environment", "labels", "ports")
 """Fields whose scalars stay text. YAML would read `0755`, `1.10` and `22:22` as numbers, and `yes` as true."""
 _WORD_FIELDS = ("encryption", "policy", "proxy_protocol", "tls")
@@ -52,6 +54,35 @@ def read_body(file: Path) -> dict[str, Any]:
     if not isinstance(content, dict):
         raise click.UsageError(f"{file}: expected a mapping, the body of the request")
     return content
+
+
+def unquote_numbers(body: dict[str, Any], kind: type) -> dict[str, Any]:
+    """Return `body` with numbers and booleans for texts such as ``"2"``, where the Struct `kind` takes no text.
+
+    Templates quote all values, and compose accepts that. Other texts stay, so that the API names their field.
+    """
+    from msgspec import inspect
+
+    def unquote(value: Any, wanted: inspect.Type) -> Any:
+        wanted = wanted.type if isinstance(wanted, inspect.Metadata) else wanted
+        choices = wanted.types if isinstance(wanted, inspect.UnionType) else (wanted,)
+        choices = tuple(each.type if isinstance(each, inspect.Metadata) else each for each in choices)
+        if isinstance(value, str) and any(isinstance(each, inspect.StrType | inspect.LiteralType) for each in choices):
+            return value
+        for choice in choices:
+            match value, choice:
+                case dict(), inspect.StructType():
+                    types = {field.encode_name: field.type for field in choice.fields}
+                    return {name: unquote(item, types[name]) if name in types else item for name, item in value.items()}
+                case list(), inspect.ListType() | inspect.VarTupleType():
+                    return [unquote(item, choice.item_type) for item in value]
+                case str(), inspect.IntType() | inspect.FloatType() if _NUMBER.fullmatch(value):
+                    return json.loads(value)
+                case "true" | "false", inspect.BoolType():
+                    return value == "true"
+        return value
+
+    return dict(unquote(body, inspect.type_info(kind)))
 
 
 def decode_text(data: bytes, file: Path, *, fault: str) -> str:
@@ -111,12 +142,13 @@ def _parse_yaml(text: str, file: Path) -> Any:
     from consensus.model.expansion import TooLarge
 
     try:
+        bounded_yaml.check_spaces(text)
         with bounded_yaml.open_loader(text, yaml.SafeLoader) as loader:
             document = loader.get_single_node()
             if document is None:
                 return None
             return loader.construct_document(_check_node(document, file, as_text=False, seen=set()))
-    except TooLarge as error:
+    except (TooLarge, bounded_yaml.MisleadingSpace) as error:
         raise click.UsageError(f"{file}: {error}") from None
     except yaml.YAMLError as error:
         raise click.UsageError(f"{file} is neither YAML nor JSON: {error}") from error

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from hivemind.cli.inputs.spec_file import read_body
+from hivemind.cli.inputs.spec_file import read_body, unquote_numbers
 from hivemind.cli.specs.container_options import make_mapped_settings, make_plain_settings
 from hivemind.cli.specs.env_options import apply_env_flags
 from hivemind.cli.specs.mount_forms import add_mounts
@@ -45,7 +45,7 @@ def deploy_body(
 
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
-    body = dict(base or {}) if file is None else expand_short_forms(_extract_spec(_read_spec(file)))
+    body = dict(base or {}) if file is None else _read_app_file(file)
     apply_options(body, options, _PLAIN)
     merge(body, "resources", pick_given(options, ("cpu", "memory", "cpu_limit", "memory_limit")))
     target = make_health_target(options["health_command"], options["health_http"], options["health_tcp"])
@@ -84,7 +84,7 @@ def deploy_body(
 
 def read_file_spec(file: Path, name: str) -> dict[str, Any]:
     """Return the spec in `file`, by default called `name`. Raises click.UsageError."""
-    return {"name": name, **expand_short_forms(_extract_spec(_read_spec(file)))}
+    return {"name": name, **_read_app_file(file)}
 
 
 def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
@@ -97,6 +97,13 @@ def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
         return dict(msgspec.to_builtins(msgspec.convert(spec, AppSpec)))
     except msgspec.ValidationError:
         return dict(spec)
+
+
+def _read_app_file(file: Path) -> dict[str, Any]:
+    """Return the spec in `file` as the API takes it. Raises click.UsageError."""
+    from consensus.model.app_spec import AppSpec
+
+    return unquote_numbers(expand_short_forms(_extract_spec(_read_spec(file))), AppSpec)
 
 
 def _read_spec(file: Path) -> dict[str, Any]:

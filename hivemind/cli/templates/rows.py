@@ -100,7 +100,7 @@ _OPTIONS = (
 )
 _HABITS = (
     click.option("--no-trunc", "is_wide", is_flag=True, hidden=True),
-    click.option("--all", "-a", is_flag=True, hidden=True, expose_value=False),
+    click.option("--all", "-a", is_flag=True, hidden=True),
     click.option("--no-stream", is_flag=True, hidden=True, expose_value=False),
     click.option("--sort-by", hidden=True),
     click.option("--show-labels", is_flag=True, hidden=True),
@@ -326,6 +326,7 @@ def list_options(
             bare: bool,
             **options: Any,
         ) -> None:
+            del options["all"]  # Only `container ls` reads it, from the context.
             filters = [*filters, *_translate_selector(field_selector)]
             shown = _add_label_column(columns) if show_labels else columns
             view = View(shown, readable, quiet, no_headers, filters, template, selectors, sort_by)

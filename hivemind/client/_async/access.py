@@ -15,6 +15,10 @@ from hivemind.client.models import Page, Scalar
 class AsyncAccessMethods(AsyncOperations):
     """The operations of access."""
 
+    async def identity(self) -> models.Identity:
+        """Get the user of this request."""
+        return typed(await self.get("/auth/me"), models.Identity)
+
     async def logout(self) -> models.Done:
         """Revoke the token of this request."""
         return typed(await self.post("/auth/logout"), models.Done)

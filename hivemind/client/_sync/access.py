@@ -15,6 +15,10 @@ from hivemind.client.models import Page, Scalar
 class SyncAccessMethods(SyncOperations):
     """The operations of access."""
 
+    def identity(self) -> models.Identity:
+        """Get the user of this request."""
+        return typed(self.get("/auth/me"), models.Identity)
+
     def logout(self) -> models.Done:
         """Revoke the token of this request."""
         return typed(self.post("/auth/logout"), models.Done)

@@ -114,13 +114,34 @@ class GossipKeyChanged(Struct, frozen=True, kw_only=True):
 
 
 class Login(Struct, frozen=True, kw_only=True):
-    """The token of a login."""
+    """The token of a login.
+
+    Attributes:
+        servers: the URLs of up to 10 nodes, at which a client with the cluster's CA can go on if this one fails.
+    """
 
     token: str
     user_id: str
     username: str
     expires_at: datetime
     role: str = ""
+    servers: list[str] = field(default_factory=list)
+
+
+class Identity(Struct, frozen=True, kw_only=True):
+    """The user who has sent the request.
+
+    Attributes:
+        role: the user's. An API key may have less.
+        api_key: the name of the request's API key; null for a login or a password.
+        expires_at: when the token or the key ends; null for never.
+    """
+
+    user_id: str
+    username: str
+    role: str
+    api_key: str | None
+    expires_at: datetime | None
 
 
 class ApiKey(Struct, frozen=True, kw_only=True):

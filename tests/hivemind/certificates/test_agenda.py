@@ -116,7 +116,7 @@ def test_own_certificates_replace_the_clusters_and_warn_before_their_end(feed: F
     (alert,) = agenda(feed.state, NOW_S + 7 * DAY_S).commands
     assert isinstance(alert, c.RaiseAlert)
     assert alert.alert.severity is Severity.WARNING
-    assert "`hivemind certificate update own` replaces it" in alert.alert.message
+    assert "`hivemind certificate update own -n default CERTIFICATE KEY` replaces it" in alert.alert.message
     # Only a route that names it keeps it.
     feed.accepted(c.DeleteCertificate("own"), c.CreateCertificate(row, KEY), c.DeleteApp("web"))
     deploy(feed, "a.dev", tls="own")

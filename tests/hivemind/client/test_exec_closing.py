@@ -1,12 +1,14 @@
 """Leaving `open_exec` while the server still sends."""
 
+from contextlib import suppress
 from functools import partial
 
+import pytest
 import trio
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, CloseConnection, Request
 
-from hivemind.client.exec import open_exec
+from hivemind.client.exec import Ended, Output, open_exec
 
 PING = b"\x89\x00"
 
@@ -37,3 +39,39 @@ async def leave_early():
 def test_a_ping_that_crosses_the_close_frame_is_no_error():
     """In a run of its own, because pytest-trio takes a stray `Cancelled` for a test that has passed."""
     assert trio.run(leave_early) == "left"
+
+
+LONGEST_S = 60
+FRAMES = [b"\x82\x03\x01hi", b'\x81\x0f{"exit_code":0}', b"\x88\x02\x03\xe8"]
+"""The output of a short command, its end, and the Close frame."""
+
+
+async def run_short_command(frames, hangs_up):
+    """The server sends all `frames` together with the end of its handshake."""
+
+    async def serve(stream):
+        connection = WSConnection(ConnectionType.SERVER)
+        async with stream:
+            while not list(connection.events()):
+                connection.receive_data(await stream.receive_some())
+            await stream.send_all(connection.send(AcceptConnection()) + b"".join(frames))
+            with suppress(trio.BrokenResourceError):
+                while not hangs_up and await stream.receive_some():
+                    continue
+
+    async with trio.open_nursery() as nursery:
+        (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
+        url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
+        with trio.fail_after(LONGEST_S):
+            async with open_exec([url], None, "web-1", ["echo", "hi"]) as session:
+                await session.send_eof()
+                received = [await session.receive(), await session.receive()]
+        nursery.cancel_scope.cancel()
+        return received
+
+
+@pytest.mark.parametrize("hangs_up", [False, True])
+@pytest.mark.parametrize("ping_at", range(len(FRAMES) + 1))
+def test_a_ping_at_any_place_of_a_short_command_loses_nothing(ping_at, hangs_up):
+    frames = [*FRAMES[:ping_at], PING, *FRAMES[ping_at:]]
+    assert trio.run(run_short_command, frames, hangs_up) == [Output("stdout", b"hi"), Ended(0)]

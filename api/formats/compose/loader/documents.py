@@ -32,14 +32,12 @@ class Override:
 
 def parse_documents(data: bytes, allowance: Allowance | None = None) -> list[dict[str, Any]]:
     """Return the documents in `data`: mappings of text to mappings, lists, texts and None. Raises ComposeError."""
-    text = ""
     try:
-        text = decode_file(data)
-        nodes = list(bounded_yaml.compose_all(text, allowance or Allowance()))
-    except TooLarge as error:
+        nodes = list(bounded_yaml.compose_all(decode_file(data), allowance or Allowance()))
+    except (TooLarge, bounded_yaml.MisleadingSpace) as error:
         raise ComposeError(str(error)) from None
     except yaml.MarkedYAMLError as error:
-        raise ComposeError(_describe_syntax_error(text, error)) from None
+        raise ComposeError(_describe_syntax_error(error)) from None
     except (yaml.YAMLError, ValueError) as error:
         raise ComposeError(f"neither YAML nor JSON: {error}") from None
     builder = _Builder()
@@ -50,17 +48,11 @@ def parse_documents(data: bytes, allowance: Allowance | None = None) -> list[dic
     return documents
 
 
-def _describe_syntax_error(text: str, error: yaml.MarkedYAMLError) -> str:
-    """Return the error with its line, and with characters there that look like spaces."""
+def _describe_syntax_error(error: yaml.MarkedYAMLError) -> str:
+    """Return the error with its line."""
     mark = error.problem_mark or error.context_mark
     if mark is None:
         return f"neither YAML nor JSON: {error}"
-    # A line with a no-break space is text, at which only the next line fails.
-    for number, line in list(enumerate(text.split("\n"), 1))[max(0, mark.line - 1) : mark.line + 1]:
-        if "\t" in line[: len(line) - len(line.lstrip())]:
-            return f"line {number}: expected spaces before the text, got a tab"
-        if "\u00a0" in line:
-            return f"line {number}: expected a plain space, got a no-break space"
     return f"line {mark.line + 1}: neither YAML nor JSON: {error.problem or error.context}"
 
 

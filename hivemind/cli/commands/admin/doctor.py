@@ -15,8 +15,9 @@ from hivemind.cli.exits import Exit
 @click.option(
     "--config", type=click.Path(dir_okay=False, path_type=Path), help="The daemon's settings, as for `daemon`."
 )
+@click.option("--data-dir", metavar="DIRECTORY", help="The daemon's data directory, as for `daemon`.")
 @click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True)
-def doctor(config: Path | None, output: str) -> None:
+def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
     """Check whether this machine can run a node, and say what to do where it cannot.
 
     Checks ports, engine, overlay, firewall, clock, MTU, disk, memory, and the machines in `join`. Changes nothing. The
@@ -30,7 +31,7 @@ def doctor(config: Path | None, output: str) -> None:
     from hivemind.machine.findings import Level
 
     try:
-        settings = load({}, os.environ, config)
+        settings = load({"data_dir": data_dir}, os.environ, config)
     except ConfigError as error:
         click.echo(f"hivemind: {error}", err=True)
         sys.exit(Exit.USAGE)

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import click
 
 from hivemind.cli.commands.apps import update as app_update
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit
+from hivemind.cli.exits import Exit, print_remark
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.output.printing import print_warnings, show
 from hivemind.cli.specs.app_spec import deploy_body
@@ -18,6 +20,8 @@ from hivemind.cli.specs.container_args import WithContainerArgs
 from hivemind.cli.specs.spec_options import add_spec_options
 from hivemind.client.address import path_part
 
+_MOST_PORTS = 5
+_SCHEMES = {**dict.fromkeys((80, 3000, 5000, 8000, 8080), "http"), 443: "https", 8443: "https"}
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas to become healthy.")
 
 
@@ -49,6 +53,27 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
 
         wait_for_replicas(session, body["name"], timeout, is_deploy=True)
     show(session.output, answer)
+    for url in list_urls(body, session.link.servers[0]) if session.output == "table" else ():
+        print_remark(f"{body['name']} is published at {url}")
+
+
+def list_urls(spec: Mapping[str, Any], server: str) -> list[str]:
+    """Return the addresses of an app whose spec the API has accepted: its domains, and its ports at `server`'s host.
+
+    Only ports that usually speak HTTP get that scheme.
+    """
+    host = urlsplit(server).hostname or ""
+    urls = [
+        f"{'http' if route.get('tls') == 'off' else 'https'}://{route['domain']}{route.get('path', '/')}"
+        for route in spec.get("routes") or ()
+    ]
+    for port in [port for port in spec.get("ports") or () if port.get("host_port")][:_MOST_PORTS]:
+        address = port.get("host_address") if port.get("host_address") not in (None, "0.0.0.0", "::") else host
+        place = f"{f'[{address}]' if ':' in address else address}:{port['host_port']}"
+        protocol = port.get("protocol", "tcp").lower()
+        scheme = _SCHEMES.get(port["container_port"], protocol) if protocol == "tcp" else protocol
+        urls.append(f"{scheme}://{place}")
+    return urls
 
 
 def _exists(session: Session, name: str) -> bool:

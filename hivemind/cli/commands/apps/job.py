@@ -13,7 +13,7 @@ from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
+from hivemind.cli.inputs.spec_file import BODY_FILE, read_body, unquote_numbers
 from hivemind.cli.output.printing import print_warnings, show
 from hivemind.cli.specs.app_spec import add_settings, apply_options, get_mapping, merge
 from hivemind.cli.specs.container_args import WithContainerArgs
@@ -150,7 +150,7 @@ _add_spec_options = combine_options(_SPEC_OPTIONS)
 @pass_session
 def create(session: Session, file: Path | None, wait: bool, **options: Any) -> None:
     """Create a job. ARGS after -- are the arguments of the container's command."""
-    body = _make_body({} if file is None else expand_short_forms(read_body(file)), **options)
+    body = _make_body({} if file is None else _read_job_file(file), **options)
     session = session.narrow_to(body)
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/jobs", body)))
     show(session.output, answer)
@@ -194,12 +194,18 @@ def update(session: Session, file: Path | None, unset: Sequence[str], **options:
     """
     from consensus.model.job import JobSpec
 
-    base = _fetch_spec(session, options["name"]) if file is None else expand_short_forms(read_body(file))
+    base = _fetch_spec(session, options["name"]) if file is None else _read_job_file(file)
     clear(base, unset, JobSpec, file=file)
     body = _make_body(base, **options)
     session = session.narrow_to(body)
     answer = session.ask(lambda client: client.put(f"/jobs/{path_part(body['name'])}", body))
     show(session.output, print_warnings(session.output, answer))
+
+
+def _read_job_file(file: Path) -> dict[str, Any]:
+    from consensus.model.job import JobSpec
+
+    return unquote_numbers(expand_short_forms(read_body(file)), JobSpec)
 
 
 def _fetch_spec(session: Session, name: str | None) -> dict[str, Any]:

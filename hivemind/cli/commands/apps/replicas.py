@@ -171,7 +171,7 @@ def restart(session: Session, name: Sequence[str], every: bool) -> None:
     async def work(client: AsyncRequests, name: str) -> Any:
         path = f"/apps/{path_part(name)}"
         answer = await change_own(client, path, lambda: client.post("/restart", {"name": name}))
-        text = f"Its replicas are replaced one by one: `hivemind wait {name}` waits for them"
+        text = f"Its replicas are replaced one by one: `hivemind wait {session.qualify(name)}` waits for them"
         return answer if session.output != "table" else {**answer, "message": text}
 
     run_for_each(session, _choose_apps(session, name, every), work)

@@ -86,9 +86,8 @@ def run(
     args = args[1:] if args[:1] == ("--",) else args
     if not (interactive or terminal or remove) or options["detach"]:
         if remove:
-            print_remark(
-                f"note: with --detach, the app runs until `hivemind rm {name or _derive_name(image)}`, in spite of --rm"
-            )
+            argument = session.qualify(name or _derive_name(image))
+            print_remark(f"note: with --detach, the app runs until `hivemind rm {argument}`, in spite of --rm")
         deploy_app(session, file=None, image=image, args=args, name=name or _derive_name(image), **options)
         return
     from hivemind.cli.commands.apps.run_once import make_name, run_once

@@ -59,7 +59,7 @@ def _fetch_revision(session: Session, name: str, number: int) -> dict[str, Any]:
     for revision in _fetch_revisions(session, name):
         if revision["number"] == number:
             return revision
-    raise click.UsageError(f"app {name!r} has no revision {number}; see `hivemind app history {name}`")
+    raise click.UsageError(f"app {name!r} has no revision {number}; see `hivemind app history {session.qualify(name)}`")
 
 
 @click.command(cls=WithContainerArgs)
@@ -212,7 +212,8 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
             roll_out(session.narrow_to(body), body, detach, timeout)
     except (click.ClickException, ClientError):
         if file.read_text(encoding="utf-8") != before:
-            print_remark(f"The changes are kept: `hivemind app update {name} --file {file}` tries them again")
+            again = f"`hivemind app update {session.qualify(name)} --file {file}`"
+            print_remark(f"The changes are kept: {again} tries them again")
             raise
         file.unlink()
         raise

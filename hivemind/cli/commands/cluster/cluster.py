@@ -7,6 +7,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import click
+from msgspec.structs import replace
 
 from hivemind.cli.commands.cluster.join_token import token
 from hivemind.cli.commands.cluster.keys import keys
@@ -55,6 +56,8 @@ def leave(session: Session, yes: bool) -> None:
     With --server or HIVEMIND_SERVER, or on a machine that never had a node, the node at the server leaves. The data of
     named volumes stays on the machine: move it first with `hivemind volume move`.
     """
+    # Another node that answers in place of this machine's must not be the one that leaves.
+    session = replace(session, fails_over=False)
     info = session.ask(lambda client: client.get("/cluster"))
     node_id, address = _find_leaving_node(session, info["node_id"])
     if not yes:

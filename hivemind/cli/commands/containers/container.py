@@ -17,6 +17,7 @@ from hivemind.cli.templates.logs import LogSource, choose_container, log_options
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import SEVERAL, add_request
 from hivemind.cli.waits.diagnosis import list_notes
+from hivemind.client import ApiError
 from hivemind.client.address import path_part
 
 _COLUMNS = {
@@ -32,6 +33,7 @@ _COLUMNS = {
     "REVISION": "revision",
     "MESSAGE": "message",
 }
+_FINISHED = ("completed", "failed", "stopped")
 
 
 @click.group(commands=LazyCommands({"exec": "commands.containers.exec:exec_command"}))
@@ -51,9 +53,15 @@ def _list_notes(rows: Sequence[Row]) -> Iterator[str]:
 @click.option("--status", help="Only containers with this status, such as running.")
 @list_options(_COLUMNS, readable=format_ports, notes=_list_notes)
 def ls(session: Session, app: str | None, node: str | None, status: str | None) -> Sequence[Row]:
-    """List containers."""
+    """List containers.
+
+    Of the finished containers of a job, the table has only the newest one, unless you give --all or a filter.
+    """
     rows = fetch_all_rows(session, "/containers", "containers", app=app, node=node, status=status)
     flags = click.get_current_context().params
+    is_narrowed = app or status or flags["filters"] or flags["field_selector"] or flags["selectors"]
+    if session.output == "table" and not (flags["all"] or flags["quiet"] or flags["template"] or is_narrowed):
+        rows = _omit_earlier_attempts(session, rows)
     if flags["selectors"] or flags["show_labels"] or any(text.startswith("label") for text in flags["filters"]):
         # Containers have the labels of their apps.
         labels = {
@@ -62,6 +70,25 @@ def ls(session: Session, app: str | None, node: str | None, status: str | None) 
         }
         return [{**row, "labels": labels.get((row["namespace"], row["app"]), {})} for row in rows]
     return rows
+
+
+def _omit_earlier_attempts(session: Session, rows: list[Row]) -> list[Row]:
+    """Return `rows` with only the newest finished container of each job."""
+    finished: dict[tuple[str | None, str], list[Row]] = {}
+    for row in rows:
+        if row.get("revision") is None and row["status"] in _FINISHED:
+            finished.setdefault((row.get("namespace"), row["app"]), []).append(row)
+    if all(len(each) == 1 for each in finished.values()):
+        return rows
+    try:
+        jobs = {(job.get("namespace"), job["name"]) for job in fetch_all_rows(session, "/jobs", "jobs")}
+    except ApiError as error:
+        if error.status != 403:
+            raise
+        return rows
+    by_age = (sorted(finished[key], key=lambda row: row["created_at"]) for key in finished.keys() & jobs)
+    earlier = {row["id"] for attempts in by_age for row in attempts[:-1]}
+    return [row for row in rows if row["id"] not in earlier]
 
 
 add_request(container, "info", "GET", "/containers/{container_id}", "Show one container.")

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
+from msgspec.structs import replace
 
 from hivemind.cli.connection.link import are_local
 from hivemind.cli.connection.listing import fetch_all_rows, fetch_labelled_apps
@@ -106,7 +107,8 @@ def wait(
             wait_for_replicas(session, name, 300.0 if timeout is None else timeout)
             click.echo(f"{name} is ready")
     else:
-        _wait_for_nodes(session, nodes, 30.0 if timeout is None else timeout)
+        # Scripts wait for the very node that they have restarted.
+        _wait_for_nodes(replace(session, fails_over=False), nodes, 30.0 if timeout is None else timeout)
 
 
 def _resolve_app(session: Session, name: str) -> str:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import click
 
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 
@@ -19,7 +22,7 @@ _COLUMNS = {
 
 @click.group()
 def domain() -> None:
-    """Show the domains of apps, and why one does not answer.
+    """Manage the domains of apps, and show why one does not answer.
 
     \b
     hivemind run --name web --domain shop.example.com=80 nginx
@@ -34,3 +37,30 @@ def _add_answering(row: Row) -> Row:
 
 add_list(domain, "/domains", "domains", _COLUMNS, "List the domains.", row=_add_answering)
 add_request(domain, "info", "GET", "/domains/{name}", "Show a domain with its routes, certificate and nodes.")
+
+
+@domain.command()
+@click.argument("route", metavar="[http://]DOMAIN[/PATH][=PORT]")
+@click.argument("app")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the update of the app.")
+@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for the update.")
+@pass_session
+def add(session: Session, route: str, app: str, detach: bool, timeout: float) -> None:
+    """Let APP answer a domain, besides those that it has. PORT is the port of its containers.
+
+    Example: hivemind domain add www.example.com=80 web -n shop
+    """
+    # Imported here, because the flags of `app update` take long.
+    from consensus.model.anonymous_volume import STACK_LABEL
+    from hivemind.cli.commands.apps.update import roll_out
+    from hivemind.cli.specs.route_forms import add_domains
+
+    spec = session.run(lambda client: client.app_spec(app))
+    before = spec.get("routes") or []
+    add_domains(spec, [route])
+    (new,) = spec["routes"]
+    place = new["domain"], new.get("path", "/")
+    spec["routes"] = [*(each for each in before if (each["domain"], each.get("path", "/")) != place), new]
+    if stack := (spec.get("labels") or {}).get(STACK_LABEL):
+        print_remark(f"warning: the next deploy of stack {stack} removes the domain, unless its compose file has it")
+    roll_out(session.narrow_to(spec), spec, detach, timeout)

@@ -90,14 +90,17 @@ def _read_documents(given: str) -> Iterator[Any]:
     import yaml
 
     from api.formats import go_yaml
+    from consensus.encoding import bounded_yaml
     from consensus.model.expansion import TooLarge
 
     try:
         data = download(given, "--file") if given.startswith(URLS) else read(file)
-        documents = list(go_yaml.load_all(decode_file(data)))
+        text = decode_file(data)
+        bounded_yaml.check_spaces(text)
+        documents = list(go_yaml.load_all(text))
     except OSError as error:
         raise click.UsageError(f"{given}: {error.strerror}") from error
-    except TooLarge as error:
+    except (TooLarge, bounded_yaml.MisleadingSpace) as error:
         raise click.UsageError(f"{given}: {error}") from None
     except (yaml.YAMLError, ValueError) as error:
         raise click.UsageError(f"{given} is neither YAML nor JSON: {error}") from None

@@ -8,6 +8,11 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
+// Identity gets the user of this request.
+func (c *Client) Identity(ctx context.Context) (*types.Identity, error) {
+	return one[types.Identity](ctx, c, get, "/auth/me", nil)
+}
+
 // Logout revokes the token of this request.
 func (c *Client) Logout(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/auth/logout", nil)

@@ -11,6 +11,20 @@ type Login struct {
 	Username  string    `json:"username"`
 	Role      string    `json:"role"`
 	ExpiresAt time.Time `json:"expires_at"`
+	// Servers: the URLs of up to 10 nodes, at which a client with the cluster's CA can go on if this one fails.
+	Servers *[]string `json:"servers"`
+}
+
+// Identity is the user who has sent the request.
+type Identity struct {
+	UserID   string `json:"user_id"`
+	Username string `json:"username"`
+	// Role: the user's. An API key may have less.
+	Role string `json:"role"`
+	// APIKey: the name of the request's API key; null for a login or a password.
+	APIKey string `json:"api_key"`
+	// ExpiresAt: when the token or the key ends; null for never.
+	ExpiresAt *time.Time `json:"expires_at"`
 }
 
 // APIKey is an API key.

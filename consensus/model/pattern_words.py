@@ -1,0 +1,36 @@
+"""Words for the patterns of fields, which people read in place of regular expressions."""
+
+from __future__ import annotations
+
+import re
+
+from consensus.model.health_check import PORT_NAME_PATTERN
+from consensus.model.namespace import NAME_PATTERN, REFERENCE_PATTERN
+
+_COMPLAINT = re.compile(r"Expected `str` matching regex '(?P<pattern>.*)'")
+_WORDS = re.compile(r"\(\?i\)\^\((?P<words>[\w|]+)\)\$")
+"""The pattern of a field that takes some words in any letter case."""
+_NAME = "a name such as my-app: up to 63 of a-z, 0-9, . _ and -"
+_FORMS = {
+    NAME_PATTERN: _NAME,
+    REFERENCE_PATTERN: _NAME,
+    rf"^\*$|{NAME_PATTERN}": f"* or {_NAME}",
+    PORT_NAME_PATTERN: "a number, or a port's name such as http",
+    r"^/": "an absolute path such as /data",
+    r"^/[^\s]*$": "a path without spaces, such as /health",
+    r"^0?[0-7]{3}$": "an octal mode such as 0444",
+    r"^(sha256:[0-9a-f]{64})?$": "sha256: and 64 hexadecimal digits",
+    r"^\d+(-\d+)?(,\d+(-\d+)?)*$": "numbers of CPUs, such as 0-3 or 1,3",
+    r"^[a-zA-Z0-9][a-zA-Z0-9_.-]*$": "a name of letters, digits, . _ and -",
+    r"^[a-zA-Z0-9]([a-zA-Z0-9._-]{0,61}[a-zA-Z0-9])?$": "a host name: up to 63 letters, digits, . _ and -",
+}
+
+
+def reword_pattern(complaint: str) -> str:
+    """Return msgspec's `complaint` about a text with words for its pattern; others are returned as they are."""
+    match = _COMPLAINT.fullmatch(complaint)
+    # msgspec prints the pattern as Python does.
+    pattern = "" if match is None else match["pattern"].replace("\\\\", "\\")
+    if words := _WORDS.fullmatch(pattern):
+        return f"expected one of {', '.join(words['words'].split('|'))}"
+    return f"expected {_FORMS[pattern]}" if pattern in _FORMS else complaint

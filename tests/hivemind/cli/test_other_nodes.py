@@ -1,0 +1,91 @@
+"""The command line goes on to another node when the node of its login is off, and only to a verified one."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import ExitStack
+
+import pytest
+
+from hivemind.cli.exits import Exit
+from tests.hivemind.cli.test_link import CA, OTHER, STATUS, hivemind, login
+from tests.support import tls_servers
+from tests.support.tls_servers import server_context, serving
+
+__all__ = ["hivemind"]
+
+
+@pytest.fixture
+def start(tmp_path):
+    with ExitStack() as stack:
+        yield lambda ca: stack.enter_context(serving(ca and server_context(tmp_path, ca)))
+
+
+@pytest.fixture
+def log_in(hivemind, start, monkeypatch):
+    """Logs in at a new node, which names itself and `others`."""
+
+    def at_new_node(*others):
+        node = start(CA)
+        monkeypatch.setitem(tls_servers.DATA, "servers", [each.url for each in (node, *others)])
+        assert hivemind(*login(node.url)).exit_code == 0
+        return node
+
+    return at_new_node
+
+
+def power_off(node):
+    node.shutdown()
+    node.server_close()
+
+
+def test_only_a_member_takes_over(hivemind, start, log_in):
+    strangers, member = [start(None), start(OTHER)], start(CA)
+    power_off(log_in(*strangers, member))
+    for command in (STATUS, ("login", "--password", "x"), ("logout",)):
+        done = hivemind(*command)
+        assert (done.exit_code, f"using {member.secure_url}" in done.stderr) == (0, True), done.output
+    assert member.requests == ["https"] * 3
+    assert [each.requests for each in strangers] == [[], []]
+
+
+def test_strangers_get_nothing_when_no_member_is_left(hivemind, start, log_in):
+    strangers = [start(None), start(OTHER)]
+    power_off(log_in(*strangers))
+    done = hivemind(*STATUS)
+    assert (done.exit_code, "no other node answers" in done.stderr) == (Exit.CONNECTION, True)
+    assert [each.requests for each in strangers] == [[], []]
+
+
+def test_commands_about_one_node_stay_with_it(hivemind, start, log_in):
+    member = start(CA)
+    node = log_in(member)
+    power_off(node)
+    assert hivemind(*STATUS, "--server", node.url).exit_code == Exit.CONNECTION
+    assert hivemind(*STATUS, HIVEMIND_SERVER=node.url).exit_code == Exit.CONNECTION
+    assert hivemind("leave", "--yes").exit_code == Exit.CONNECTION
+    assert hivemind("wait", "--timeout", "0.2").exit_code == Exit.GENERAL
+    assert member.requests == []
+
+
+def test_a_write_whose_node_dies_is_not_sent_to_another(hivemind, start, log_in, monkeypatch):
+    member = start(CA)
+    node = log_in(member)
+
+    def die(handler):
+        node.requests.append("write")
+        power_off(node)
+
+    monkeypatch.setattr(tls_servers._Handler, "do_POST", die)
+    monkeypatch.setattr(node, "block_on_close", False)
+    monkeypatch.setattr("hivemind.client.failover.FIRST_PAUSE_S", 60.0)
+    monkeypatch.setattr("hivemind.client.failover.LONGEST_PAUSE_S", 60.0)
+    assert hivemind("job", "run", "dump").exit_code == Exit.CONNECTION
+    assert (node.requests.count("write"), member.requests) == (1, [])
+
+
+def test_a_node_that_is_up_costs_no_further_connection(hivemind, start, log_in, monkeypatch):
+    node, connect, addresses = log_in(start(CA)), socket.socket.connect, []
+    monkeypatch.setattr(socket.socket, "connect", lambda self, to: addresses.append(to) or connect(self, to))
+    done = hivemind(*STATUS)
+    assert (done.exit_code, done.stderr, addresses) == (0, "", [node.server_address])
