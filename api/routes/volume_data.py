@@ -114,8 +114,14 @@ def _home(volume: Volume) -> str:
 def _refuse_users(call: Call, volume: Volume, node_id: str | None) -> None:
     """Raises Conflict if the volume cannot get other data on `node_id` now."""
     name, users = volume.name, list_blocking_users(call.state, volume, node_id)
+    if users and all(task.ended for task in users):
+        argument = f"{short(users[0].app)} {users[0].run} -n {volume.namespace}"
+        raise Conflict(
+            f"volume {name!r} is held by finished runs, which are kept for their logs:"
+            f" delete each as with `hivemind job delete {argument}`, or the whole job"
+        )
     if users:
-        containers = ", ".join(task.id for task in users[:5])
+        containers = ", ".join([task.id for task in users if not task.ended][:5])
         raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first")
 
 

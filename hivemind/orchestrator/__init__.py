@@ -21,7 +21,7 @@ new_versions.py     deploys apps again when their secrets or configs change
 followers.py        restarts apps after others
 rollout.py          the next step of each deployment
 hooks.py            the hooks of a deployment
-failed_replicas.py  the last log lines of the replicas that made a deployment fail
+failed_replicas.py  the last log lines of the replicas that made a deployment fail, and of failing runs
 replica_sets.py     the revision of each replica of an app
 limits.py           how many replicas of an app may be replaced at once
 replicas.py         creates missing replicas and removes surplus ones

@@ -1,11 +1,11 @@
-"""Collects the last log lines of failing replicas, before the rollback of their deployment removes them."""
+"""Collects the last log lines of failing replicas, before a rollback removes them, and those of failing runs."""
 
 from __future__ import annotations
 
 import trio
 from msgspec.structs import replace
 
-from consensus.commands import AdvanceDeployment
+from consensus.commands import AdvanceDeployment, RaiseAlert
 from consensus.log import features
 from consensus.model.deployment import FailedReplica
 from consensus.model.task import Task, TaskState
@@ -13,10 +13,12 @@ from consensus.queries.endings import find_failed_dependency
 from consensus.queries.progress import list_new_tasks
 from consensus.store.state import State
 from hivemind.orchestrator.deps import LastLines
+from hivemind.orchestrator.job_alerts import find_failed_attempt
 from runtime.container_access import LINES, shortened
 
 REPLICAS = 3
 READ_TIMEOUT_S = 2.0
+_ALERT_LINES, _ALERT_LINE_LENGTH = 3, 200
 
 
 async def with_failed_replicas(command: AdvanceDeployment, state: State, last_lines: LastLines) -> AdvanceDeployment:
@@ -49,6 +51,19 @@ async def with_failed_replicas(command: AdvanceDeployment, state: State, last_li
         for task in failing[:REPLICAS]
     ]
     return replace(command, failed_replicas=tuple(replicas))
+
+
+async def add_output_of_run(command: RaiseAlert, state: State, last_lines: LastLines) -> RaiseAlert:
+    """Add the last lines of the failed attempt to an alert about a job. Other alerts are returned as they are."""
+    alert = command.alert
+    attempt = find_failed_attempt(state, alert)
+    if attempt is None:
+        return command
+    with trio.move_on_after(READ_TIMEOUT_S):
+        lines = [line.strip()[:_ALERT_LINE_LENGTH] for line in await last_lines(attempt, _ALERT_LINES)]
+        if any(lines):
+            return RaiseAlert(replace(alert, message=f"{alert.message}. Last lines: {' | '.join(filter(None, lines))}"))
+    return command
 
 
 def _has_run(task: Task) -> bool:

@@ -4,26 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import trio
-from msgspec.structs import replace
-
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.model.alert import AlertKind, Severity
+from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.job import Job
 from consensus.model.namespace import short
 from consensus.model.run import Run, RunStatus
-from consensus.model.task import TaskState
+from consensus.model.task import Task, TaskState
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import raise_alert
-from hivemind.orchestrator.deps import LastLines
-from hivemind.orchestrator.failed_replicas import READ_TIMEOUT_S
 
 _KIND = AlertKind.JOB_FAILED
 _RESOURCE = "job/"
 _FAILS_FROM = 2
 """The number of failed attempts from which a run counts as failing. With the default retries, it ends only after ten
 minutes."""
-_LINES, _LINE_LENGTH = 3, 200
 
 
 def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
@@ -40,6 +34,7 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
             yield ResolveAlert(alert.id)
     elif run is not None:
         message = _describe(job, run)
+        # The raised message goes on with the last lines: see `failed_replicas`.
         if alert is None or not alert.message.startswith(message):
             resource = f"{_RESOURCE}{job.name}"
             yield raise_alert(
@@ -53,21 +48,13 @@ def plan_deleted(state: State) -> list[ResolveAlert]:
     return [ResolveAlert(alert.id) for alert in alerts if alert.resource.removeprefix(_RESOURCE) not in state.jobs]
 
 
-async def add_last_lines(command: RaiseAlert, state: State, last_lines: LastLines) -> RaiseAlert:
-    """Add the output of the last failed attempt to an alert about a job. Other alerts are returned as they are."""
-    alert = command.alert
+def find_failed_attempt(state: State, alert: Alert) -> Task | None:
+    """Return the attempt whose output explains `alert`; None if none has run, or the alert is not about a job."""
     job = state.jobs.get(alert.resource.removeprefix(_RESOURCE)) if alert.topic[0] is _KIND else None
     run = None if job is None else _find_deciding_run(state, job)
-    tasks = [] if run is None else state.list_run_tasks(run)
-    ran = [task for task in tasks if task.status.state >= TaskState.STARTING]
-    attempts = [task for task in ran if task.status.state is not TaskState.COMPLETED]
-    if not attempts:
-        return command
-    attempt = max(attempts, key=lambda task: (task.status.state is TaskState.FAILED, task.created_at_s))
-    with trio.move_on_after(READ_TIMEOUT_S):
-        if lines := [line.strip()[:_LINE_LENGTH] for line in await last_lines(attempt, _LINES) if line.strip()]:
-            return RaiseAlert(replace(alert, message=f"{alert.message}. Last lines: {' | '.join(lines)}"))
-    return command
+    ran = [] if run is None else [task for task in state.list_run_tasks(run) if task.status.state >= TaskState.STARTING]
+    attempts = (task for task in ran if task.status.state is not TaskState.COMPLETED)
+    return max(attempts, key=lambda task: (task.status.state is TaskState.FAILED, task.created_at_s), default=None)
 
 
 def _find_deciding_run(state: State, job: Job) -> Run | None:

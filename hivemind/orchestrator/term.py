@@ -20,11 +20,11 @@ from consensus.log.errors import ConsensusError
 from consensus.model.deployment import Move
 from consensus.outcomes import Refusal
 from consensus.raft.errors import RaftError
-from hivemind.orchestrator import failure_alerts, job_alerts, mass_loss, rescheduling, voters
+from hivemind.orchestrator import failure_alerts, mass_loss, rescheduling, voters
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.cpu_reader import CpuReader
 from hivemind.orchestrator.deps import Deps
-from hivemind.orchestrator.failed_replicas import with_failed_replicas
+from hivemind.orchestrator.failed_replicas import add_output_of_run, with_failed_replicas
 from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.pinger import Pinger
 from hivemind.orchestrator.plans import Job, Plans, Stage
@@ -157,7 +157,7 @@ class Term:
                     command = await with_failed_replicas(command, self._deps.fsm.state, self._deps.last_lines)
             elif isinstance(command, RaiseAlert):
                 with contained("last lines of a failed run"):
-                    command = await job_alerts.add_last_lines(command, self._deps.fsm.state, self._deps.last_lines)
+                    command = await add_output_of_run(command, self._deps.fsm.state, self._deps.last_lines)
             try:
                 committed = await self._deps.proposer.propose(command, timeout_s=self._config.propose_timeout_s)
             except ConsensusError:

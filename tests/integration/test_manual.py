@@ -25,7 +25,14 @@ IMAGES = {
     "postgres": "hivemind/whoami",
 }
 """The engine has no others."""
-PROGRAMS = {"helm template": "hivemind helm template", "htpasswd -nB ann": "echo ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="}
+PROGRAMS = {
+    "helm template": "hivemind helm template",
+    "htpasswd -nB ann": "echo ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=",
+    "--name dump --image postgres:17": "--name dump --image busybox",
+    "--name load --image postgres:17": "--name load --image busybox",
+    "pg_dump -Fc -f /dumps/new shop && mv /dumps/new /dumps/shop.dump": "echo rows > dumps/shop.dump",
+    "pg_restore --clean --if-exists --single-transaction -d shop /dumps/shop.dump": "grep rows dumps/shop.dump",
+}
 """Others, which this machine may lack, by what does the same."""
 GIVEN = {
     # Otherwise the nodes would ask Let's Encrypt.
@@ -39,8 +46,12 @@ GIVEN = {
         mkdir -p configs
         echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: page}, data: {title: Shop}}' > configs/page.yaml
     """,
+    "machines": "hivemind run --name db -n shop hivemind/whoami",
     "secrets": "echo DEBUG=1 > .env; echo 'local all all trust' > pg_hba.conf",
-    "volume-backups": "echo secret > key.txt; hivemind run --name db -v data:/data hivemind/whoami",
+    "volume-backups": """
+        echo secret | tee key.txt password.txt
+        hivemind run --name db -n shop -v data:/data hivemind/whoami
+    """,
 }
 """What the readers of a page have done before."""
 

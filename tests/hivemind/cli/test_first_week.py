@@ -98,6 +98,7 @@ async def test_job_update_takes_the_name(hivemind, words, args):
 
 
 async def test_lists_do_not_fill_up_with_finished_containers_of_jobs(world, hivemind):
+    await hivemind("volume", "create", "dumps", "--node", "node-1")
     await hivemind("job", "create", "--name", "dump", "--image", "x", "--schedule", "@daily", "-v", "dumps:/dumps")
     for _ in range(3):
         await hivemind("job", "run", "dump")
@@ -107,6 +108,8 @@ async def test_lists_do_not_fill_up_with_finished_containers_of_jobs(world, hive
     for flags, count in (((), 1), (("-a",), 3), (("-q",), 3), (("--app", "dump"), 3)):
         assert (await hivemind("ps", *flags)).stdout.count("dump.1.") == count
     assert "dump.1." not in (await hivemind("volume", "ls")).stdout
+    await world.add_node("node-9")
+    assert "`hivemind job delete dump dump-" in (await hivemind("volume", "move", "dumps", "node-9")).stderr
 
 
 async def test_domain_add_keeps_the_other_domains(hivemind):
