@@ -165,9 +165,6 @@ def why(state: State, task: Task) -> str:
         return f"node {task.node_id} is restarting"
     if out_of_sight(state, task):
         return (task.wanted and describe_stranded(state, task)) or f"node {task.node_id} is lost"
-    node = state.nodes.get(task.node_id or "")
-    if node is not None and node.status is NodeStatus.RESTARTING and task.serving and not task.message:
-        return f"last known state: the daemon of node {node.id} has stopped, for a restart or a reboot"
     return task.message or task.placement_message
 
 
