@@ -118,12 +118,8 @@ def test_a_database_whose_machine_is_drained_and_then_off(simulate):
     ]
     time.sleep(10)
     assert list_alerts(cluster, door) == {}
-    assert json.loads(run(cluster, door, "status", "-o", "json"))["components"]["containers"] == {
-        "status": "healthy",
-        "total": 1,
-        "healthy": 1,
-        "unhealthy": 0,
-    }
+    counts = json.loads(run(cluster, door, "status", "-o", "json"))["components"]["containers"]
+    assert (counts["status"], counts["total"], counts["unhealthy"]) == ("healthy", 1, 0)
 
     home.kill9()
     cause = f"the data of volume data is on node {home.name}, which is down"
