@@ -5,12 +5,20 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Page, expect
 
 from tests.dashboard.conftest import MARKUP
 from tests.support.browser import faults, load
 
 pytestmark = pytest.mark.browser
+
+
+def stop_and_start(page: Page) -> None:
+    page.get_by_role("button", name="Stop", exact=True).click()
+    page.get_by_role("dialog").get_by_role("button", name="Stop").click()
+    expect(page.locator("header.page .status")).to_have_text("stopped")
+    page.get_by_role("button", name="Start", exact=True).click()
+    expect(page.locator("header.page .status")).to_have_text("running")
 
 
 def test_the_login_is_that_of_all_tabs(open_page: Any, cluster: Any) -> None:
@@ -48,6 +56,9 @@ def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
     expect(page.get_by_role("dialog")).to_contain_text("hivemind app scale shop 2")
     page.get_by_role("dialog").get_by_role("button", name="Scale").click()
     expect(page.get_by_role("row", name="shop-2").get_by_text("no check")).to_be_visible()
+
+    stop_and_start(page)
+    expect(page.get_by_role("img", name="Running replicas: 2 of 2")).to_be_visible()
 
     page.get_by_role("button", name="Restart", exact=True).click()
     page.get_by_role("dialog").get_by_role("button", name="Restart").click()
@@ -116,8 +127,10 @@ def test_a_compose_file_with_its_plan(open_page: Any) -> None:
     page.get_by_label("Variables").fill("COLOUR=red")
     page.get_by_role("button", name="Show the plan").click()
     expect(page.locator(".plan")).to_contain_text("update")
+    expect(page.locator(".plan ins")).to_contain_text("+ env.COLOUR: red")
     page.get_by_role("button", name="Deploy", exact=True).click()
-    expect(page.get_by_role("table", name="services")).to_be_visible()
+    expect(page.locator(".rollout")).to_contain_text("Deploy succeeded")
+    stop_and_start(page)
 
     page.get_by_role("button", name="Delete").click()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()

@@ -61,15 +61,20 @@ function Actions({ app }) {
   const [replicas, setReplicas] = useState("");
   const where = inNamespace(namespace);
   const query = { namespace };
+  const isStopped = app.status === "scaled_down";
   return html`
+    ${(isStopped || ["completed", "failed"].includes(app.status)) &&
+    html`<${Action} needs="POST /apps/{app_name}/start" namespace=${namespace} label="Start" kind=${isStopped ? "primary" : ""} done=${`Starting ${name}`} run=${() => post(`/apps/${part(name)}/start`, undefined, query)} />`}
+    ${!isStopped &&
+    html`<${Action} needs="POST /apps/{app_name}/stop" namespace=${namespace} label="Stop" title=${`Stop ${name}?`} command=${["app", "stop", name, ...where]} done=${`Stopping ${name}`}
+      about=${`Its containers stop until you start it${findStack(app) && " or deploy its stack"} again. Its settings and volumes are kept.`} run=${() => post(`/apps/${part(name)}/stop`, undefined, query)} />`}
     <${Action} needs="POST /scale" namespace=${namespace} label="Scale" title=${`Scale ${name}`} opened=${() => setReplicas(String(app.replicas))}
       command=${["app", "scale", name, replicas || "0", ...where]} done=${`${name} scaled to ${replicas}`}
       run=${() => post("/scale", { name, replicas: Number(replicas) }, query)}>
       <${StackNote} of=${app} effect="resets the number of replicas if the file sets one" />
-      <${Field} label="Replicas" type="number" value=${replicas} set=${setReplicas} required more=${{ min: 0, autofocus: true }}
-        hint="0 stops the app and keeps its settings." />
+      <${Field} label="Replicas" type="number" value=${replicas} set=${setReplicas} required more=${{ min: 0, autofocus: true }} />
     <//>
-    <${Action} needs="POST /restart" namespace=${namespace} label="Restart" title=${`Restart ${name}`} command=${["app", "restart", name, ...where]}
+    <${Action} needs="POST /restart" namespace=${namespace} label="Restart" disabled=${isStopped} title=${`Restart ${name}`} command=${["app", "restart", name, ...where]}
       about="Its replicas are replaced one at a time." done=${`Restarting ${name}`} run=${() => post("/restart", { name }, query)} />
     ${may("PUT /apps/{app_name}", namespace) && html`<a class="button" href=${`deploy?app=${part(name)}&namespace=${part(namespace)}`}>Edit</a>`}
     <${Delete} needs="DELETE /apps/{app_name}" namespace=${namespace} name=${name}

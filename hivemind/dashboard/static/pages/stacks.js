@@ -1,12 +1,12 @@
 // The stacks, which are compose projects.
 
-import { part } from "../core/api.js";
+import { part, post } from "../core/api.js";
 import { html, useState } from "../core/html.js";
 import { useLive, useRows } from "../core/live.js";
 import { to } from "../core/router.js";
 import { may } from "../core/session.js";
 import { since } from "../parts/columns.js";
-import { Delete } from "../parts/dialog.js";
+import { Action, Delete } from "../parts/dialog.js";
 import { Check } from "../parts/form.js";
 import { Icon } from "../parts/icon.js";
 import { Logs } from "../parts/logs.js";
@@ -57,7 +57,16 @@ function Stack({ name, tab }) {
   ]
     .filter((one) => may(one.needs, name))
     .map((one) => ({ name: one.name, href: to("stacks", name, one.path), here: one.path === tab }));
+  const statuses = stack.services.map((/** @type {any} */ service) => service.status);
+  const isStopped = stack.status === "scaled_down";
   const actions = html`
+    ${(statuses.includes("scaled_down") || statuses.includes("failed")) &&
+    html`<${Action} needs="POST /apps/{app_name}/start" namespace=${name} label="Start" kind=${isStopped ? "primary" : ""} done=${`Starting ${name}`} run=${() => post(`/stacks/${part(name)}/start`)} />`}
+    ${!isStopped &&
+    html`<${Action} needs="POST /apps/{app_name}/stop" namespace=${name} label="Stop" title=${`Stop ${name}?`} command=${["stack", "stop", name]} done=${`Stopping ${name}`}
+        about="All its services stop until you start or deploy it again. Settings and volumes are kept." run=${() => post(`/stacks/${part(name)}/stop`)} />
+      <${Action} needs="POST /restart" namespace=${name} label="Restart" title=${`Restart ${name}?`} command=${["stack", "restart", name]} done=${`Restarting ${name}`}
+        about="The containers of all its services are replaced, and stopped services start." run=${() => post(`/stacks/${part(name)}/restart`)} />`}
     ${tab !== "file" && may("POST /deploy", name) && html`<a class="button" href=${to("stacks", name, "file")}>Edit</a>`}
     <${Delete} needs="DELETE /apps/{app_name}" namespace=${name} what="stack" name=${name}
       about="All its services are stopped and removed." command=${["stack", "rm", name, ...(volumes ? ["--volumes"] : [])]}

@@ -53,7 +53,7 @@ export function AppOverview({ app }) {
     <${Addresses} app=${app} />
     <${Panel} title="Replicas" actions=${running}>
       <${Table} plain label="replicas" rows=${app.containers} columns=${columns} id=${(/** @type {any} */ one) => one.id}
-        empty=${html`<${Empty} title="No replicas."><p>Scale the app to start some.</p><//>`} />
+        empty=${html`<${Empty} title="No replicas."><p>Choose Start to run the app.</p><//>`} />
     <//>
     ${failing && html`<${LastLines} key=${failing.id} replica=${failing} namespace=${namespace} frame=${frame} />`}
     ${may("GET /history", namespace) && html`<${Usage} parameters=${{ app: name, namespace }} nameOf=${replicaName} />`}

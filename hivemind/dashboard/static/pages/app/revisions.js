@@ -11,16 +11,21 @@ import { Check } from "../../parts/form.js";
 import { StackNote } from "../../parts/stack-note.js";
 import { Ago, Loading, Problem, Status } from "../../parts/state.js";
 
-/** @param {{before: any, after: any, values?: boolean}} props `values`: whether those of variables are shown */
-export const Differences = ({ before, after, values = false }) => {
-  const changed = differences(before, after);
-  const text = (/** @type {string} */ field, /** @type {string} */ value) => (isVariable(field) && !values ? HIDDEN : value);
-  if (!changed.length) return html`<p class="nothing">No settings changed.</p>`;
-  return html`<pre class="diff">${changed.map(
-    ({ field, before: old, after: now }) => html`<span key=${field}>
-      ${old !== undefined && html`<del>${`- ${field}: ${text(field, old)}\n`}</del>`}${now !== undefined && html`<ins>${`+ ${field}: ${text(field, now)}\n`}</ins>`}
+/** Old and new values of fields; null or undefined where there is none. @param {{rows: {field: string, before?: string | null, after?: string | null}[]}} props */
+export function Changes({ rows }) {
+  const marked = (/** @type {string} */ sign, /** @type {string} */ field, /** @type {string} */ value) => value.split("\n").map((line) => `${sign} ${field}: ${line}\n`).join("");
+  return html`<pre class="diff" tabindex="0">${rows.map(
+    ({ field, before, after }) => html`<span>
+      ${typeof before === "string" && html`<del>${marked("-", field, before)}</del>`}${typeof after === "string" && html`<ins>${marked("+", field, after)}</ins>`}
     </span>`,
   )}</pre>`;
+}
+
+/** @param {{before: any, after: any, values?: boolean}} props `values`: whether those of variables are shown */
+export const Differences = ({ before, after, values = false }) => {
+  const hide = (/** @type {string | undefined} */ value) => (value === undefined ? value : HIDDEN);
+  const rows = differences(before, after).map((row) => (isVariable(row.field) && !values ? { ...row, before: hide(row.before), after: hide(row.after) } : row));
+  return rows.length ? html`<${Changes} rows=${rows} />` : html`<p class="nothing">No settings changed.</p>`;
 };
 
 /** The spec of a revision, with the versions of config files and secrets that its replicas get. @param {any} revision */

@@ -9,6 +9,7 @@ import { Editor, selectLine } from "../../parts/editor.js";
 import { Check, Field, PlannedAction, useAttempt, usePlan } from "../../parts/form.js";
 import { Panel } from "../../parts/page.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
+import { Changes } from "../app/revisions.js";
 import { NONE, SHELL, locateError, withChosen } from "./compose-files.js";
 
 const EXAMPLE = `services:
@@ -112,7 +113,8 @@ function Plan({ objects, warnings }) {
   const same = objects.length - changes.length;
   return html`<${Panel} title="Plan" kind="plan">
     <ul class="rows">
-      ${changes.map((one) => html`<li key=${`${one.kind}/${one.name}`}><${Status} of=${one.change} tone=${TONES[one.change] ?? "busy"} /><span class="grow">${one.name} <span class="faint">${words(one.kind)}</span></span></li>`)}
+      ${changes.map((one) => html`<li key=${`${one.kind}/${one.name}`}><${Status} of=${one.change} tone=${TONES[one.change] ?? "busy"} /><span class="grow">${one.name} <span class="faint">${words(one.kind)}</span></span>
+        ${one.fields && html`<${Changes} rows=${one.fields.map((/** @type {any} */ { field, old: before, new: after }) => ({ field, before, after }))} />`}</li>`)}
     </ul>
     ${same > 0 && html`<p class="faint">${changes.length ? `${same} unchanged.` : "No changes."}</p>`}
     ${warnings.map((warning) => html`<p key=${warning} class="warning">${prose(warning)}</p>`)}
