@@ -21,6 +21,8 @@ OFF = "off"
 WILDCARD = "*."
 LONGEST_TIMEOUT_S = (2**31 - 1) // 1000
 """HAProxy counts milliseconds in 31 bits."""
+NO_TIMEOUT = "24d"
+"""The `timeout` of routes whose source has no limit."""
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _DOMAIN = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
 _PATH = re.compile(r"/([A-Za-z0-9._~!$&'()*+,;=:@/-]|%[0-9A-Fa-f]{2})*")
@@ -71,7 +73,8 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             query if the route is `exact` and the address has a path.
         basic_auth: a secret with lines of ``htpasswd``, whose users and passwords have access.
         allow_from: the ranges of client addresses that have access, such as ``10.0.0.0/8``; by default all.
-        timeout: how long a replica may take to answer. Tunnels, such as WebSockets, may be idle for an hour.
+        timeout: how long a replica may be silent, before or within its answer. Tunnels, such as WebSockets, may be idle
+            for this long, and at least for an hour.
         max_body: the size of the largest request, such as ``10M``; by default there is no limit.
         sticky: a cookie keeps each client at the same replica.
     """

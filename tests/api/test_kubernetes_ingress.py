@@ -45,6 +45,25 @@ def routes(ingress: str, **annotations: str) -> list[HttpRoute]:
     return result.apps["web"].routes
 
 
+@pytest.mark.parametrize(
+    ("controller", "path", "kind", "timeout", "is_noted"),
+    [
+        ("nginx", "/api", "Prefix", "60s", False),
+        ("nginx", "/api", "ImplementationSpecific", "60s", True),
+        ("nginx", "/api(/|$)(.*)", "ImplementationSpecific", "60s", False),
+        ("traefik", "/api", "Prefix", "24d", True),
+        ("traefik", "/api/", "Prefix", "24d", False),
+    ],
+)
+def test_the_controllers_limits_and_prefixes(
+    controller: str, path: str, kind: str, timeout: str, is_noted: bool
+) -> None:
+    rule = RULE.replace("path: /, pathType: Prefix", f"path: '{path}', pathType: {kind}")
+    result = mapped(f"spec: {{ingressClassName: {controller}, rules: [{rule}]}}")
+    assert [each.timeout for each in result.apps["web"].routes] == [timeout]
+    assert any("but not /apiv2" in note.message for note in result.notes) == is_noted
+
+
 def test_rules_become_routes_of_the_app_behind_the_service() -> None:
     ingress = """
     spec:

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 
+from api.formats.compose.loader.canonical import canonicalise
+from api.formats.compose.loader.documents import parse_documents
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
-from consensus.model.http_route import HttpRoute, Redirect
+from consensus.model.http_route import NO_TIMEOUT, HttpRoute, Redirect
+from hivemind.cli.specs.app_spec import read_file_spec
 from tests.api.conftest import World
 
 RULE = "traefik.http.routers.web.rule"
@@ -24,6 +29,11 @@ def deployed(services: dict[str, Any], **options: Any) -> tuple[dict[str, AppSpe
     result = translate_project(project, "shop", **options)
     assert not result.refusals
     return dict(result.apps), list(map(str, result.notes))
+
+
+def labelled(**fields: Any) -> HttpRoute:
+    """A route from labels, which has no time limit, as in Traefik."""
+    return HttpRoute(**fields, **({} if "redirect" in fields else {"timeout": NO_TIMEOUT}))
 
 
 def routes(labels: dict[str, str], **service: Any) -> tuple[list[HttpRoute], list[str]]:
@@ -50,7 +60,24 @@ def test_rules_of_traefik_are_domains_and_paths(rule: str, keys: list[tuple[Any,
     found, notes = routes({RULE: rule, PORT: "8080"})
     assert [route.key for route in found] == [key if len(key) == 3 else (*key, False) for key in keys]
     assert {route.port for route in found} == {8080}
-    assert not notes
+    prefixes = re.findall(r"PathPrefix\(`(/[xy])`\)", rule) if "Path(" not in rule else []
+    assert [note.partition(": gets ")[2].split()[0] for note in notes] == prefixes
+
+
+@pytest.mark.parametrize(
+    ("rest", "port", "is_noted"), [("one", "80", False), ("one", "81", True), ("two", "80", True), (None, "", True)]
+)
+def test_a_prefix_that_matches_less_than_in_traefik_is_stated(rest: str | None, port: str, is_noted: bool) -> None:
+    """`rest` is the service with a router for the whole domain, which gets /apiv2 here."""
+    labels = {"one": {RULE: "Host(`a.example`) && PathPrefix(`/api`)", PORT: "80"}, "two": {}}
+    labels["one"]["traefik.http.routers.web.service"] = "web"
+    if rest is not None:
+        labels[rest]["traefik.http.routers.all.rule"] = "Host(`a.example`)"
+        labels[rest]["traefik.http.routers.all.service"] = "all"
+        labels[rest]["traefik.http.services.all.loadbalancer.server.port"] = port
+    _, notes = deployed({name: {"image": "web", "labels": each} for name, each in labels.items()})
+    message = "gets /api and /api/…, but not /apiv2 as in Traefik: name such paths, too"
+    assert notes == [f"services.one.labels.traefik.http.routers.web: {message}"] * is_noted
 
 
 @pytest.mark.parametrize(
@@ -100,7 +127,7 @@ def test_middlewares_of_any_service_become_settings() -> None:
     services = {"proxy": {"image": "proxy", "labels": auth}, "web": {"image": "web", "labels": web}}
     result = translate_project(ComposeProject(services=services), "shop")
     assert result.apps["web"].routes == [
-        HttpRoute(
+        labelled(
             domain="a.example",
             path="/api",
             port=8443,
@@ -113,7 +140,10 @@ def test_middlewares_of_any_service_become_settings() -> None:
         )
     ]
     assert result.secrets["staff.users"].content == "ann:$apr1$x$y\nbob:{SHA}z\n"
-    assert [note.message for note in result.notes] == ["ignored: `compress` of middleware 'zip'"]
+    assert [note.message for note in result.notes] == [
+        "ignored: `compress` of middleware 'zip'",
+        "gets /api and /api/…, but not /apiv2 as in Traefik: name such paths, too",
+    ]
 
 
 def test_routers_for_http_and_https_are_one_route() -> None:
@@ -123,9 +153,9 @@ def test_routers_for_http_and_https_are_one_route() -> None:
         "traefik.http.routers.old.middlewares": "https",
         "traefik.http.middlewares.https.redirectscheme.scheme": "https",
     }
-    assert routes({**secure, **plain}) == ([HttpRoute(domain="a.example", port=80, keep_http=True)], [])
-    assert routes({**secure, **plain, **redirect}) == ([HttpRoute(domain="a.example", port=80)], [])
-    assert routes({**plain, PORT: "80"}) == ([HttpRoute(domain="a.example", port=80, tls="off")], [])
+    assert routes({**secure, **plain}) == ([labelled(domain="a.example", port=80, keep_http=True)], [])
+    assert routes({**secure, **plain, **redirect}) == ([labelled(domain="a.example", port=80)], [])
+    assert routes({**plain, PORT: "80"}) == ([labelled(domain="a.example", port=80, tls="off")], [])
 
 
 @pytest.mark.parametrize(
@@ -150,7 +180,7 @@ def test_patterns_redirect_domains(regex: str, replacement: str, redirect: Redir
         "traefik.http.middlewares.www.redirectRegex.permanent": "true",
     }
     fields: dict[str, Any] = {"port": 80} if redirect is None else {"redirect": redirect}
-    assert routes(labels) == ([HttpRoute(domain="www.a.example", **fields)], [])
+    assert routes(labels) == ([labelled(domain="www.a.example", **fields)], [])
 
 
 @pytest.mark.parametrize(
@@ -169,7 +199,7 @@ def test_other_patterns_are_ignored(regex: str, replacement: str, reason: str) -
         "traefik.http.middlewares.slash.redirectregex.replacement": replacement,
     }
     found, (note,) = routes(labels)
-    assert found == [HttpRoute(domain="a.example", port=80)]
+    assert found == [labelled(domain="a.example", port=80)]
     assert note.endswith(f"ignored: `redirectregex.regex` of middleware 'slash': {reason}")
 
 
@@ -181,8 +211,8 @@ def test_a_router_that_only_redirects_needs_no_service() -> None:
         "traefik.http.middlewares.www.redirectregex.regex": r"^https?://www\.(.*)",
         "traefik.http.middlewares.www.redirectregex.replacement": "https://$${1}",
     }
-    redirected = HttpRoute(domain="www.a.example", redirect=Redirect(to="https://a.example", status=307))
-    assert routes(labels) == ([HttpRoute(domain="a.example", port=80), redirected], [])
+    redirected = labelled(domain="www.a.example", redirect=Redirect(to="https://a.example", status=307))
+    assert routes(labels) == ([labelled(domain="a.example", port=80), redirected], [])
     only = {**labels, RULE: "Host(`www.a.example`)", "traefik.http.routers.web.service": "noop@internal"}
     assert routes(only) == ([redirected], [])
     path = {**only, RULE: "Host(`www.a.example`) && Path(`/x`)"}
@@ -225,6 +255,34 @@ def test_own_routes_come_before_labels() -> None:
         HttpRoute(domain="b.example", port=8080, sticky=True),
     ]
     assert not notes
+
+
+_WRITTEN = {
+    "domain": ["b.example", "'123'"],
+    "path": ["/1"],
+    "port": ["8000", "8_000", "+8000"],
+    "scheme": ["h2c"],
+    "tls": ["off", "auto", "'2024'"],
+    "redirect": ["~", "https://b.example", "{to: 'https://b.example', status: 302, keep_path: no}"],
+    "basic_auth": ["'1234'", "null"],
+    "allow_from": ["[10.0.0.0/8]"],
+    "timeout": ["90", "0.5", ".5", "10m"],
+    "max_body": ["1000", "1_000", "10M"],
+    **{name: ["true", "True", "yes", "On", "no", "OFF"] for name in ("exact", "keep_http", "strip_path", "sticky")},
+}
+"""Spellings in YAML for each field of a route."""
+
+
+@pytest.mark.parametrize("name", HttpRoute.__struct_fields__)
+def test_own_routes_are_read_like_those_of_app_files(name: str, tmp_path: Path) -> None:
+    for value in _WRITTEN[name]:
+        route = ", ".join(f"{key}: {text}" for key, text in {"domain": "a.example", name: value}.items())
+        (tmp_path / "app.yaml").write_text(f"{{name: web, image: web, routes: [{{{route}}}]}}")
+        expected = msgspec.convert(read_file_spec(tmp_path / "app.yaml", "web"), AppSpec).routes
+        service = f"{{image: web, expose: [8000], x-hivemind: {{routes: [{{{route}}}]}}}}"
+        (document,) = parse_documents(f"services: {{web: {service}}}".encode())
+        apps, _ = deployed(canonicalise(document, tmp_path)["services"])
+        assert apps["web"].routes == expected, value
 
 
 @pytest.mark.parametrize(

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, inspect
 from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import ComposeContent, convert_or_note
 from api.formats.compose import traefik
+from api.formats.compose.loader.scalars import FLAGS
 from api.formats.compose.model import ComposeService
 from api.formats.compose.traefik_labels import read_declared
 from api.formats.compose.traefik_overlaps import Claim, Translated, close_overlaps
@@ -19,6 +21,8 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute, route_fields
 
 EXTENSION = "x-hivemind"
+_INTEGER = re.compile(r"[-+]?[0-9](_?[0-9]){0,17}")
+_DECIMAL = re.compile(r"[-+]?[0-9]{0,18}\.[0-9]+")
 
 
 class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
@@ -59,7 +63,8 @@ def add_routes(
     translated: list[Translated] = []
     for name, app in apps.items():
         place = f"services.{name}"
-        given = convert_or_note(services[name].get(EXTENSION) or {}, _Extension, f"{place}.{EXTENSION}", notes)
+        extension = _restore_types(services[name].get(EXTENSION) or {})
+        given = convert_or_note(extension, _Extension, f"{place}.{EXTENSION}", notes)
         if given is None:
             continue
         if given.routes is not None:
@@ -88,6 +93,28 @@ def add_routes(
         by_service.setdefault(each.router.service, []).append(each.route)
     result |= {name: _attach_routes(apps[name], routes) for name, routes in by_service.items()}
     return Routed(_drop_traefik(result, proxies.keys() & apps.keys(), notes), secrets)
+
+
+def _restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
+    """Return `value` with the numbers and flags that an app file would have, where the field's type `kind` has them.
+
+    The scalars of compose files are texts, as are the values of variables.
+    """
+    kind = kind or inspect.type_info(_Extension)
+    for each in kind.types if isinstance(kind, inspect.UnionType) else (kind,):
+        match each, value:
+            case inspect.StructType(fields=fields), dict():
+                kinds = {field.encode_name: field.type for field in fields}
+                return {name: _restore_types(item, kinds.get(name, inspect.AnyType())) for name, item in value.items()}
+            case inspect.ListType(item_type=item_kind) | inspect.VarTupleType(item_type=item_kind), list():
+                return [_restore_types(item, item_kind) for item in value]
+            case inspect.BoolType(), str() if value.lower() in FLAGS:
+                return FLAGS[value.lower()]
+            case inspect.IntType(), str() if _INTEGER.fullmatch(value):
+                return int(value)
+            case inspect.FloatType(), str() if _DECIMAL.fullmatch(value):
+                return float(value)
+    return value
 
 
 def _read_proxies(

@@ -23,7 +23,7 @@ from api.formats.compose.traefik_labels import Declared, Middlewares, Options, c
 from api.formats.compose.traefik_overlaps import ALWAYS, Claim
 from api.formats.compose.traefik_rules import NotCarried, estimate_rule, read_rule
 from api.formats.compose.traefik_static import FALSE, EntryPoint, Static
-from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, ascii_domain
+from consensus.model.http_route import AUTO, NO_TIMEOUT, OFF, HttpRoute, Redirect, ascii_domain
 from consensus.model.namespace import name_from
 from consensus.model.quantity import is_count
 
@@ -158,7 +158,7 @@ def _add_routes(
     if is_served:
         given = backends.choose(options)
         port = _choose_port(given, backends.ports)
-        settings |= {**_translate_balancing(given), "port": port or _DEFAULT_PORT}
+        settings |= {**_translate_balancing(given), "port": port or _DEFAULT_PORT, "timeout": NO_TIMEOUT}
     for domain, path, is_exact in matches:
         if domain in redirects:
             fields = {name: settings[name] for name in _OF_REDIRECTS if name in settings}

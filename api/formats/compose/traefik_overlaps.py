@@ -9,7 +9,7 @@ Both choices change only at the paths in the rules, so a few requests around eac
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -95,6 +95,7 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
                 message = f"router {chosen.router.name!r} would answer some requests to {shown} {problem}{_WAY_OUT}"
                 refusals.setdefault(rival.where, Note(rival.where, message, refused=True))
     notes += refusals.values()
+    notes += (note for note in _note_prefixes(claims, routes_by_domain) if not refusals)
     for where in sorted({each.router.where for each in secure_only}):
         notes.append(Note(where, "plain HTTP is redirected to HTTPS, since Traefik guards it in another way"))
     return [
@@ -104,6 +105,20 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
         ),
         *added,
     ]
+
+
+def _note_prefixes(claims: Iterable[Claim], routes_by_domain: Mapping[str, Sequence[Translated]]) -> Iterator[Note]:
+    """Yield a warning for each `PathPrefix(/api)` whose replicas get `/apiv2` only from Traefik."""
+    prefixes = {(claim.where, claim.domain, claim.path): claim for claim in claims if not claim.is_exact}
+    noted = set()
+    for (where, domain, path), claim in prefixes.items():
+        routes = routes_by_domain.get(domain or "", ())
+        own, other = _choose_route(routes, path + "/" + _OTHER), _choose_route(routes, path + _OTHER)
+        if path.endswith("/") or own is None or own.router.where != where or (where, path) in noted:
+            continue
+        if other is None or other.router.service != claim.service or replace(other.route, path=path) != own.route:
+            noted.add((where, path))
+            yield Note(where, f"gets {path} and {path}/…, but not {path}v2 as in Traefik: name such paths, too")
 
 
 def _list_paths(claims: Iterable[Claim]) -> list[str]:

@@ -15,7 +15,7 @@ from typing import Any
 from api.formats.apply.notes import Note
 from api.formats.kubernetes.annotations import NGINX, note_untranslated, refuse, strip_controller_prefix
 from api.formats.kubernetes.objects import IngressPath, IngressSettings
-from consensus.model.http_route import AUTO, OFF, WILDCARD, Redirect, ascii_domain
+from consensus.model.http_route import AUTO, NO_TIMEOUT, OFF, WILDCARD, Redirect, ascii_domain
 from consensus.model.namespace import name_from
 
 VERSION = "networking.k8s.io/v1"
@@ -52,6 +52,9 @@ def translate_ingress(
     """Yield the routes that the Ingress at `place` describes."""
     given = {name: str(value) for name, value in annotations.items()}
     settings = _read_settings(place, given, notes)
+    is_for_traefik = _is_for_traefik(spec, given)
+    if is_for_traefik:
+        settings.setdefault("timeout", NO_TIMEOUT)
     redirect = _translate_redirect(place, given, notes)
     if redirect is not None:
         # ingress-nginx answers with it before all other settings have an effect.
@@ -77,6 +80,9 @@ def translate_ingress(
         for j, path in enumerate(() if rule.http is None else rule.http.paths):
             try:
                 app, fields = _translate_route(path, given, target)
+                if _matches_any_ending(path, prefix := fields["path"], is_for_traefik=is_for_traefik):
+                    message = f"gets {prefix} and {prefix}/…, but not {prefix}v2 as with its controller"
+                    notes.append(Note(f"{where}.paths[{j}]", message))
                 if redirect is not None:
                     fields = {name: value for name, value in fields.items() if name in ("path", "exact")}
                     fields["redirect"] = redirect.of_path(fields["path"]) if "exact" in fields else redirect
@@ -84,6 +90,18 @@ def translate_ingress(
                 yield from ((app, more) for more in _list_more_domains(rule.host, common, fields, given))
             except ValueError as error:
                 notes.append(Note(f"{where}.paths[{j}]", str(error), refused=True))
+
+
+def _is_for_traefik(spec: IngressSettings, given: Mapping[str, str]) -> bool:
+    named = spec.ingress_class_name or given.get("kubernetes.io/ingress.class")
+    return "traefik" in named if named else any(annotation.startswith("traefik.") for annotation in given)
+
+
+def _matches_any_ending(path: IngressPath, prefix: str, *, is_for_traefik: bool) -> bool:
+    """Return whether the controller also gives `/apiv2` to `/api`. Traefik does so even for the type Prefix."""
+    if prefix == "/" or path.path_type == "Exact" or (path.path_type == "Prefix" and not is_for_traefik):
+        return False
+    return (path.path or "").removeprefix(prefix) in ("", "(.*)", ".*", "/?(.*)")
 
 
 def _translate_route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route:

@@ -491,6 +491,7 @@ class IngressTls(_Object, frozen=True, kw_only=True):
 class IngressSettings(_Object, frozen=True, kw_only=True):
     """The spec of an Ingress."""
 
+    ingress_class_name: str | None = None
     default_backend: Backend | None = None
     rules: list[IngressRule] | None = None
     tls: list[IngressTls] | None = None

@@ -9,6 +9,7 @@ from api.formats.compose.loader.documents import Reset
 from api.formats.compose.loader.errors import ComposeError
 
 _TRUE, _FALSE = ("true", "yes", "y", "on", "1"), ("false", "no", "n", "off", "0")
+FLAGS = dict.fromkeys(_TRUE, True) | dict.fromkeys(_FALSE, False)
 _WORD = re.compile(r"""(?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^\s'"\\])+""", re.DOTALL)
 _PART = re.compile(r"""'(?P<plain>[^']*)'|"(?P<quoted>(?:\\.|[^"\\])*)"|(?P<bare>\\.|[^'"\\]+)""", re.DOTALL)
 _ESCAPES = {"n": "\n", "t": "\t"}
@@ -28,8 +29,8 @@ def parse_optional_text(value: Any, place: str) -> str | None:
 
 def parse_flag(value: Any, place: str) -> bool:
     given = parse_text(value, place).lower()
-    if given in _TRUE or given in _FALSE:
-        return given in _TRUE
+    if given in FLAGS:
+        return FLAGS[given]
     raise ComposeError(f"{place}: expected true or false, got {value!r}")
 
 
