@@ -76,6 +76,7 @@ class Agent:
         urls: checks the servers of network volumes.
         data: delivers secrets and configs; without it, containers that mount any are refused.
         images: pulls images; by default without logins to registries.
+        drain: returns when the replica with this task id, which leaves, has answered its requests.
     """
 
     def __init__(
@@ -99,7 +100,9 @@ class Agent:
         noted: Callable[[str, TaskStatus], None] | None = None,
         unseal: Callable[[bytes], bytes] | None = None,
         urls: UserUrls | None = None,
+        drain: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
+        self._drain = drain
         self._config = config or AgentConfig()
         self._config.validate()
         self._node_id = node_id
@@ -240,8 +243,9 @@ class Agent:
         self._fsm.on_write(self._note_written)
         try:
             async with trio.open_nursery() as nursery:
+                turns = VolumeTurns(self._may_write_together)
                 tasks = self._tasks = TaskDriver(
-                    nursery, self._operations, self._prober, self._reporter, VolumeTurns(self._may_write_together)
+                    nursery, self._operations, self._prober, self._reporter, turns, self._drain
                 )
                 self._known, self._changed = {}, None
                 if (problem := self._engine_watch.problem) is not None:

@@ -107,7 +107,8 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         ports: the ports at which containers listen.
         health_check: decides which replicas get requests, and which are restarted; by default the image's HEALTHCHECK.
         restart: what happens when a container ends or is unhealthy.
-        drain_timeout: how long a replica keeps running after it was removed from the endpoints.
+        drain_timeout: how long a replica keeps running after it was removed from the endpoints. Unless this is 0,
+            its open requests to domains are then awaited, too.
         depends_on: the apps that must be up before the first replica starts.
         min_available: how many replicas (a number or percents) are enough while a node drains without room for their
             successors, and for apps that depend on this one. By default all of them. If replicas must not run twice, a

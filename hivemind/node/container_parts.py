@@ -85,6 +85,7 @@ class ContainerParts:
             noted=note_status,
             unseal=keys.member_keys.unseal,
             urls=urls,
+            drain=proxy.drain.wait,
         )
         self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
         self.vitals = VitalsSampler(

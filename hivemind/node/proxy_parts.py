@@ -16,6 +16,7 @@ from runtime.network.dial import Dialer
 from runtime.network.nft.compiler import local_overlay
 from runtime.node.conditions import NodeConditions
 from runtime.proxy.access_log import READ_REQUESTS, AccessLog
+from runtime.proxy.drain import RequestDrain
 from runtime.proxy.driver import ProxyDriver
 from runtime.supervision.supervisor import Part
 
@@ -59,6 +60,7 @@ class ProxyParts:
         core.nodes.serve(READ_REQUESTS, lambda query: trio.to_thread.run_sync(self._log.read, query))
         self.figures = self._driver.figures
         """Of the requests to apps."""
+        self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self._driver.find_busy)
 
     def has_opened(self, port: int) -> bool:
         return port in self._driver.open_ports

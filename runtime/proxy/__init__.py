@@ -4,15 +4,20 @@ plan       pure: the routes of a State and the replicas behind them
 config     pure: translates them into HAProxy's configuration
 encoding   pure: how values are written there
 paths      pure: which route has a path, in any spelling
+forwarded  pure: the headers that tell replicas about the client
 refusals   pure: finds the routes that HAProxy refuses
 htpasswd   pure: reads files of users and hashed passwords
 apache_hashes  pure: Lua that verifies some of them
 body_limit pure: Lua that limits the size of some requests
+cut_responses  pure: Lua that keeps a response that broke off from looking complete
 live       pure: the commands that change servers without a reload
 assembly   makes the configuration from the State, secrets and certificates
 driver     keeps HAProxy in step with the State
 ports      where it listens, and whether that is free
 haproxy    the process: starts, reloads and commands it
+workers    asks single workers about their connections
+old_workers  limits the workers that reloads leave behind
+drain      waits for the requests that a leaving replica has through any node
 figures    how many requests each app got
 access_log the requests themselves; `handled_request` describes one, and queries for them
 relays     connections to the API, and to replicas on other nodes where no overlay connects them

@@ -17,11 +17,12 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, HttpRoute
+from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, HttpRoute, wildcard_of
 from consensus.model.service import Strategy
 from runtime.network.policy_check import Clients
-from runtime.proxy import apache_hashes, body_limit
+from runtime.proxy import apache_hashes, body_limit, cut_responses
 from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
+from runtime.proxy.forwarded import forwarded_rules
 from runtime.proxy.htpasswd import User
 from runtime.proxy.paths import foreign_names, guard_maps, path_rules, route_key
 from runtime.proxy.plan import API, PLAIN, RouteTarget
@@ -31,7 +32,18 @@ ADMITTED, REFUSED = "admitted", "refused"
 """The ends of the names of lists with client addresses."""
 STICKY_COOKIE = "HIVEMIND_REPLICA"
 CONNECT_TIMEOUT_S = 2
-TUNNEL_TIMEOUT = "1h"
+TUNNEL_TIMEOUT_S = 3600
+"""How long a WebSocket may be idle, unless its route has a longer timeout."""
+OLD_GUARDS_S = 3600
+"""How long after a reload clients may go on under the guards of the earlier configuration."""
+GUARDS = "guards.list"
+"""The file with the lines of `Config.guards`. Each worker can be asked for those that it has loaded."""
+TUNNELS = "tunnels"
+"""The table that counts the open WebSockets of each replica."""
+_BUFFER_BYTES, _RESERVED_BYTES = 65536, 4096
+"""All headers of a message must fit into one buffer, beside a reserve for those that the proxy adds."""
+_MAX_HEADERS = 500
+"""Over HTTP/2, each cookie counts as a header."""
 _MAX_WEIGHT = 256
 _WORDS = 50
 """How many values a line has. HAProxy takes 64 words."""
@@ -40,6 +52,8 @@ _BALANCE: Mapping[str, tuple[str, ...]] = {
     Strategy.RANDOM: ("balance random",),
     Strategy.IP_HASH: ("balance source", "hash-type consistent"),
 }
+_AWAIT_HALF_CLOSED = "no option abortonclose"
+"""Clients may close their side after the request and still get the answer, where a short timeout ends the wait."""
 _LEFT_OUT = "left-out"
 _HOST = r"(?i)^([a-z0-9_-][a-z0-9_.-]*|\[[0-9a-f:.]+\])(:[0-9]*)?$"
 _POOL = " pool-purge-delay 5s pool-max-conn -1"
@@ -129,6 +143,11 @@ class Config(Struct, frozen=True, kw_only=True):
     left_out: tuple[RouteTarget, ...] = ()
 
     @property
+    def guards(self) -> frozenset[str]:
+        """The name of each target that is served, and ``TARGET=DIGEST`` for each guard of some of its paths."""
+        return frozenset(self.files[GUARDS].split())
+
+    @property
     def text(self) -> str:
         parts = []
         for name, lines in self.sections:
@@ -206,8 +225,10 @@ def compile_config(
             "https.hosts": secure.hosts,
             "https.paths": secure.paths,
             "certificates.list": _certificates(targets, served, surroundings.folder),
+            GUARDS: "".join(f"{line}\n" for line in sorted(_list_guards(targets, access, clients))),
             **guards,
             **scripts,
+            cut_responses.FILE: cut_responses.SCRIPT,
         },
         addresses=lists,
         left_out=tuple(left_out),
@@ -232,6 +253,25 @@ def _without_twins(targets: Sequence[RouteTarget]) -> tuple[list[RouteTarget], l
                 twin = target
             others.append(replace(twin, problem="another route has the same path in another spelling"))
     return list(kept.values()), others
+
+
+def _list_guards(
+    targets: Sequence[RouteTarget], access: Mapping[str, Access], clients: Mapping[str, Clients]
+) -> Iterator[str]:
+    """Yield the lines of `Config.guards`. A guard also counts for the routes that would get its requests without it."""
+    by_domain: dict[str, list[tuple[str, str]]] = {}
+    for target in targets:
+        if (route := target.route).is_guarded:
+            guard = repr((route.key, route.allow_from, access.get(target.name))).encode()
+            for domain in {route.domain, wildcard_of(route.domain)}:
+                digest = hashlib.blake2s(guard, digest_size=16).hexdigest()
+                by_domain.setdefault(domain, []).append((f"{route.decoded_path.lower()}/", digest))
+    for target in targets:
+        yield target.name
+        yield from (f"{target.name}={name}" for name in _client_lists(target, clients.get(target.name, Clients())))
+        for path, digest in by_domain.get(target.route.domain, ()):
+            if path.startswith(f"{target.route.decoded_path.lower().rstrip('/')}/"):
+                yield f"{target.name}={digest}"
 
 
 def _sections(
@@ -274,11 +314,13 @@ def _global(surroundings: Surroundings, scripts: Iterable[str]) -> str:
         "global",
         [
             f"maxconn {surroundings.max_connections}",
-            f"hard-stop-after {TUNNEL_TIMEOUT}",
-            "mworker-max-reloads 30",
+            f"tune.bufsize {_BUFFER_BYTES}",
+            f"tune.maxrewrite {_RESERVED_BYTES}",
+            f"tune.http.maxhdr {_MAX_HEADERS}",
             "ssl-default-bind-options ssl-min-ver TLSv1.2",
             "tune.ssl.default-dh-param 2048",
             *(f"lua-load-per-thread {surroundings.folder}/{name}" for name in scripts),
+            *cut_responses.if_needed(f"lua-load-per-thread {surroundings.folder}/{cut_responses.FILE}"),
             *([] if run_as is None else [f"user {quoted(run_as[0])}", f"group {quoted(run_as[1])}"]),
         ],
     ) + _section(
@@ -289,6 +331,12 @@ def _global(surroundings: Surroundings, scripts: Iterable[str]) -> str:
             "option http-ignore-probes",
             # After a reload, clients may still send requests on the connections that they have.
             "option idle-close-on-response",
+            # Without it, the request of a client that has left stays until the replica sends something. HAProxy 2.6
+            # ignores the option in a backend unless the frontend has it, too.
+            "option abortonclose",
+            # Quiet connections may last for days, so only probes find a peer that has vanished.
+            *(f"option {side}tcpka" for side in ("cli", "srv")),
+            *(f"{side}tcpka-{probes}" for side in ("cli", "srv") for probes in ("idle 60s", "intvl 15s", "cnt 8")),
             "option redispatch 1",
             "retries 3",
             f"timeout connect {CONNECT_TIMEOUT_S}s",
@@ -296,7 +344,7 @@ def _global(surroundings: Surroundings, scripts: Iterable[str]) -> str:
             "timeout http-request 30s",
             "timeout http-keep-alive 60s",
             "timeout server 60s",
-            f"timeout tunnel {TUNNEL_TIMEOUT}",
+            f"timeout tunnel {TUNNEL_TIMEOUT_S}s",
         ],
     )
 
@@ -320,14 +368,22 @@ def _frontend(
         yield f"bind [{address}]:{port} v6only{tls}" if ":" in address else f"bind {address}:{port}{tls}"
     yield "log stdout len 8192 format raw local0 info"
     yield f"log-format {quoted(_LOG)}"
+    if is_https:
+        yield from cut_responses.if_needed(cut_responses.RULE)
+    # An old worker lives as long as its connections. Their clients must not keep its outdated guards for that long.
+    yield "tcp-request session set-var(proc.current_at) date"
+    yield "http-request set-var(proc.current_at) date unless { stopping }"
     yield "http-request capture req.fhdr(user-agent) len 256"
+    yield f"http-request return status 421 if {{ stopping }} {{ date,sub(proc.current_at) gt {OLD_GUARDS_S} }}"
+    yield f"http-response track-sc1 srv_name table {TUNNELS} if {{ status 101 }}"
     # Replicas must not read another domain in the request than the proxy does.
     odd_host = f"{{ req.fhdr_cnt(host) eq 1 }} !{{ req.fhdr(host) -m reg {quoted(_HOST)} }}"
     yield f"http-request deny deny_status 400 if {{ req.fhdr_cnt(host) gt 1 }} || {odd_host}"
     # After this upgrade, a client would send requests for any path through the tunnel.
     yield "http-request del-header Upgrade if { req.hdr(upgrade) -i -m beg h2 }"
     proxies = listening.trusted_proxies
-    yield from _forwarded("https" if is_https else "http", proxies)
+    yield from _ranges("from_proxy", proxies)
+    yield from forwarded_rules(name, has_proxies=bool(proxies))
     yield "http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)"
     kinds = [(name, "")]
     if proxies and not is_https:
@@ -346,30 +402,6 @@ def _frontend(
             yield f"use_backend challenges if {challenge}"
         yield f"use_backend %[{backend}]" + (f" if {condition}" if condition else "")
     yield "default_backend no-route"
-
-
-def _forwarded(proto: str, proxies: Sequence[str]) -> Iterator[str]:
-    """The headers that tell replicas about the client. Only `proxies` may set them before."""
-    yield from _ranges("from_proxy", proxies)
-    if proxies:
-        yield "acl names_client req.hdr(x-forwarded-for) -m found"
-        yield "acl names_proto req.hdr(x-forwarded-proto) -m found"
-        yield "acl names_host req.hdr(x-forwarded-host) -m found"
-        yield "http-request set-var(txn.proxied) bool(true) if from_proxy"
-        yield "http-request set-var(txn.secure) bool(true) if from_proxy { req.hdr(x-forwarded-proto) -i https }"
-        chain = "'%[req.fhdr(x-forwarded-for)], %[src]'"
-        yield f"http-request set-header X-Forwarded-For {chain} if from_proxy names_client"
-        yield f"http-request set-header X-Forwarded-Proto {proto} unless from_proxy names_proto"
-        yield "http-request set-header X-Forwarded-Host %[req.hdr(host)] unless from_proxy names_host"
-        yield "http-request set-header X-Forwarded-For %[src] unless from_proxy names_client"
-        # Last, since `from_proxy` looks at the same address.
-        yield "http-request set-src req.hdr_ip(x-forwarded-for,-2) if from_proxy names_client"
-    else:
-        yield "http-request set-header X-Forwarded-For %[src]"
-        yield f"http-request set-header X-Forwarded-Proto {proto}"
-        yield "http-request set-header X-Forwarded-Host %[req.hdr(host)]"
-    yield "http-request set-header X-Real-IP %[src]"
-    yield "http-request del-header Forwarded" + (" unless { var(txn.proxied) -m bool }" if proxies else "")
 
 
 def _set_target(expression: str, *conditions: str) -> str:
@@ -448,11 +480,14 @@ def _own_answers(listening: Listening, surroundings: Surroundings) -> Iterator[t
         usual = "http-request redirect code 308 location https://%[var(txn.host)]%[pathq]"
         secure.insert(0, f"{usual} unless {{ req.hdr(host) -m sub : }}")
     waits = "The certificate of this domain is not there yet. `hivemind domain info` says why.\\n"
-    yield "challenges", _section("backend challenges", ["retries 0", "timeout server 15s", api])
+    yield "challenges", _section("backend challenges", ["retries 0", "timeout server 15s", _AWAIT_HALF_CLOSED, api])
     yield "to-https", _section("backend to-https", secure)
     yield "no-certificate", _section("backend no-certificate", [_answer(503, waits)])
     left_out = "This address is out of service. `hivemind domain info` says why.\\n"
     yield _LEFT_OUT, _section(f"backend {_LEFT_OUT}", [_answer(503, left_out)])
+    table = "stick-table type string len 255 size 100k expire 1m store conn_cur"
+    yield TUNNELS, _section(f"backend {TUNNELS}", [table])
+    yield GUARDS, _section("backend guards", [f"acl loaded be_name -f {surroundings.folder}/{GUARDS}"])
     yield "no-route", _section("backend no-route", [_answer(404, "No app has this address.\\n")])
 
 
@@ -494,7 +529,12 @@ def _backend(target: RouteTarget, access: Access | None, *, relayed: bool) -> It
         yield f"http-request redirect code {redirect.status} {place}"
         return
     yield from _BALANCE.get(target.strategy, ("balance roundrobin",))
-    yield f"timeout server {round(min(route.timeout_s, LONGEST_TIMEOUT_S) * 1000)}ms"
+    timeout_ms = round(min(route.timeout_s, LONGEST_TIMEOUT_S) * 1000)
+    yield f"timeout server {timeout_ms}ms"
+    if route.timeout_s > TUNNEL_TIMEOUT_S:
+        yield f"timeout tunnel {timeout_ms}ms"
+    else:
+        yield _AWAIT_HALF_CLOSED
     if relayed:
         # A relay has accepted the connection before it knows whether the replica does.
         yield "retry-on conn-failure empty-response"

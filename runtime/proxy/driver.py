@@ -37,10 +37,12 @@ from runtime.proxy.config import Config
 from runtime.proxy.figures import RequestFigures
 from runtime.proxy.haproxy import ConfigRefused, Haproxy, ProxyError, find_program, worker_user, write_private
 from runtime.proxy.live import LiveServers
+from runtime.proxy.old_workers import OldWorkers
 from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetTable, api_target
 from runtime.proxy.ports import addresses_of, check_free
 from runtime.proxy.refusals import find_refused, report
 from runtime.proxy.relays import Handler, Relays
+from runtime.proxy.workers import count_requests
 from runtime.supervision.containment import leave_out_failing, note_failures
 
 log = structlog.get_logger()
@@ -136,6 +138,7 @@ class ProxyDriver:
         self._haproxy = Haproxy(folder.path, requests)
         self.figures = RequestFigures(self._haproxy)
         """Of the requests to apps."""
+        self._old_workers = OldWorkers(self._haproxy, folder.path)
         self._relays = Relays(folder.path / "relays", dialer, user=(worker_user() or (None,))[0])
         self._node = ThisNode(
             node_id=node_id,
@@ -169,7 +172,9 @@ class ProxyDriver:
         try:
             await self._adopt()
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._old_workers.run)
                 await self._follow(nursery)
+                nursery.cancel_scope.cancel()
         finally:
             self._fsm.off_touch(self._touch)
             # An error may have come in the middle of an update, so a new run loads the whole configuration.
@@ -253,11 +258,20 @@ class ProxyDriver:
 
     def _forget(self) -> None:
         self._serving, self._live, self._held = None, LiveServers({}), frozenset()
+        self._old_workers.note_guards(frozenset())
 
     @property
     def open_ports(self) -> frozenset[int]:
         """The ports that HAProxy answers."""
         return self._held
+
+    async def find_busy(self, task_ids: Iterable[str]) -> list[str]:
+        """Return those of the replicas that are answering a request of this proxy. Raises ProxyError."""
+        processes = await self._haproxy.processes() if self._held else None
+        busy = set[str]()
+        for worker in () if processes is None else processes.workers:
+            busy.update(await count_requests(self._haproxy, worker))
+        return sorted(busy.intersection(task_ids))
 
     async def _update(self, state: State, nursery: trio.Nursery) -> None:
         """Bring HAProxy in step with `state`, and report what keeps it from answering."""
@@ -379,6 +393,8 @@ class ProxyDriver:
         await self._haproxy.use(config.text)
         self._reload_after_s = trio.current_time() + RELOAD_PAUSE_S
         self._serving, self._live = _Serving(config=config, certificates=certificates), LiveServers(config.servers)
+        self._old_workers.note_guards(config.guards)
+        await self._old_workers.limit()
 
     def _address_changes(self, config: Config) -> Iterator[str]:
         """The commands that change lists of addresses. They are written to files before the next reload."""

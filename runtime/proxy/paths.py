@@ -29,6 +29,8 @@ _WATCHED = "{ var(txn.watched) -m found }"
 _REFUSAL = "http-request deny deny_status 400 if"
 _LONGEST = 2100
 """Of a path, in bytes: what keys can have."""
+_LONGEST_REQUESTED = 16384
+"""Of a request's path, in bytes. `_DECODE` may triple it, and HAProxy would silently cut what exceeds a buffer."""
 _DECODINGS = 3
 _DECODE = 'regsub("%(?![0-9a-f]{2})",%25,gi),url_dec'
 """Leaves a `%` that begins no escape as it is. `url_dec` alone would fail."""
@@ -127,6 +129,7 @@ def foreign_names(targets: Sequence[RouteTarget]) -> list[str]:
 def path_rules(maps: Sequence[tuple[str, str]], folder: Path, *, has_guards: bool) -> Iterator[str]:
     """Yield the rules for domains with several paths, and for wildcards. `maps`: file and condition."""
     yield f"{_REFUSAL} {_NOT_FOUND} {{ var(txn.host) -m sub / }}"
+    yield f"http-request return status 414 if {_NOT_FOUND} {{ path -m len gt {_LONGEST_REQUESTED} }}"
     yield _set("path", f"path,{_DECODE},regsub(/+,/,g)", _NOT_FOUND)
     yield f"{_REFUSAL} {_NOT_FOUND} {{ var(txn.path) -m reg '/[.][.]?(/|$)' }}"
     yield from _set_keys("key", "var(txn.path)", _NOT_FOUND)

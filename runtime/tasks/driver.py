@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import assert_never
 
 import structlog
@@ -70,7 +70,8 @@ RETRY_AFTER_ERROR_S = 5.0
 class TaskDriver:
     """Holds one lifecycle for each task that is assigned to this node or has a container here.
 
-    Operations, probes and timers run in `nursery`. The lifecycles' clock is trio's.
+    Operations, probes and timers run in `nursery`. The lifecycles' clock is trio's. `drain` returns when a replica
+    that leaves may be stopped.
     """
 
     def __init__(
@@ -80,7 +81,9 @@ class TaskDriver:
         prober: Prober,
         reporter: StatusReporter,
         turns: VolumeTurns,
+        drain: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
+        self._drain = drain
         self._nursery = nursery
         self._turns = turns
         self._unwanted_changed = trio.Event()
@@ -264,6 +267,9 @@ class TaskDriver:
     async def _take_turn(self, lifecycle: TaskLifecycle, operation: Operation) -> Input | None:
         """Wait until the operation may be performed, and perform it. None if the task is no longer wanted."""
         turn = await self._replicas.turn(lifecycle, operation)
+        if isinstance(turn, Stop) and self._drain is not None and not lifecycle.wanted:
+            with contained(f"container {lifecycle.task_id}"):
+                await self._drain(lifecycle.task_id)
         if isinstance(turn, Stop) and turn.pre_stop is not None:
             turn = await self._run_pre_stop(lifecycle.task_id, turn, turn.pre_stop)
         if turn is None or isinstance(turn, Failed):

@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import signal
 import ssl
+import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -16,7 +18,7 @@ import httpx2
 import psutil
 import pytest
 
-from tests.support.apps import deploy
+from tests.support.apps import NOT_YET, containers, deploy
 from tests.support.certificates import self_signed
 from tests.support.cluster import Cluster
 from tests.support.leaders import wait_all_voting
@@ -138,3 +140,52 @@ def test_no_request_to_a_domain_fails(tmp_path: Path) -> None:
             return [each for row in answer["series"] for each in row["requests"] if each]
 
         wait_until(lambda: figures("app") and figures("container"), 90, "the requests in the history", poll_s=0.5)
+
+
+SLOW_SERVER = """
+import http.server, os, time
+class Slow(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        time.sleep(float(self.path[1:]))
+        self.send_response(204)
+        self.end_headers()
+http.server.ThreadingHTTPServer((os.environ["HIVEMIND_ADDRESS"], int(os.environ["PORT"])), Slow).serve_forever()
+"""
+"""Exits at once on SIGTERM. The proxy does not repeat a POST request at another replica."""
+
+
+@pytest.mark.soak
+def test_slow_requests_finish_before_their_replica_stops(tmp_path: Path) -> None:
+    with Cluster(data_dir=tmp_path / "cluster", options=["--preset", "local"]) as cluster:
+        wait_all_voting(cluster)
+        app = {"name": "slow", "image": "python", "command": [sys.executable, "-c", SLOW_SERVER], "replicas": 3}
+        app |= {"ports": [{"container_port": 80}], "routes": [{"domain": DOMAIN, "tls": "off"}]}
+        deploy(cluster, 1, {**app, "health_check": {"tcp": {"port": 80}, "interval": "1s"}})
+        statuses: list[int] = []
+        end = threading.Event()
+
+        def post(address: str, seconds: float) -> int:
+            options = {"headers": {"host": DOMAIN}, "trust_env": False, "timeout": 60}
+            return httpx2.post(f"http://{address}/{seconds}", **options).status_code
+
+        def visit(address: str, seconds: float) -> None:
+            while not end.is_set():
+                statuses.append(post(address, seconds))
+
+        addresses = [node.address for node in cluster.nodes]
+        wait_until(lambda: {post(each, 0) for each in addresses} == {204}, 60, "answers", errors=NOT_YET)
+        with ThreadPoolExecutor(9) as pool:
+            visits = [pool.submit(visit, each, seconds) for each in addresses for seconds in (4, 4.5, 5)]
+            try:
+                for command, replicas in (
+                    (("app", "update", "slow", "--env", "VERSION=2"), 3),
+                    (("node", "drain", cluster.nodes[2].name, "--wait"), 3),
+                    (("app", "scale", "slow", "1"), 1),
+                ):
+                    done = cluster.cli(1, *command, timeout_s=180)
+                    assert done.returncode == 0, done.stderr
+                    wait_until(lambda count=replicas: len(containers(cluster, 1, "slow")) == count, 90, "the old ones")
+            finally:
+                end.set()
+        assert [visit.result() for visit in visits] == [None] * 9
+        assert set(statuses) == {204}

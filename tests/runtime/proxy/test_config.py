@@ -115,7 +115,8 @@ def test_users_and_paths_add_no_lines(name: str, path: str) -> None:
     def lines(name: str, path: str) -> list[str]:
         plain = target(basic_auth="users", path=path, strip_path=path != "/")
         config = compiled(plain, access={plain.name: Access((User(name, _HASH),))})
-        assert sum(content.count("\n") for content in config.files.values()) == (2 if path == "/" else 7)
+        maps = (content for file, content in config.files.items() if not file.endswith(".lua"))
+        assert sum(content.count("\n") for content in maps) == (4 if path == "/" else 9)
         return [words(line.strip())[0] for line in config.text.removesuffix("\n").split("\n")]
 
     assert lines(name, path) == lines("ann", "/" if path == "/" else "/plain")

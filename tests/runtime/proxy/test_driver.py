@@ -29,7 +29,9 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.dial import SERVICE, Dialer, MeshServer
 from runtime.node.conditions import NodeConditions
+from runtime.peers.nodes import Nodes
 from runtime.proxy import driver
+from runtime.proxy.drain import RequestDrain
 from runtime.proxy.driver import ProxyDriver
 from runtime.proxy.haproxy import Haproxy, find_program
 from tests.runtime.local_cluster import LocalCluster
@@ -66,6 +68,7 @@ class Proxies:
         self.certificates = Certificates()
         self.conditions = {node_id: NodeConditions() for node_id in self.addresses}
         self.drivers: dict[str, ProxyDriver] = {}
+        self.drains: dict[str, RequestDrain] = {}
         self._scopes: dict[str, trio.CancelScope] = {}
         ports = set[int]()
         while len(ports) < 2:
@@ -108,6 +111,8 @@ class Proxies:
             conditions=self.conditions[node_id],
             caught_up=self.cluster.caught_up,
         )
+        nodes = Nodes(node_id, self.peers.channel(node_id), lambda: 0)
+        self.drains[node_id] = RequestDrain(nodes, lambda: self.cluster.fsm.state, driver.find_busy)
 
         async def run() -> None:
             with trio.CancelScope() as self._scopes[node_id]:

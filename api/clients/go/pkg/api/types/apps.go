@@ -83,7 +83,8 @@ type Deployment struct {
 	HealthCheck *HealthCheck `json:"health_check,omitempty"`
 	// Restart: what happens when a container ends or is unhealthy.
 	Restart *Restart `json:"restart,omitempty"`
-	// DrainTimeout: how long a replica keeps running after it was removed from the endpoints.
+	// DrainTimeout: how long a replica keeps running after it was removed from the endpoints. Unless this is 0, its
+	// open requests to domains are then awaited, too.
 	DrainTimeout Quantity `json:"drain_timeout,omitempty"`
 	// DependsOn: the apps that must be up before the first replica starts.
 	DependsOn []Dependency `json:"depends_on,omitempty"`
@@ -591,7 +592,8 @@ type HttpRoute struct {
 	BasicAuth string `json:"basic_auth,omitempty"`
 	// AllowFrom: the ranges of client addresses that have access, such as 10.0.0.0/8; by default all.
 	AllowFrom []string `json:"allow_from,omitempty"`
-	// Timeout: how long a replica may take to answer. Tunnels, such as WebSockets, may be idle for an hour.
+	// Timeout: how long a replica may be silent, before or within its answer. Tunnels, such as WebSockets, may be idle
+	// for this long, and at least for an hour.
 	Timeout Quantity `json:"timeout,omitempty"`
 	// MaxBody: the size of the largest request, such as 10M; by default there is no limit.
 	MaxBody Quantity `json:"max_body,omitempty"`

@@ -1,0 +1,100 @@
+"""Waits until a replica that leaves has answered the requests that it has got through the proxy of any node.
+
+Only the proxies know which connections carry a request, so the replica's node asks all of them. WebSockets are not
+awaited: they do not end by themselves, and the app can close them in order when it gets its stop signal.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+
+import structlog
+import trio
+
+from consensus.store.state import State
+from runtime.container_access import GatewayError, NodeUnreachable
+from runtime.peers.nodes import Nodes, Service
+from runtime.proxy.haproxy import ProxyError
+
+log = structlog.get_logger()
+
+FIND_BUSY = Service("proxy.busy", list[str], list[str], timeout_s=3.0)
+"""Returns those of the given tasks that are answering a request of the node's proxy."""
+LONGEST_WAIT_S = 30.0
+"""The bound while other replicas serve, unless the app's `stop_grace_period` is longer."""
+_POLL_S = 0.25
+
+
+def choose_bound_s(state: State, task_id: str) -> float:
+    """Return how long the requests of a task that leaves are awaited; 0 if they are not."""
+    task = state.tasks.get(task_id)
+    app = None if task is None else state.apps.get(task.app)
+    if task is None or app is None or task.run or not app.spec.routes or not app.spec.drain_timeout_s:
+        return 0.0
+    grace_s = app.spec.stop_grace_period_s
+    # Without another replica, the app may be down until this one has ended, and one event stream uses up any bound.
+    is_replaced = any(other.id != task_id and state.takes_traffic(other) for other in state.list_app_tasks(app.name))
+    return max(grace_s, LONGEST_WAIT_S) if is_replaced else grace_s
+
+
+class RequestDrain:
+    """Asks the nodes for this node's leaving replicas, and answers the questions of the others.
+
+    Args:
+        find_busy: does the work of `FIND_BUSY` on this node. Raises ProxyError.
+    """
+
+    def __init__(
+        self, nodes: Nodes, get_state: Callable[[], State], find_busy: Callable[[list[str]], Awaitable[list[str]]]
+    ) -> None:
+        self._nodes = nodes
+        self._get_state = get_state
+        self._find_busy = find_busy
+        self._waiting: set[str] = set()
+        self._asking = trio.Lock()
+        self._asked_at_s = -math.inf
+        self._asked: frozenset[str] = frozenset()
+        self._busy_by_node: dict[str, list[str]] = {}
+        nodes.serve(FIND_BUSY, self._answer)
+
+    async def wait(self, task_id: str) -> None:
+        """Return when no proxy has a request for the task any more, or after `choose_bound_s`."""
+        bound_s = choose_bound_s(self._get_state(), task_id)
+        if not bound_s:
+            return
+        self._waiting.add(task_id)
+        try:
+            with trio.move_on_after(bound_s) as bound:
+                while await self._is_busy(task_id):  # noqa: ASYNC110 - HAProxy tells nobody when a request ends
+                    await trio.sleep(_POLL_S)
+        finally:
+            self._waiting.discard(task_id)
+        if bound.cancelled_caught:
+            log.warning("stopped_with_open_requests", task=task_id, after_s=bound_s)
+
+    async def _is_busy(self, task_id: str) -> bool:
+        """One round of questions serves all replicas that wait."""
+        async with self._asking:
+            if task_id not in self._asked or trio.current_time() >= self._asked_at_s + _POLL_S:
+                asked = frozenset(self._waiting)
+                node_ids = [node.id for node in self._get_state().nodes.values() if node.holds_tasks]
+                self._busy_by_node = {each: self._busy_by_node.get(each, []) for each in node_ids}
+                async with trio.open_nursery() as nursery:
+                    for node_id in node_ids:
+                        nursery.start_soon(self._ask, node_id, sorted(asked))
+                self._asked, self._asked_at_s = asked, trio.current_time()
+            return any(task_id in busy for busy in self._busy_by_node.values())
+
+    async def _ask(self, node_id: str, task_ids: list[str]) -> None:
+        try:
+            self._busy_by_node[node_id] = await self._nodes.call(node_id, FIND_BUSY, task_ids)
+        except GatewayError as error:
+            # Its last answer stays. Without one it delays nobody: it may be off, or of an earlier version.
+            log.info("requests_unknown", node=node_id, reason=str(error))
+
+    async def _answer(self, task_ids: list[str]) -> list[str]:
+        try:
+            return await self._find_busy(task_ids)
+        except ProxyError as error:
+            raise NodeUnreachable(str(error)) from error

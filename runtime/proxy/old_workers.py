@@ -1,0 +1,97 @@
+"""Limits the workers that reloads leave behind.
+
+HAProxy cannot hand a connection to another process, so an old worker lives until its last connection ends. Its own
+limits go by age and by the number of reloads, and would cut a WebSocket because other apps have changed. These go by
+the number of workers that are left, and by the route of each connection.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Set
+from contextlib import suppress
+from pathlib import Path
+
+import structlog
+import trio
+
+from runtime.proxy.config import OLD_GUARDS_S
+from runtime.proxy.haproxy import Haproxy, ProxyError
+from runtime.proxy.workers import count_streams, list_streams, read_guards
+
+log = structlog.get_logger()
+
+MAX_OLD_WORKERS = 64
+"""Each keeps a copy of its configuration in memory."""
+LOOK_S = 60.0
+"""How often the guards of the workers are compared with the current ones."""
+
+
+def find_outdated(loaded: Set[str], current: Set[str]) -> set[str]:
+    """Return the targets in `loaded` that are gone or lack a guard of `current`. Both are `Config.guards`."""
+    removed = {line for line in loaded - current if "=" not in line}
+    return removed | ({line.partition("=")[0] for line in current - loaded} & loaded)
+
+
+class OldWorkers:
+    """Ends surplus workers, and the connections of routes that were removed or have got another guard.
+
+    Args:
+        folder: has the files of the configuration.
+    """
+
+    def __init__(self, haproxy: Haproxy, folder: Path) -> None:
+        self._haproxy = haproxy
+        self._folder = folder
+        self._guards: Set[str] | None = None
+        self._outdated_at_s: dict[tuple[int, str], float] = {}
+        """When a target of a worker was first found outdated."""
+
+    def note_guards(self, guards: Set[str]) -> None:
+        """Note `Config.guards` of the configuration that was loaded last; none if HAProxy was told to stop."""
+        self._guards = guards
+
+    async def limit(self) -> None:
+        """End the old workers with the fewest open requests and WebSockets, as far as there are too many.
+
+        Raises ProxyError, OSError.
+        """
+        processes = await self._haproxy.processes()
+        oldest_first = () if processes is None else processes.workers[:0:-1]
+        if len(oldest_first) <= MAX_OLD_WORKERS:
+            return
+        streams = {each: (await count_streams(self._haproxy, each)).total() for each in oldest_first}
+        for worker in sorted(streams, key=streams.__getitem__)[:-MAX_OLD_WORKERS]:
+            if streams[worker]:
+                log.warning("proxy_connections_cut", count=streams[worker], reason="too many old processes")
+            with suppress(ProcessLookupError):
+                os.kill(worker, signal.SIGTERM)
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            await trio.sleep(LOOK_S)
+            try:
+                await self._cut_outdated()
+            except ProxyError as error:
+                log.warning("proxy_silent", reason=str(error))
+
+    async def _cut_outdated(self) -> None:
+        if self._guards is None or (processes := await self._haproxy.processes()) is None:
+            return
+        now_s, found = trio.current_time(), dict[tuple[int, str], float]()
+        # Once HAProxy was told to stop, its newest worker is an old one, too.
+        for worker in processes.workers[bool(self._guards) :]:
+            outdated = find_outdated(await read_guards(self._haproxy, worker, self._folder), self._guards)
+            streams = await list_streams(self._haproxy, worker) if outdated else {}
+            for target in outdated.intersection(streams.values()):
+                since_s = found[worker, target] = self._outdated_at_s.get((worker, target), now_s)
+                # The change may be one look older, and the next look would be too late.
+                if now_s - since_s + 2 * LOOK_S >= OLD_GUARDS_S:
+                    own = [stream for stream, each in streams.items() if each == target]
+                    log.info("proxy_connections_cut", count=len(own), reason=f"{target} is gone or has another guard")
+                    # Old workers refuse commands about whole servers.
+                    for stream in own:
+                        await self._haproxy.ask(f"@!{worker} shutdown session {stream}")
+        self._outdated_at_s = found

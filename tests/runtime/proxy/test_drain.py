@@ -1,0 +1,63 @@
+"""How long a replica that leaves is awaited, under simulated time."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from consensus.commands import AddNode, RemoveTasks, ReportTasks, StartNode, TaskReport
+from consensus.model.node import NodeFacts
+from consensus.model.task import Health, TaskState, TaskStatus
+from runtime.peers.nodes import Nodes
+from runtime.proxy.drain import RequestDrain
+from tests.runtime.local_cluster import LocalCluster
+from tests.runtime.peer_net import PeerNet
+from tests.runtime.proxy.test_driver import web
+
+
+@pytest.mark.parametrize(
+    ("fields", "busy_s", "away_after_s", "waited_s"),
+    [
+        ({}, 0, math.inf, 0),
+        ({}, 4.5, math.inf, 4.5),
+        ({}, 999, math.inf, 30),
+        ({"stop_grace_period": "2m"}, 999, math.inf, 120),
+        ({"replicas": 1}, 999, math.inf, 10),
+        ({"drain_timeout": "0s"}, 999, math.inf, 0),
+        ({"routes": []}, 999, math.inf, 0),
+        ({}, 999, 0, 0),
+        ({}, 4.5, 1, 30),
+    ],
+)
+async def test_the_wait_ends_with_the_requests_or_its_bound(fields, busy_s, away_after_s, waited_s, autojump_clock):
+    """The requests come through n2, which stops to answer questions after `away_after_s`."""
+    cluster = LocalCluster()
+    for number, node_id in enumerate(("n1", "n2")):
+        facts = NodeFacts(address="127.0.0.1", api_port=1, peer_port=number)
+        await cluster.do(AddNode(node_id=node_id, facts=facts))
+        await cluster.do(StartNode(node_id=node_id, boot_id="b", facts=facts))
+    tasks = await cluster.deploy(replace(web(), **fields), "n1")
+    status = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY)
+    await cluster.do(ReportTasks(node_id="n1", reports=[TaskReport(task, status) for task in tasks]))
+    await cluster.do(RemoveTasks(tasks[:1]))
+    start_s = trio.current_time()
+
+    async with trio.open_nursery() as nursery:
+        peers = PeerNet(nursery)
+
+        def make_drain(node_id, busy_s):
+            async def find_busy(task_ids):
+                if trio.current_time() - start_s >= away_after_s:
+                    peers.unreachable.add("n2")
+                return task_ids if trio.current_time() - start_s < busy_s else []
+
+            return RequestDrain(Nodes(node_id, peers.channel(node_id), lambda: 0), lambda: cluster.fsm.state, find_busy)
+
+        make_drain("n2", busy_s)
+        if not away_after_s:
+            peers.unreachable.add("n2")
+        await make_drain("n1", 0).wait(tasks[0])
+    assert trio.current_time() - start_s == pytest.approx(waited_s, abs=0.3)

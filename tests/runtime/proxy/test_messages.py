@@ -1,0 +1,254 @@
+"""Large headers, forwarded headers and responses that break off. The soak asks the real Traefik the same."""
+
+from __future__ import annotations
+
+import json
+import os
+import queue
+import socket
+import struct
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from urllib.parse import parse_qsl, urlsplit
+
+import httpx2
+import pytest
+from h2.exceptions import ProtocolError
+
+from consensus.model.http_route import NO_TIMEOUT
+from runtime.proxy.config import Access
+from runtime.proxy.htpasswd import users_of
+from tests.runtime.proxy.test_answers import _USERS, HOST, HTTP, HTTPS
+from tests.runtime.proxy.test_config import target
+from tests.runtime.proxy.test_driver import ANY_CERTIFICATE
+from tests.runtime.proxy.test_guards import proxy, started
+from tests.support import traefik
+from tests.support.addresses import free_addresses
+from tests.support.certificates import self_signed
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.haproxy
+WAYS = ("plain", "tls", "h2")
+BALANCER = "127.0.0.9"
+FORGED = (
+    *("For", "Host", "Method", "Port", "Prefix", "Proto", "Scheme", "Server", "Uri", "User"),
+    *("Tls-Client-Cert", "Tls-Client-Cert-Info"),
+)
+ABANDONED = queue.Queue()
+
+
+class Replica(traefik.Quiet):
+    wbufsize = 0
+
+    def do_GET(self):
+        url = urlsplit(self.path)
+        asked = dict(parse_qsl(url.query))
+        if "end" in asked:
+            self._send_in_two_parts(asked["framing"], asked["end"])
+        elif "status" in asked:
+            self.wfile.write(f"HTTP/1.1 {asked['status']} Empty\r\n\r\n".encode())
+        else:
+            time.sleep(float(asked.get("after", 0)))
+            cookies = "".join(f"set-cookie: c{i}={'~' * 3900}\r\n" for i in range(int(asked.get("cookies", 0))))
+            body = json.dumps([(name.lower(), value) for name, value in self.headers.items()])
+            self.wfile.write(f"HTTP/1.1 200 OK\r\n{cookies}content-length: {len(body)}\r\n\r\n{body}".encode())
+
+    def _send_in_two_parts(self, framing, end):
+        header, first, last = {
+            "chunks": ("transfer-encoding: chunked", "2\r\nab\r\n", "2\r\ncd\r\n0\r\n\r\n"),
+            "length": ("content-length: 4", "ab", "cd"),
+            "close": ("connection: close", "ab", "cd"),
+        }[framing]
+        self.close_connection = True
+        self.wfile.write(f"HTTP/1.1 200 OK\r\n{header}\r\n\r\n{first}".encode())
+        if end in ("silence", "abandoned"):
+            with suppress(ConnectionResetError):
+                self.connection.recv(1)
+            ABANDONED.put(end)
+        elif end in ("exit", "reset"):
+            assert GOT_FIRST_PART.acquire(timeout=60)
+            if end == "reset":
+                self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                os.close(self.connection.detach())
+        else:
+            time.sleep(float(end))
+            self.wfile.write(last.encode())
+
+
+GOT_FIRST_PART = threading.Semaphore(0)
+
+
+@pytest.fixture(scope="module")
+def replica():
+    with traefik.serving(Replica) as port:
+        yield port
+
+
+@pytest.fixture(scope="module")
+def ours(replica, tmp_path_factory):
+    folder, bundle = tmp_path_factory.mktemp("proxy"), self_signed(HOST)
+    (folder / "own.pem").write_text(bundle.chain + bundle.key)
+    common = {"tls": "auto", "keep_http": True, "ports": (replica,)}
+    staff = target(path="/staff", basic_auth="users", **common)
+    targets = [target(timeout=NO_TIMEOUT, **common), target(path="/hasty", timeout="1s", **common), staff]
+    targets.append(target(path="/usual", **common))
+    served, access = {each.name: "own.pem" for each in targets}, {staff.name: Access(users_of(_USERS))}
+    with proxy(folder, targets, served=served, access=access, trusted_proxies=(BALANCER,)) as address:
+        yield address
+
+
+@contextmanager
+def request(address, way, path="/", headers=(), *, client="127.0.0.8"):
+    """Yield the response as soon as its headers are there."""
+    transport = httpx2.HTTPTransport(local_address=client, verify=ANY_CERTIFICATE, http2=way == "h2")
+    url = f"http://{address}:{HTTP}{path}" if way == "plain" else f"https://{address}:{HTTPS}{path}"
+    options = {"headers": {"host": HOST, **dict(headers)}, "extensions": {"sni_hostname": HOST}}
+    with httpx2.Client(timeout=120, transport=transport) as session, session.stream("GET", url, **options) as answer:
+        assert answer.http_version == ("HTTP/2" if way == "h2" else "HTTP/1.1")
+        yield answer
+
+
+def get(*arguments, **options):
+    with request(*arguments, **options) as answer:
+        answer.read()
+        return answer
+
+
+def read_forwarded(*arguments, **options):
+    return sorted((name, value) for name, value in get(*arguments, **options).json() if name.startswith("x"))
+
+
+def forge():
+    names = [*(f"X-Forwarded-{name}" for name in FORGED), "X-Real-Ip", "X-Scheme"]
+    return dict.fromkeys((*names, *(name.replace("-", "_") for name in names)), "10.6.6.6")
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize(("size", "cookies"), [(16_000, 4), (32_000, 8), (60_000, 15)])
+def test_large_headers_pass_in_both_directions(ours, way, size, cookies):
+    cookie = f"session={'aZ9' * (size // 3)}"
+    answer = get(ours, way, f"/?cookies={cookies}", {"cookie": cookie})
+    assert dict(answer.json())["cookie"] == cookie
+    assert answer.headers.get_list("set-cookie") == [f"c{i}={'~' * 3900}" for i in range(cookies)]
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_larger_headers_are_errors(ours, way):
+    assert get(ours, way, "/?cookies=17").status_code == 502
+
+
+@pytest.mark.parametrize("filler", ["%", "/", ";", "%25", "."])
+def test_a_long_path_hides_no_guarded_path(ours, filler):
+    """The proxy rewrites a copy of the path, and must not lose its end."""
+    for size, expected in ((16_000, (400, 401)), (17_000, (414,)), (55_000, (414,))):
+        path = f"/x/{filler * (size // len(filler))}/../../staff"
+        with socket.create_connection((ours, HTTP), 60) as client:
+            client.sendall(f"GET {path} HTTP/1.1\r\nhost: {HOST}\r\n\r\n".encode())
+            assert int(client.recv(12).split()[1]) in expected
+
+
+@pytest.mark.parametrize(("way", "host", "port"), [("plain", "", "80"), ("h2", "", "443"), ("tls", ":8443", "8443")])
+def test_clients_cannot_set_forwarded_headers(ours, way, host, port):
+    assert read_forwarded(ours, way, "/", {**forge(), "host": HOST + host}) == [
+        ("x-forwarded-for", "127.0.0.8"),
+        ("x-forwarded-host", HOST + host),
+        ("x-forwarded-port", port),
+        ("x-forwarded-proto", "http" if way == "plain" else "https"),
+        ("x-forwarded-server", socket.gethostname()),
+        ("x-forwarded-user", "10.6.6.6"),
+        ("x-real-ip", "127.0.0.8"),
+        ("x_forwarded_user", "10.6.6.6"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("given", "port"), [({}, "80"), ({"x-forwarded-proto": "https"}, "443"), ({"x-forwarded-port": "81"}, "81")]
+)
+def test_a_trusted_proxy_sets_forwarded_headers(ours, given, port):
+    given = {"x-forwarded-prefix": "/shop", **given}
+    got = dict(read_forwarded(ours, "plain", "/", given, client=BALANCER))
+    assert got.items() >= {**given, "x-forwarded-port": port, "x-forwarded-for": BALANCER}.items()
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_complete_responses_are_complete(ours, way):
+    for framing in ("chunks", "length", "close"):
+        assert get(ours, way, f"/?framing={framing}&end=0").text == "abcd"
+    for status in (204, 304):
+        assert get(ours, way, f"/?status={status}").status_code == status
+
+
+@pytest.mark.parametrize(
+    ("way", "framing", "end"),
+    [
+        *((way, framing, end) for way in WAYS for framing in ("chunks", "length") for end in ("exit", "reset")),
+        *(("h2", "chunks", "silence"), ("tls", "chunks", "silence"), ("h2", "close", "silence")),
+        ("h2", "close", "reset"),
+    ],
+)
+def test_a_response_that_breaks_off_is_an_error(ours, way, framing, end):
+    with request(ours, way, f"/{'hasty' * (end == 'silence')}?framing={framing}&end={end}") as answer:
+        parts = answer.iter_raw()
+        assert next(parts) == b"ab"
+        if end != "silence":
+            GOT_FIRST_PART.release()
+        # The client's library passes on the errors of HTTP/2 as they are.
+        with pytest.raises((httpx2.TransportError, ProtocolError)):
+            next(parts)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_quiet_stream_without_a_timeout_ends_with_its_client(ours, way):
+    with request(ours, way, "/?framing=chunks&end=abandoned") as answer:
+        assert next(answer.iter_raw()) == b"ab"
+    while ABANDONED.get(timeout=60) != "abandoned":
+        pass
+
+
+def test_a_client_may_close_its_side_after_the_request(ours):
+    with socket.create_connection((ours, HTTP), 60) as client:
+        client.sendall(f"GET /usual?after=0.2 HTTP/1.1\r\nhost: {HOST}\r\n\r\n".encode())
+        client.shutdown(socket.SHUT_WR)
+        assert client.recv(12).split()[1] == b"200"
+
+
+@pytest.fixture(scope="module")
+def theirs(replica, tmp_path_factory):
+    (address,) = free_addresses(1, (HTTP, HTTPS))
+    labels = {f"traefik.http.routers.{name}.rule": f"Host(`{HOST}`)" for name in ("plain", "secure")}
+    labels["traefik.http.routers.secure.tls"] = "true"
+    flags = [f"--entrypoints.web.address={address}:{HTTP}", f"--entrypoints.websecure.address={address}:{HTTPS}"]
+    flags.append(f"--entrypoints.web.forwardedheaders.trustedips={BALANCER}")
+    with ExitStack() as stack:
+        flags += stack.enter_context(traefik.docker_api([traefik.container("web", labels, "127.0.0.1", replica)]))
+        folder = tmp_path_factory.mktemp("traefik")
+        stack.enter_context(started([os.environ[traefik.VARIABLE], *flags], folder, address, HTTP))
+        wait_until(lambda: get(address, "plain").is_success and get(address, "tls").is_success, 60)
+        yield address
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(traefik.why_no_traefik() is not None, reason=traefik.why_no_traefik() or "")
+class TestLikeTraefik:
+    @pytest.mark.parametrize("way", WAYS)
+    @pytest.mark.parametrize("host", [HOST, f"{HOST}:8443"])
+    def test_forwarded_headers(self, ours, theirs, way, host):
+        # Traefik 3.7.1 still passes on some headers that its later versions remove.
+        forged = {name: value for name, value in forge().items() if "scheme" not in name.lower()}
+        mine, other = (read_forwarded(each, way, "/", {**forged, "host": host}) for each in (ours, theirs))
+        assert mine == other
+
+    @pytest.mark.parametrize("given", [{}, {"x-forwarded-proto": "https"}, {"x-forwarded-port": "81"}])
+    def test_forwarded_headers_of_a_trusted_proxy(self, ours, theirs, given):
+        mine, other = (read_forwarded(each, "plain", "/", given, client=BALANCER) for each in (ours, theirs))
+        assert mine == other
+
+    def test_long_requests_and_quiet_streams_finish(self, ours, theirs):
+        paths = ("/?after=90", "/?framing=chunks&end=90")
+        requests = [(address, way, path) for address in (ours, theirs) for way in WAYS for path in paths]
+        with ThreadPoolExecutor(len(requests)) as pool:
+            answers = list(pool.map(lambda each: get(*each), requests))
+        assert {answer.status_code for answer in answers} == {200}
+        assert {answer.text for answer in answers[1::2]} == {"abcd"}
