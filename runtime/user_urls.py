@@ -65,10 +65,17 @@ class UserUrls:
         self._leads_to_apps = leads_to_apps
 
     @asynccontextmanager
-    async def client(self, *, timeout_s: float, follow_redirects: bool = False) -> AsyncIterator[httpx2.AsyncClient]:
-        """A client whose requests raise httpx2.ConnectError if the URL, or one that it redirects to, is not allowed."""
+    async def client(
+        self, *, timeout_s: float, follow_redirects: bool = False, ca_file: str | None = None
+    ) -> AsyncIterator[httpx2.AsyncClient]:
+        """A client whose requests raise httpx2.ConnectError if the URL, or one that it redirects to, is not allowed.
+
+        It trusts the certificates of the system, and those in `ca_file`. Raises OSError if that cannot be read.
+        """
         # In a thread, because it takes 20 ms.
         context = await trio.to_thread.run_sync(ssl.create_default_context)
+        if ca_file:
+            await trio.to_thread.run_sync(context.load_verify_locations, ca_file)
         async with httpx2.AsyncClient(
             transport=_Transport(self, context),
             timeout=httpx2.Timeout(timeout_s, connect=min(timeout_s, _CONNECT_TIMEOUT_S)),

@@ -83,6 +83,11 @@ ensure_prometheus() {
   [ ! -d /run/systemd/system ] && can_apt_install && apt_install prometheus prometheus-alertmanager
 }
 
+# Installs Git LFS. Fails if it is not available.
+ensure_git_lfs() {
+  command -v git-lfs >/dev/null || { can_apt_install && apt_install git-lfs; }
+}
+
 # Installs HAProxy, but not under systemd, which would start its service. Fails if it is not available.
 ensure_haproxy() {
   command -v haproxy >/dev/null || [ -x /usr/sbin/haproxy ] ||

@@ -116,7 +116,7 @@ from consensus.model.network import Network
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
 from consensus.model.origin import Origin
-from consensus.model.pipeline import Pipeline
+from consensus.model.pipeline import Pipeline, PipelineBuild
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
@@ -317,6 +317,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Cluster, "earlier_ids"): 4,
     (Cluster, "unguarded"): 4,
     (Pipeline, "author_rights"): 4,
+    (PipelineBuild, "submodules"): 4,
+    (PipelineBuild, "lfs"): 4,
     (UpdatePipeline, "author_rights"): 4,
     (ApiKey, "parent_id"): 4,
     (ApiKey, "tenants"): 4,

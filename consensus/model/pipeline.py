@@ -40,12 +40,16 @@ class PipelineBuild(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         docker_image: the image in which commands run, unless their step has one.
         build_args: environment variables of all commands, and the arguments of the Dockerfile.
         dockerfile: the path of the Dockerfile in the repository.
+        submodules: whether to get the submodules; otherwise their directories are empty.
+        lfs: whether to get the files in Git LFS; otherwise they contain their pointers.
     """
 
     build_command: Command = ""
     docker_image: Annotated[str, Meta(max_length=512)] = ""
     build_args: dict[str, str] = field(default_factory=dict)
     dockerfile: Path = "Dockerfile"
+    submodules: bool = True
+    lfs: bool = True
 
 
 class PipelineDeployment(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

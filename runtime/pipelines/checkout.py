@@ -1,7 +1,10 @@
-"""Gets one commit of a git repository, without its history.
+"""Gets one commit of a git repository, without its history, but with its submodules and its files in Git LFS.
 
-Only HTTPS is allowed, and nothing of this machine's user or system takes part: no credentials, hooks or filters.
-The login is in the environment, where only root and the daemon's user can read it.
+On nodes, only HTTPS is allowed, and nothing of this machine's user or system takes part: no credentials, hooks or
+filters. The login is in the environment, where only root and the daemon's user can read it.
+
+The repository names the servers of its submodules and of LFS. So they pass the same checks as its own URL, and get its
+login only if they are the same server.
 """
 
 from __future__ import annotations
@@ -9,8 +12,8 @@ from __future__ import annotations
 import base64
 import os
 import re
+import shlex
 import shutil
-import subprocess
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -18,11 +21,16 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import httpx2
+import msgspec
 import trio
+from msgspec import Struct
 
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
+from consensus.model.urls import without_login
 from runtime import oom_scores
+from runtime.pipelines import git_urls, lfs
+from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
 from runtime.request_errors import REQUEST_ERRORS
 from runtime.user_urls import UserUrls
 
@@ -46,10 +54,39 @@ _PASSED_ON = (
 
 _REDIRECTED = re.compile(r"The requested URL returned error: 30[1278]$")
 _FETCH = ("fetch", "--depth=1", "--no-tags", "--no-recurse-submodules")
+_OF_REPOSITORY = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_COMMON_DIR")
+"""Variables that git sets for hooks. They would turn the commands to the repository of the hook."""
+_SETTINGS = (
+    "core.hooksPath=/dev/null",
+    "core.autocrlf=false",
+    "gc.auto=0",
+    "versionsort.suffix=-",
+    "filter.lfs.process=",
+    "filter.lfs.smudge=",
+    "filter.lfs.required=false",
+)
+_PERSONAL_SCHEMES = ("https", "http", "ssh", "git")
+_DEEPEST = 10
+"""How deep submodules may be nested."""
+_LFS_TIMEOUT_S = 60.0
 
 
-class CheckoutFailed(Exception):
-    """The repository could not be read; the text says why."""
+class Extras(Struct, frozen=True, kw_only=True):
+    """What a checkout gets besides the files of its commit."""
+
+    submodules: bool = True
+    lfs: bool = True
+
+
+_ALL = Extras()
+
+
+class ExtraFailed(CheckoutFailed):
+    """A submodule or a file in LFS could not be read. `extra` is the field of `Extras` that leaves it out."""
+
+    def __init__(self, extra: str, message: str) -> None:
+        super().__init__(message)
+        self.extra = extra
 
 
 class _Moved(CheckoutFailed):
@@ -66,31 +103,162 @@ Show = Callable[[str], Awaitable[None]]
 class Repository:
     """A repository at `url`.
 
-    `login` is an access token, or a user and a password with a colon between them. All methods raise CheckoutFailed.
+    `login` is an access token, or a user and a password with a colon between them. `personal` is for the command line:
+    git then has the settings, credential helpers and SSH keys of its user. All methods raise CheckoutFailed.
     """
 
-    def __init__(self, url: str, login: str, urls: UserUrls) -> None:
+    def __init__(self, url: str, login: str, urls: UserUrls, *, personal: bool = False) -> None:
         self._url = url
         self._login = login
         self._urls = urls
+        self._personal = personal
+        self._schemes = _PERSONAL_SCHEMES if personal else ("https",)
 
-    async def check_out(self, branch: str, known: Commit | None, folder: Path, show: Show) -> Commit:
+    async def check_out(
+        self, branch: str, known: Commit | None, folder: Path, show: Show, extras: Extras = _ALL
+    ) -> Commit:
         """Put the files of the branch's newest commit, or of the commit or tag `known`, into `folder`, which is
         empty."""
-        git = partial(_git, folder, show, {})
+        tag = "" if known is None else known.tag
+        named = f"refs/tags/{tag}" if tag else f"refs/heads/{branch}"
+        commit = await self.check_out_ref(named if known is None else known.hash or named, folder, show, extras)
+        return msgspec.structs.replace(commit, tag=tag)
+
+    async def check_out_ref(self, ref: str, folder: Path, show: Show, extras: Extras, *, depth: int = 0) -> Commit:
+        """Put the files of `ref`, which is a branch, a tag, a hash or ``HEAD``, into the empty `folder`.
+
+        `depth` is the number of repositories that this one is a submodule of. Raises ExtraFailed and OSError, too.
+        """
+        git = partial(self._git, folder, show, {})
         with _limit(TIMEOUT_S):
             await git("init", "--quiet", "--template=")
-            tag = "" if known is None else known.tag
-            named = f"refs/tags/{tag}" if tag else f"refs/heads/{branch}"
-            wanted = named if known is None else known.hash or named
-            await self._ask(folder, show, *_FETCH, refs=(wanted,))
-            await git("checkout", "--quiet", "--detach", "FETCH_HEAD")
-            if await git("ls-files", "--", ".gitmodules"):
-                await show("submodules are left out: their directories are empty")
-            if await git("ls-files", "--", ":(attr:filter=lfs)"):
-                await show("the contents of files in Git LFS are left out")
-            hash_, author, message = (await git("log", "-1", "--format=%H%n%an%n%s")).split("\n")[:3]
-        return Commit(hash=hash_, message=message[:200], author=author[:200], tag=tag)
+            await git("checkout", "--quiet", "--detach", await self._fetch(ref, folder, show))
+            summary = await git("log", "-1", "--no-show-signature", "--format=%H%n%an%n%s")
+        hash_, author, message = os.fsencode(summary).decode(errors="replace").split("\n")[:3]
+        await self._add_lfs_files(folder, show, wanted=extras.lfs)
+        await self._add_submodules(folder, show, extras, depth)
+        return Commit(hash=hash_, message=message[:200], author=author[:200])
+
+    async def _fetch(self, ref: str, folder: Path, show: Show) -> str:
+        """Fetch `ref`, and return a name for its commit."""
+        try:
+            await self._ask(folder, show, *_FETCH, refs=(ref,))
+        except CheckoutFailed as error:
+            if not (re.fullmatch("[0-9a-f]{7,40}", ref) and re.search("unadvertised|find remote ref", str(error))):
+                raise
+            # Some servers give out only the tips of branches, and none knows short hashes.
+            refs = ("refs/heads/*:refs/remotes/origin/*", "refs/tags/*:refs/tags/*")
+            await self._ask(folder, show, "fetch", "--quiet", "--no-recurse-submodules", refs=refs)
+            try:
+                return (await self._git(folder, _ignore, {}, "rev-parse", "--verify", f"{ref}^{{commit}}")).strip()
+            except CheckoutFailed:
+                raise error from None
+        return "FETCH_HEAD"
+
+    async def _add_submodules(self, folder: Path, show: Show, extras: Extras, depth: int) -> None:
+        listing = await self._git(folder, show, {}, "ls-files", "--stage", "-z")
+        links = re.findall("(?:^|(?<=\0))160000 ([0-9a-f]+) 0\t([^\0]+)", listing)
+        if links and not extras.submodules:
+            await show("submodules are left out: their directories are empty")
+        if not (links and extras.submodules):
+            return
+        settings = await self._read_settings(folder, ".gitmodules", "submodules")
+        names = {value: key.removesuffix(".path") for key, value in settings.items() if key.endswith(".path")}
+        for hash_, path in links:
+            if settings.get(f"{names.get(path)}.update") == "none":
+                await show(f"submodule {path!r} is left out: .gitmodules has `update = none`")
+                continue
+            try:
+                repository = self._open_submodule(settings.get(f"{names.get(path)}.url", ""), depth)
+                place = await trio.to_thread.run_sync(_find_directory, folder, path)
+                await show(f"submodule {path!r}: {hash_}")
+                await repository.check_out_ref(hash_, place, show, extras, depth=depth + 1)
+            except CheckoutFailed as error:
+                extra = error.extra if isinstance(error, ExtraFailed) else "submodules"
+                raise ExtraFailed(extra, f"submodule {path!r}: {error}") from error
+            await trio.to_thread.run_sync(shutil.rmtree, place / ".git")
+
+    def _open_submodule(self, given: str, depth: int) -> Repository:
+        if not given:
+            raise CheckoutFailed("expected its url in .gitmodules")
+        if depth >= _DEEPEST:
+            raise CheckoutFailed(f"expected at most {_DEEPEST} levels of submodules")
+        url = git_urls.resolve_submodule(given, self._url)
+        if not self._personal:
+            url = git_urls.convert_to_https(url, self._url)
+        check_url(url, self._schemes)
+        login = self._login if find_server(url) == find_server(self._url) else ""
+        return Repository(url, login, self._urls, personal=self._personal)
+
+    async def _read_settings(self, folder: Path, name: str, extra: str) -> dict[str, str]:
+        """Return the settings in a file of the commit; none if it is missing. Raises ExtraFailed for `extra`."""
+        git = partial(self._git, folder, _ignore, {})
+        if not await git("ls-files", "--", name):
+            return {}
+        try:
+            # From the commit, because the file may be a link.
+            text = await git("config", "--no-includes", "--blob", f"HEAD:{name}", "--list", "-z")
+        except CheckoutFailed as error:
+            raise ExtraFailed(extra, f"{name}: {error}") from error
+        return {key: value for key, _, value in (entry.partition("\n") for entry in text.split("\0")[:-1])}
+
+    async def _add_lfs_files(self, folder: Path, show: Show, *, wanted: bool) -> None:
+        names = (await self._git(folder, show, {}, "ls-files", "-z", "--", ":(attr:filter=lfs)")).split("\0")[:-1]
+        if names and not wanted:
+            await show("the contents of files in Git LFS are left out")
+        if not (names and wanted):
+            return
+        try:
+            pointers = await trio.to_thread.run_sync(lfs.find_pointers, folder, names)
+            if pointers:
+                await show(f"Git LFS: getting {sum(pointer.size for pointer in pointers)} bytes")
+                await self._download(pointers, folder)
+        except CheckoutFailed as error:
+            raise ExtraFailed("lfs", f"Git LFS: {error}") from error
+
+    async def _download(self, pointers: Mapping[lfs.Pointer, Sequence[str]], folder: Path) -> None:
+        link = await self._find_lfs_server(folder)
+        schemes = ("https", "http") if self._personal else ("https",)
+        check_url(link.href, schemes)
+        if link.header is None and find_server(link.href) == find_server(self._url):
+            link = lfs.Link(link.href, _encode_login(self._login))
+        async with self._urls.client(timeout_s=_LFS_TIMEOUT_S, ca_file=os.environ.get("GIT_SSL_CAINFO")) as client:
+            try:
+                await lfs.LfsServer(client, link, schemes).download(pointers, folder)
+            except lfs.LoginNeeded:
+                if link.header or not self._personal:
+                    raise
+                link = lfs.Link(link.href, _encode_login(await self._fill_login(link.href, folder)))
+                await lfs.LfsServer(client, link, schemes).download(pointers, folder)
+
+    async def _find_lfs_server(self, folder: Path) -> lfs.Link:
+        settings = await self._read_settings(folder, ".lfsconfig", "lfs")
+        given = settings.get("lfs.url") or settings.get("remote.origin.lfsurl") or ""
+        if given and not git_urls.expand_scp(given).startswith("ssh://"):
+            return lfs.Link(without_login(given))
+        url = given or self._url
+        if not self._personal:
+            url = git_urls.convert_to_https(url, self._url)
+        check_url(url, self._schemes)
+        if find_server(url).scheme != "ssh":
+            return lfs.Link(git_urls.derive_lfs_url(url))
+        await self._resolve(url)
+        server, path = git_urls.split_ssh(url)
+        # An alias runs in a shell, with the ssh command that git itself would use.
+        alias = 'alias.lfs-login=!eval "${GIT_SSH_COMMAND:-$(git config core.sshCommand || echo ssh)}" \'"$@"\' #'
+        command = f"git-lfs-authenticate {shlex.quote(path)} download"
+        with _limit(TIMEOUT_S):
+            answer = await self._git(folder, _ignore, {}, "-c", alias, "lfs-login", *server, command)
+        try:
+            return msgspec.json.decode(os.fsencode(answer), type=lfs.Link)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise CheckoutFailed(f"the answer of git-lfs-authenticate is invalid: {error}") from None
+
+    async def _fill_login(self, url: str, folder: Path) -> str:
+        """Return the login that the user's credential helpers have for the server of `url`."""
+        text = await self._git(folder, _ignore, {}, "credential", "fill", stdin=f"url={url}\n\n".encode())
+        found = {key: value for key, _, value in (line.partition("=") for line in text.splitlines())}
+        return f"{found.get('username', '')}:{found.get('password', '')}"
 
     async def newest(self, spec: PipelineSpec, folder: Path) -> Commit:
         """The newest commit of the pipeline's branch, or its highest tag if it builds tags. Only hash and tag are set.
@@ -103,7 +271,7 @@ class Repository:
         refs = () if tags else (f"refs/heads/{spec.branch}",)
         with _limit(LOOK_TIMEOUT_S):
             found = await self._ask(folder, _ignore, "ls-remote", *options, refs=refs)
-        for line in found.splitlines():
+        for line in os.fsencode(found).decode(errors="replace").splitlines():
             hash_, _, ref = line.partition("\t")
             tag = ref.removeprefix("refs/tags/") if tags else ""
             if not tags or spec.trigger_config.takes_tag(tag):
@@ -113,7 +281,7 @@ class Repository:
 
     async def changed_paths(self, old: str, new: str, folder: Path) -> list[str] | None:
         """The files that differ between two commits; None if the repository has `old` no longer. `folder` is empty."""
-        git = partial(_git, folder, _ignore, {})
+        git = partial(self._git, folder, _ignore, {})
         with _limit(TIMEOUT_S):
             await git("init", "--quiet", "--bare", "--template=")
             fetch = partial(self._ask, folder, _ignore, *_FETCH, "--quiet", "--filter=blob:none")
@@ -123,13 +291,13 @@ class Repository:
             except CheckoutFailed:
                 return None
             found = await git("diff-tree", "-r", "-z", "--name-only", "--no-renames", old, new)
-        return found.split("\0")[:-1]
+        return os.fsencode(found).decode(errors="replace").split("\0")[:-1]
 
     async def _ask(self, folder: Path, show: Show, *command: str, refs: Sequence[str]) -> str:
         """The output of a git command that asks the server."""
 
         async def ask() -> str:
-            return await _git(folder, show, await self._settings(), *command, "--", self._url, *refs)
+            return await self._git(folder, show, await self._settings(), *command, "--", self._url, *refs)
 
         try:
             try:
@@ -138,6 +306,8 @@ class Repository:
                 self._url = await self._new_url()
                 return await ask()
         except _LoginRefused as error:
+            if self._personal:
+                raise CheckoutFailed("the repository does not exist, or git has no valid login for it") from error
             if not self._login:
                 raise
             raise CheckoutFailed("the server refuses the login in repository_secret") from error
@@ -148,7 +318,7 @@ class Repository:
         try:
             async with (
                 self._urls.client(timeout_s=LOOK_TIMEOUT_S, follow_redirects=True) as client,
-                client.stream("GET", self._url.rstrip("/") + asked, headers=self._login_headers) as answer,
+                client.stream("GET", self._url.rstrip("/") + asked, headers=_encode_login(self._login)) as answer,
             ):
                 found = answer.url
         except REQUEST_ERRORS as error:
@@ -157,45 +327,95 @@ class Repository:
             raise CheckoutFailed(
                 f"the repository has moved to {found.host}: the login is only for the server in the URL"
             )
+        if found.scheme != "https" and found.scheme != urlsplit(self._url).scheme:
+            raise CheckoutFailed("the repository has moved to a URL without HTTPS")
         return str(found).removesuffix(asked)
-
-    @property
-    def _login_headers(self) -> dict[str, str]:
-        if not self._login:
-            return {}
-        # Servers accept a token as the password of any user, and GitHub some tokens only with this one.
-        given = self._login if ":" in self._login else f"x-access-token:{self._login}"
-        return {"Authorization": f"Basic {base64.b64encode(given.encode()).decode()}"}
 
     async def _settings(self) -> dict[str, str]:
         """Settings of git, as variables that do not show up in lists of processes."""
         # Git would also follow to servers that users may not name.
         settings = {"http.followRedirects": "false"}
-        for name, value in self._login_headers.items():
+        for name, value in _encode_login(self._login).items():
             settings["http.extraHeader"] = f"{name}: {value}"
-        place = urlsplit(self._url)
-        if place.scheme == "https" and place.hostname:
-            port = place.port or 443
-            try:
-                addresses = await self._urls.addresses(place.hostname, port)
-            except httpx2.ConnectError as error:
-                raise CheckoutFailed(str(error)) from error
-            except OSError:
-                addresses = []  # A proxy may know the name; otherwise git says that nobody does.
-            if addresses and place.hostname != str(addresses[0]):
-                found = ",".join(f"[{address}]" if address.version == 6 else str(address) for address in addresses)
-                settings["http.curloptResolve"] = f"{place.hostname}:{port}:{found}"
-        variables = {"GIT_CONFIG_COUNT": str(len(settings))}
-        for number, (name, value) in enumerate(settings.items()):
+        if resolved := await self._resolve(self._url):
+            settings["http.curloptResolve"] = resolved
+        # The user's own settings in the environment stay.
+        first = int(os.environ.get("GIT_CONFIG_COUNT") or 0) if self._personal else 0
+        variables = {"GIT_CONFIG_COUNT": str(first + len(settings))}
+        for number, (name, value) in enumerate(settings.items(), start=first):
             variables |= {f"GIT_CONFIG_KEY_{number}": name, f"GIT_CONFIG_VALUE_{number}": value}
         return variables
+
+    async def _resolve(self, url: str) -> str:
+        """Check where `url` leads. Returns the allowed addresses of its host for curl; "" if it needs none."""
+        server = find_server(url)
+        if server.scheme not in self._schemes or not server.host:
+            return ""  # Git refuses these.
+        try:
+            addresses = await self._urls.addresses(server.host, server.port)
+        except httpx2.ConnectError as error:
+            raise CheckoutFailed(str(error)) from error
+        except OSError:
+            return ""  # A proxy may know the name; otherwise git says that nobody does.
+        if server.host == str(addresses[0]):
+            return ""
+        found = ",".join(f"[{address}]" if address.version == 6 else str(address) for address in addresses)
+        return f"{server.host}:{server.port}:{found}"
+
+    async def _git(
+        self, folder: Path, show: Show, settings: Mapping[str, str], *arguments: str, stdin: bytes = b""
+    ) -> str:
+        """Return the output of a git command, decoded as names of files are."""
+        environment = {
+            **(_copy_user_environment() if self._personal else _make_node_environment()),
+            **settings,
+            "LC_ALL": "C.UTF-8",
+            "GIT_ALLOW_PROTOCOL": ":".join(self._schemes),
+            "GIT_HTTP_LOW_SPEED_LIMIT": "1000",
+            "GIT_HTTP_LOW_SPEED_TIME": "60",
+        }
+        command = ["git", *(word for setting in _SETTINGS for word in ("-c", setting)), *arguments]
+        done = await trio.run_process(
+            command if self._personal else oom_scores.unprotected(command, env=environment),
+            cwd=folder,
+            env=environment,
+            stdin=stdin,
+            capture_stdout=True,
+            capture_stderr=True,
+            check=False,
+            # The modes of the files become those in the image.
+            umask=0o022,
+        )
+        lines = done.stderr.decode(errors="replace").splitlines()
+        for line in lines:
+            await show(line)
+        if done.returncode != 0:
+            raise _explain(lines, done.returncode)
+        return os.fsdecode(done.stdout)
+
+
+def _find_directory(folder: Path, path: str) -> Path:
+    """Return the directory `path` of a checkout. Raises CheckoutFailed if a link is on the way, which may lead out."""
+    place = folder.resolve() / path
+    if place.resolve() != place or not place.is_dir():
+        raise CheckoutFailed("expected a directory of the repository")
+    return place
+
+
+def _encode_login(login: str) -> dict[str, str]:
+    """Return the headers for a login; none for an empty one."""
+    if not login:
+        return {}
+    # Servers accept a token as the password of any user, and GitHub some tokens only with this one.
+    given = login if ":" in login else f"x-access-token:{login}"
+    return {"Authorization": f"Basic {base64.b64encode(given.encode()).decode()}"}
 
 
 @contextmanager
 def _limit(seconds: float) -> Iterator[None]:
     """Raises CheckoutFailed if git is missing, or the block takes longer."""
     if shutil.which("git") is None:
-        raise CheckoutFailed("this node has no git; install the package git")
+        raise CheckoutFailed("this machine has no git; install the package git")
     with trio.move_on_after(seconds) as scope:
         yield
     if scope.cancelled_caught:
@@ -206,42 +426,29 @@ async def _ignore(line: str) -> None:
     pass
 
 
-async def _git(folder: Path, show: Show, settings: Mapping[str, str], *arguments: str) -> str:
-    """The output of a git command. Raises CheckoutFailed."""
-    environment = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
-    environment |= {
-        **settings,
+def _copy_user_environment() -> dict[str, str]:
+    return {name: value for name, value in os.environ.items() if name not in _OF_REPOSITORY}
+
+
+def _make_node_environment() -> dict[str, str]:
+    return {
+        **{name: os.environ[name] for name in _PASSED_ON if name in os.environ},
         # Neither the daemon's user nor the repository itself, which may have a .gitconfig, sets anything.
         "HOME": "/nonexistent",
         "GIT_CONFIG_GLOBAL": os.devnull,
-        "LC_ALL": "C.UTF-8",
         "GIT_CONFIG_NOSYSTEM": "1",
-        "GIT_ALLOW_PROTOCOL": "https",
         "GIT_TERMINAL_PROMPT": "0",
-        "GIT_HTTP_LOW_SPEED_LIMIT": "1000",
-        "GIT_HTTP_LOW_SPEED_TIME": "60",
     }
-    command = ["git", "-c", "core.hooksPath=/dev/null", "-c", "gc.auto=0", "-c", "versionsort.suffix=-", *arguments]
-    done = await trio.run_process(
-        oom_scores.unprotected(command, env=environment),
-        cwd=folder,
-        env=environment,
-        stdin=subprocess.DEVNULL,
-        capture_stdout=True,
-        capture_stderr=True,
-        check=False,
-    )
-    lines = done.stderr.decode(errors="replace").splitlines()
-    for line in lines:
-        await show(line)
-    if done.returncode != 0:
-        last = lines[-1] if lines else ""
-        if _REDIRECTED.search(last):
-            raise _Moved(last)
-        if "could not read Username" in last or "Authentication failed" in last:
-            raise _LoginRefused("the repository does not exist, or it needs a login: expected one in repository_secret")
-        raise CheckoutFailed(_reason(lines) or f"git {arguments[0]} ended with exit code {done.returncode}")
-    return done.stdout.decode(errors="replace")
+
+
+def _explain(lines: list[str], exit_code: int) -> CheckoutFailed:
+    """Return the error for a git command that failed with the messages `lines`."""
+    last = lines[-1] if lines else ""
+    if _REDIRECTED.search(last):
+        return _Moved(last)
+    if "could not read Username" in last or "Authentication failed" in last:
+        return _LoginRefused("the repository does not exist, or it needs a login: expected one in repository_secret")
+    return CheckoutFailed(_reason(lines) or f"git ended with exit code {exit_code}")
 
 
 def _reason(lines: list[str]) -> str:

@@ -20,9 +20,10 @@ from runtime.engine.docker.workspaces import DockerWorkspaces
 from runtime.engine.errors import EngineError
 from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.pipelines import caches, workspace
-from runtime.pipelines.checkout import CheckoutFailed
+from runtime.pipelines.checkout import ExtraFailed, Extras
 from runtime.pipelines.commands import Commands
 from runtime.pipelines.deploying import deploy
+from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.tools import StepFailed, Tools, repository_of
 
@@ -95,7 +96,12 @@ class Execution:
             known = await repository.newest(spec, self._folder)
         place = f"tag {known.tag}" if known is not None and known.tag else f"branch {spec.branch}"
         await progress.line(f"{spec.repository_url}, {place}")
-        commit = await repository.check_out(spec.branch, known, source, progress.line)
+        extras = Extras(submodules=spec.build_config.submodules, lfs=spec.build_config.lfs)
+        try:
+            commit = await repository.check_out(spec.branch, known, source, progress.line, extras)
+        except ExtraFailed as error:
+            way_out = f"`hivemind pipeline update {short(self._pipeline.name)} --no-{error.extra}`"
+            raise CheckoutFailed(f"{error}; to build without these files: {way_out}") from error
         await progress.line(f"{commit.hash} {commit.message}")
         await trio.to_thread.run_sync(workspace.pack, source, self._files)
         await progress.begin(CLONE, commit=commit)

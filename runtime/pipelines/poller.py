@@ -24,7 +24,8 @@ from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.pipelines.checkout import CheckoutFailed, Repository
+from runtime.pipelines.checkout import Repository
+from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.tools import Tools, repository_of
 from runtime.supervision.containment import contain, contained
 

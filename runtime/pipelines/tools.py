@@ -16,7 +16,8 @@ from runtime.engine.docker.step_cgroups import StepLimits
 from runtime.engine.docker.workspaces import DockerWorkspaces
 from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.node.conditions import NodeConditions
-from runtime.pipelines.checkout import CheckoutFailed, Repository
+from runtime.pipelines.checkout import Repository
+from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.logs import RunLogs
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.user_urls import UserUrls

@@ -5,8 +5,10 @@ from __future__ import annotations
 import base64
 import datetime
 import ipaddress
+import json
 import os
 import secrets
+import shutil
 import ssl
 import subprocess
 import threading
@@ -16,11 +18,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
+
+needs_lfs = pytest.mark.skipif(shutil.which("git-lfs") is None, reason="git-lfs is not installed")
 
 _AUTHOR = {
     "GIT_AUTHOR_NAME": "Ann",
@@ -39,6 +44,9 @@ class GitServer:
 
     With a `login`, such as ``ann:secret``, the repository is private. A second server in the same folder has the same
     certificate and a new repository.
+
+    It is an LFS server, too, for the files of `track_in_lfs`. `lfs_url` is where it says that their contents are, and
+    `logins` has the header Authorization of each request.
     """
 
     CERTIFICATE = "certificate.pem"
@@ -53,14 +61,17 @@ class GitServer:
         key = folder / "key.pem"
         if not key.exists():
             write_certificate(self.certificate, key, address)
-        self._server = ThreadingHTTPServer((address, 0), _handler(folder, login))
+        self.logins: list[str | None] = []
+        self.lfs_objects = self._work / ".git" / "lfs" / "objects"
+        self._server = ThreadingHTTPServer((address, 0), _handler(folder, login, self))
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self.certificate, key)
         self._server.socket = context.wrap_socket(self._server.socket, server_side=True)
         self.url = f"https://{address}:{self._server.server_port}/{self._bare.name}"
+        self.lfs_url = f"{self.url}/info/lfs/objects"
 
     def __enter__(self) -> Self:
-        threading.Thread(target=self._server.serve_forever, daemon=True).start()
+        threading.Thread(target=self._server.serve_forever, args=(0.05,), daemon=True).start()
         return self
 
     def __exit__(
@@ -77,13 +88,29 @@ class GitServer:
             path.write_text(text)
         self._git(self._work, "add", "--all")
         self._git(self._work, "commit", "--quiet", "-m", message)
-        self._git(self._work, "push", "--quiet", str(self._bare), "main")
+        self._git(self._work, "push", "--quiet", "--no-verify", str(self._bare), "main")
         return self._git(self._work, "rev-parse", "HEAD").strip()
+
+    def add_submodule(self, path: str, url: str, commit: str, **settings: str) -> None:
+        """Add a submodule to the next commit, or change it."""
+        for key, value in {"path": path, "url": url, **settings}.items():
+            self._git(self._work, "config", "--file", ".gitmodules", f"submodule.{path}.{key}", value)
+        (self._work / path).mkdir(parents=True, exist_ok=True)
+        self._git(self._work, "update-index", "--add", "--cacheinfo", f"160000,{commit},{path}")
+
+    def add_link(self, name: str, target: Path) -> None:
+        """Add a symbolic link to the next commit."""
+        (self._work / name).symlink_to(target)
+
+    def track_in_lfs(self, pattern: str) -> None:
+        """Have git-lfs store the files that match `pattern` from now on."""
+        self._git(self._work, "lfs", "install", "--local")
+        self._git(self._work, "lfs", "track", pattern)
 
     def tag(self, name: str) -> None:
         """Give the newest commit an annotated tag."""
         self._git(self._work, "tag", "-a", "-m", name, name)
-        self._git(self._work, "push", "--quiet", str(self._bare), name)
+        self._git(self._work, "push", "--quiet", "--no-verify", str(self._bare), name)
 
     def _git(self, folder: Path, *arguments: str) -> str:
         command = ["git", *arguments]
@@ -92,7 +119,7 @@ class GitServer:
         ).stdout
 
 
-def _handler(folder: Path, login: str) -> type[BaseHTTPRequestHandler]:
+def _handler(folder: Path, login: str, git: GitServer) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
         """Runs git's program by the rules of CGI (RFC 3875)."""
 
@@ -103,6 +130,7 @@ def _handler(folder: Path, login: str) -> type[BaseHTTPRequestHandler]:
             self._answer(self.rfile.read(int(self.headers.get("Content-Length", 0))))
 
         def _answer(self, body: bytes) -> None:
+            git.logins.append(self.headers.get("Authorization"))
             expected = f"Basic {base64.b64encode(login.encode()).decode()}"
             if login and self.headers.get("Authorization") != expected:
                 self.send_response(401)
@@ -115,6 +143,9 @@ def _handler(folder: Path, login: str) -> type[BaseHTTPRequestHandler]:
                 self.send_header("Location", self.path.removeprefix(GitServer.MOVED))
                 self.send_header("Content-Length", "0")
                 self.end_headers()
+                return
+            if "/info/lfs/objects/" in self.path:
+                self._answer_lfs(body)
                 return
             path, _, query = self.path.partition("?")
             environment = {
@@ -136,6 +167,25 @@ def _handler(folder: Path, login: str) -> type[BaseHTTPRequestHandler]:
             for name, value in headers.items():
                 self.send_header(name, value)
             # Without the length, GnuTLS misses an orderly end of the connection.
+            self.send_header("Content-Length", str(len(content)))
+            self.end_headers()
+            self.wfile.write(content)
+
+        def _answer_lfs(self, body: bytes) -> None:
+            """Answer by the Batch API and the Basic Transfer API, for all repositories in the folder."""
+            stored = {path.name: path for path in folder.glob("*/.git/lfs/objects/*/*/*")}
+            if self.path.endswith("/batch"):
+                objects = [
+                    {**item, "actions": {"download": {"href": f"{git.lfs_url}/{item['oid']}"}}}
+                    if item["oid"] in stored
+                    else {**item, "error": {"code": 404, "message": "Object does not exist"}}
+                    for item in json.loads(body)["objects"]
+                ]
+                content = json.dumps({"objects": objects}).encode()
+            else:
+                content = stored[self.path.rpartition("/")[2]].read_bytes()
+            self.send_response(200)
+            self.send_header("Content-Type", "application/vnd.git-lfs+json")
             self.send_header("Content-Length", str(len(content)))
             self.end_headers()
             self.wfile.write(content)

@@ -202,7 +202,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         "deployment_config": CONFINED,
         **_all(FREE, "poll_interval trigger_config run_config"),
     },
-    PipelineBuild: _all(CONFINED, "build_command docker_image build_args dockerfile"),
+    PipelineBuild: _all(CONFINED, "build_command docker_image build_args dockerfile submodules lfs"),
     PipelineTests: {**_all(CONFINED, "test_command reports_path"), "timeout_seconds": FREE},
     PipelineStep: {**_all(CONFINED, "image command env secrets reports_path"), **_all(FREE, "name timeout")},
     StepSecret: _all(CONFINED, "name env target"),

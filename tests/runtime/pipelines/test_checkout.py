@@ -10,7 +10,8 @@ import pytest
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_trigger import PipelineTriggers
-from runtime.pipelines.checkout import CheckoutFailed, Repository
+from runtime.pipelines.checkout import Extras, Repository
+from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.user_urls import UserUrls
 from tests.support.git_server import GitServer
 
@@ -45,10 +46,12 @@ async def test_the_newest_commit_or_a_known_one(tmp_path: Path, monkeypatch: pyt
         async def show(line: str) -> None:
             lines.append(line)
 
-        git.push("Four", {".gitmodules": "", ".gitattributes": "*.bin filter=lfs diff=lfs merge=lfs -text\n"})
-        await _at(git.url).check_out("main", None, _new(tmp_path / "modules"), show)
+        without = Extras(submodules=False, lfs=False)
+        git.add_submodule("theme", "../missing.git", old)
+        git.push("Four", {".gitattributes": "*.bin filter=lfs diff=lfs merge=lfs -text\n"})
+        await _at(git.url).check_out("main", None, _new(tmp_path / "modules"), show, without)
         git.push("Five", {"a.bin": "version https://git-lfs.github.com/spec/v1\n"})
-        await _at(git.url).check_out("main", None, _new(tmp_path / "lfs"), show)
+        await _at(git.url).check_out("main", None, _new(tmp_path / "lfs"), show, without)
         assert ["submodules" in line or "LFS" in line for line in lines].count(True) == 3, lines
         with pytest.raises(CheckoutFailed, match="couldn't find remote ref refs/heads/other"):
             await _at(git.url).check_out("other", None, _new(tmp_path / "other"), _ignore)

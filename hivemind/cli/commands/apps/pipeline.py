@@ -58,6 +58,8 @@ _SPEC_OPTIONS = (
     click.option("--repository", "repository_url", metavar="URL", help="URL of the git repository: https://…"),
     click.option("--repository-secret", metavar="NAME", help="Secret with an access token for the repository."),
     click.option("--branch", help="Branch to build (default: main)."),
+    click.option("--submodules/--no-submodules", default=None, help="Get the submodules (default: yes)."),
+    click.option("--lfs/--no-lfs", default=None, help="Get the files in Git LFS (default: yes)."),
     click.option("--poll-interval", metavar="TIME", help="How often to look for a new commit or tag, such as 5m."),
     click.option(
         "--path",
@@ -157,6 +159,7 @@ def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str,
         ("test_config", ("test_command", "reports_path")),
     ):
         merge(body, part, pick_given(options, names))
+    merge(body, "build_config", {name: options[name] for name in ("submodules", "lfs") if options[name] is not None})
     merge(body, "trigger_config", {name: list(options[name]) for name in ("paths", "tags") if options[name]})
     merge(body, "trigger_config", pick_given(options, ("schedule", "time_zone")))
     if options["schedule"] == "":

@@ -72,6 +72,10 @@ type PipelineBuild struct {
 	BuildArgs map[string]string `json:"build_args,omitempty"`
 	// Dockerfile: the path of the Dockerfile in the repository.
 	Dockerfile string `json:"dockerfile,omitempty"`
+	// Submodules: whether to get the submodules; otherwise their directories are empty.
+	Submodules *bool `json:"submodules,omitempty"`
+	// Lfs: whether to get the files in Git LFS; otherwise they contain their pointers.
+	Lfs *bool `json:"lfs,omitempty"`
 
 	rest string // of a newer server
 }

@@ -1,0 +1,93 @@
+"""The addresses of repositories, of their submodules and of their LFS servers. Pure.
+
+Sources: git-clone(1), "Git URLs"; gitmodules(5); the page "Server Discovery" of Git LFS.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from urllib.parse import urljoin, urlsplit
+
+from msgspec import Struct
+
+from consensus.model.urls import url_problems, without_login
+
+_SCP = re.compile(r"(?P<server>(?:\w[\w.-]*@)?\w[\w.-]*):(?![:]|//)(?P<path>[^-].*)")
+_PORTS = {"https": 443, "http": 80, "ssh": 22, "git": 9418}
+
+
+class CheckoutFailed(Exception):
+    """The repository could not be read; the text says why."""
+
+
+class Server(Struct, frozen=True):
+    """The server of a URL. A login is sent only to an equal one."""
+
+    scheme: str
+    host: str
+    port: int
+
+
+def expand_scp(url: str) -> str:
+    """Return ``git@host:path`` as an ssh:// URL, and other addresses as they are."""
+    match = _SCP.fullmatch(url)
+    return url if match is None else f"ssh://{match['server']}/{match['path'].lstrip('/')}"
+
+
+def find_server(url: str) -> Server:
+    """Return the server of a URL that passed `check_url`."""
+    place = urlsplit(expand_scp(url))
+    return Server(place.scheme, place.hostname or "", place.port or _PORTS.get(place.scheme, 0))
+
+
+def check_url(url: str, schemes: Collection[str]) -> None:
+    """Raise CheckoutFailed unless `url` has one of `schemes` and names a server."""
+    whole = expand_scp(url)
+    for _, problem in url_problems("url", whole, schemes, login=whole.startswith("ssh://")):
+        raise CheckoutFailed(problem)
+    # ssh would take it for an option.
+    if re.search("(^|@)-", urlsplit(whole).netloc):
+        raise CheckoutFailed("expected a user and a host that do not begin with a dash")
+
+
+def convert_to_https(url: str, parent: str) -> str:
+    """Return the usual HTTPS address of a repository with an SSH address, and other addresses as they are.
+
+    On the host of the repository `parent`, it has the port of `parent`.
+    """
+    if not expand_scp(url).startswith("ssh://"):
+        return url
+    check_url(url, ["ssh"])
+    place, known = urlsplit(expand_scp(url)), urlsplit(parent)
+    if known.scheme == "https" and known.hostname == place.hostname:
+        return f"https://{known.netloc}{place.path}"
+    host = place.hostname or ""
+    return f"https://{f'[{host}]' if ':' in host else host}{place.path}"
+
+
+def resolve_submodule(url: str, parent: str) -> str:
+    """Return the address of a submodule whose `url` may be relative to the repository `parent`."""
+    if not url.startswith(("./", "../")):
+        return url if url.startswith("ssh://") else without_login(url)
+    scp = _SCP.fullmatch(parent)
+    base = urlsplit(parent).path if scp is None else scp["path"]
+    path = urljoin(f"https://server/{base.strip('/')}/", url).removeprefix("https://server")
+    if scp is not None:
+        return f"{scp['server']}:{path if base.startswith('/') else path[1:]}"
+    return urlsplit(parent)._replace(path=path).geturl()
+
+
+def derive_lfs_url(url: str) -> str:
+    """Return the LFS server of a repository that names none."""
+    https = re.sub("^git://([^/:]*)(:[0-9]+)?", r"https://\1", convert_to_https(url, ""))
+    return f"{https.rstrip('/').removesuffix('.git')}.git/info/lfs"
+
+
+def split_ssh(url: str) -> tuple[list[str], str]:
+    """Return the arguments with which ssh reaches the server of an SSH address, and the repository's path there."""
+    if (scp := _SCP.fullmatch(url)) is not None:
+        return [scp["server"]], scp["path"]
+    place = urlsplit(url)
+    user = f"{place.username}@" if place.username else ""
+    return [*(["-p", str(place.port)] if place.port else []), f"{user}{place.hostname}"], place.path

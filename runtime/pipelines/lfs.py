@@ -1,0 +1,169 @@
+"""Replaces the pointers of Git LFS in a checkout by their files.
+
+The program git-lfs is not used: it connects wherever the repository or its server tells it to.
+
+Sources: the pages "Specification", "Batch API" and "Basic Transfer API" of Git LFS.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import shutil
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import httpx2
+import msgspec
+import trio
+from msgspec import Struct, field
+
+from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
+from runtime.request_errors import REQUEST_ERRORS
+
+_LARGEST_POINTER = 1024
+_LARGEST_ANSWER = 8 * 1024 * 1024
+_BATCH = 100
+_MOST_REDIRECTS = 10
+_MEDIA_TYPE = "application/vnd.git-lfs+json"
+_POINTER = re.compile(
+    rb"version https://(?:git-lfs|hawser)\.github\.com/spec/v1\s+(?P<extension>(?:ext-\S+ \S+\s+)*)"
+    rb"oid sha256:(?P<oid>[0-9a-f]{64})\s+size (?P<size>[0-9]+)\s*"
+)
+
+
+class LoginNeeded(CheckoutFailed):
+    """The LFS server wants a login, or another one."""
+
+
+class Pointer(Struct, frozen=True):
+    """A file in LFS: its SHA-256, and its size in bytes."""
+
+    oid: str
+    size: int
+
+
+class Link(Struct, frozen=True):
+    """A URL with the headers that its requests need."""
+
+    href: str
+    header: dict[str, str] | None = None
+
+
+class _Problem(Struct, frozen=True):
+    message: str = ""
+
+
+class _Object(Struct, frozen=True):
+    oid: str
+    authenticated: bool | None = None
+    actions: dict[str, Link | None] | None = None
+    error: _Problem | None = None
+
+
+class _Answer(Struct, frozen=True):
+    objects: list[_Object] = field(default_factory=list)
+
+
+def find_pointers(folder: Path, names: Iterable[str]) -> dict[Pointer, list[str]]:
+    """Return the pointers among the files `names` of `folder`, each with the files that have it. This blocks.
+
+    Raises CheckoutFailed and OSError.
+    """
+    pointers: dict[Pointer, list[str]] = {}
+    root = folder.resolve()
+    for name in names:
+        path = root / name
+        # A link may lead out of the checkout.
+        if not path.is_file() or path.resolve() != path or path.stat().st_size >= _LARGEST_POINTER:
+            continue
+        if (match := _POINTER.fullmatch(path.read_bytes())) is None:
+            continue
+        if match["extension"]:
+            raise CheckoutFailed(f"{name!r} needs an extension of Git LFS, which is not supported")
+        pointers.setdefault(Pointer(match["oid"].decode(), int(match["size"])), []).append(name)
+    return pointers
+
+
+class LfsServer:
+    """The LFS server at `link`. `client` decides which addresses may be reached, and `schemes` which protocols."""
+
+    def __init__(self, client: httpx2.AsyncClient, link: Link, schemes: Collection[str]) -> None:
+        self._client = client
+        self._link = link
+        self._schemes = schemes
+
+    async def download(self, pointers: Mapping[Pointer, Sequence[str]], folder: Path) -> None:
+        """Write the contents of `pointers` to their files in `folder`. Raises CheckoutFailed and OSError."""
+        wanted = list(pointers)
+        try:
+            for start in range(0, len(wanted), _BATCH):
+                batch = wanted[start : start + _BATCH]
+                found = await self._locate(batch)
+                for pointer in batch:
+                    first, *others = pointers[pointer]
+                    await self._write(pointer, self._choose_link(found.get(pointer.oid), first), folder, first)
+                    for name in others:
+                        await trio.to_thread.run_sync(shutil.copyfile, folder / first, folder / name)
+        except REQUEST_ERRORS as error:
+            raise CheckoutFailed(str(error) or "the server does not answer") from error
+
+    async def _locate(self, pointers: Sequence[Pointer]) -> dict[str, _Object]:
+        headers = {**(self._link.header or {}), "Accept": _MEDIA_TYPE, "Content-Type": _MEDIA_TYPE}
+        body = msgspec.json.encode({"operation": "download", "transfers": ["basic"], "objects": pointers})
+        data = bytearray()
+        async with self._open("POST", Link(f"{self._link.href.rstrip('/')}/objects/batch", headers), body) as answer:
+            if answer.status_code == 401:
+                raise LoginNeeded("the server needs a login, or another one")
+            if not answer.is_success:
+                raise CheckoutFailed(f"the server answers with status {answer.status_code}")
+            async for piece in answer.aiter_bytes():
+                data += piece
+                if len(data) > _LARGEST_ANSWER:
+                    raise CheckoutFailed(f"the server's answer has more than {_LARGEST_ANSWER} bytes")
+        try:
+            return {item.oid: item for item in msgspec.json.decode(data, type=_Answer).objects}
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise CheckoutFailed(f"the server's answer is invalid: {error}") from None
+
+    def _choose_link(self, item: _Object | None, name: str) -> Link:
+        link = None if item is None else (item.actions or {}).get("download")
+        if item is None or link is None:
+            reason = item.error.message[:200] if item is not None and item.error is not None else "no download"
+            raise CheckoutFailed(f"the server does not have {name!r}: {reason!r}")
+        check_url(link.href, self._schemes)
+        if link.header or item.authenticated or find_server(link.href) != find_server(self._link.href):
+            return link
+        return Link(link.href, self._link.header)
+
+    async def _write(self, pointer: Pointer, link: Link, folder: Path, name: str) -> None:
+        digest, size = hashlib.sha256(), 0
+        async with self._open("GET", link) as answer:
+            if not answer.is_success:
+                raise CheckoutFailed(f"the server answers with status {answer.status_code} for {name!r}")
+            async with await trio.open_file(folder / name, "wb") as file:
+                async for piece in answer.aiter_bytes():
+                    digest.update(piece)
+                    size += len(piece)
+                    if size > pointer.size:
+                        break
+                    await file.write(piece)
+        if Pointer(digest.hexdigest(), size) != pointer:
+            raise CheckoutFailed(f"the server sent other contents for {name!r} than the commit has")
+
+    @asynccontextmanager
+    async def _open(self, method: str, link: Link, body: bytes | None = None) -> AsyncIterator[httpx2.Response]:
+        """Send a request and follow its redirects. Other servers than the first do not get the headers of `link`."""
+        url = link.href
+        for _ in range(_MOST_REDIRECTS):
+            check_url(url, self._schemes)
+            headers = dict(link.header or {})
+            if find_server(url) != find_server(link.href):
+                headers = {name: value for name, value in headers.items() if value == _MEDIA_TYPE}
+            async with self._client.stream(method, url, headers=headers, content=body) as answer:
+                if answer.next_request is None:
+                    yield answer
+                    return
+                url = str(answer.next_request.url)
+        raise CheckoutFailed(f"the server redirects more than {_MOST_REDIRECTS} times")
