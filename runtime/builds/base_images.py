@@ -8,11 +8,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from itertools import takewhile
 
+from msgspec import Struct
+
+from consensus.model.cluster_image import tagged
 from consensus.model.image import repository
 
 _VARIABLE = re.compile(r"\$(?:\{(?P<braced>\w+)(?::-(?P<default>[^}]*))?\}|(?P<plain>\w+))")
 _SOURCE = re.compile(r"(?:--|,|--mount=)from=([^\s,]+)", re.IGNORECASE)
+_GAP = r"(?:[ \t]|[\\`]\r?\n)+"
+_FROM_LINE = re.compile(
+    rf"^(?P<before>[ \t]*FROM{_GAP}(?:--\S+{_GAP})*)(?P<name>\S+)(?=(?:{_GAP}AS{_GAP}\S+)?[ \t\r]*$)",
+    re.IGNORECASE | re.MULTILINE,
+)
+_FROM_FLAG = re.compile(r"(?P<before>\s--(?:mount=(?:\S*,)?)?from=)(?P<name>[^\s,]+)", re.IGNORECASE)
 _QUOTES = str.maketrans("", "", "\"'\\`")
 _ESCAPE = re.compile(r"(?:[ \t]*#.*\n)*?[ \t]*#[ \t]*escape[ \t]*=[ \t]*`", re.IGNORECASE)
 _SYNTAX = re.compile(r"^\s*(?:#|//)\s*syntax\s*=\s*(\S+)", re.IGNORECASE | re.MULTILINE)
@@ -29,26 +39,74 @@ def base_images(dockerfile: str, args: Mapping[str, str | None]) -> list[str]:
 
     Names with variables that have no value are left out: the builder reports them.
     """
-    known: dict[str, str] = {}
     stages: set[str] = set()
     images: dict[str, None] = {}
-    for instruction, rest in _instructions(dockerfile):
-        if instruction == "ARG" and not stages:
-            for name, equals, default in (word.partition("=") for word in rest.split()):
-                value = args.get(name)
-                if value is not None or equals:
-                    known[name] = _expanded(default, known) if value is None else value
-        elif instruction == "FROM":
-            words = [word for word in _expanded(rest, known).split() if not word.startswith("--")]
-            if words and words[0].lower() not in stages:
-                images[words[0]] = None
-            # A stage without a name ends the ARGs before the first FROM, too.
-            stages.add(words[2].lower() if len(words) == 3 else "")
-        elif instruction in ("COPY", "RUN"):
-            flags = " ".join(_split_flags(rest)[0])
-            named = _SOURCE.findall(_expanded(flags, known))
-            images |= dict.fromkeys(name for name in named if name.lower() not in stages and not name.isdecimal())
+    for stage in _parse_stages(dockerfile, args):
+        images |= dict.fromkeys(name for name in stage.base if name.lower() not in stages)
+        stages.add(stage.name)
+        images |= dict.fromkeys(name for name in stage.sources if name.lower() not in stages and not name.isdecimal())
     return [image for image in images if image != "scratch" and "$" not in image]
+
+
+def list_needed_images(dockerfile: str, args: Mapping[str, str | None], target: str = "") -> list[str]:
+    """Return those of `base_images` that the stage `target` is built from; by default the last stage."""
+    stages = _parse_stages(dockerfile, args)
+    numbers = {stage.name: number for number, stage in enumerate(stages)}
+    needed, images = {numbers.get(target.lower() or " ", len(stages) - 1)}, set[str]()
+    # Stages refer only to earlier ones.
+    for number, stage in reversed(list(enumerate(stages))):
+        for name in (*stage.base, *stage.sources) if number in needed else ():
+            earlier = int(name) if name.isdecimal() else numbers.get(name.lower(), number)
+            if earlier < number:
+                needed.add(earlier)
+            else:
+                images.add(name)
+    return [image for image in base_images(dockerfile, args) if image in images]
+
+
+def replace_images(dockerfile: str, args: Mapping[str, str | None], images: Mapping[str, str]) -> str:
+    """Return the Dockerfile with the values of `images` wherever it builds on, or copies from, their keys."""
+    known, by_name = _parse_globals(dockerfile, args), {tagged(name): image for name, image in images.items()}
+
+    def replace(match: re.Match[str]) -> str:
+        return match["before"] + by_name.get(tagged(_expanded(match["name"], known)), match["name"])
+
+    return _FROM_FLAG.sub(replace, _FROM_LINE.sub(replace, dockerfile))
+
+
+class _Stage(Struct, frozen=True):
+    """A stage of a Dockerfile, with the stages or images that it names: one in FROM, and those that it copies from."""
+
+    name: str
+    base: list[str]
+    sources: list[str]
+
+
+def _parse_globals(dockerfile: str, args: Mapping[str, str | None]) -> dict[str, str]:
+    """Return the values of the ARGs before the first FROM."""
+    known: dict[str, str] = {}
+    for instruction, rest in takewhile(lambda line: line[0] != "FROM", _instructions(dockerfile)):
+        for name, equals, default in (word.partition("=") for word in rest.split() if instruction == "ARG"):
+            value = args.get(name)
+            if value is not None or equals:
+                known[name] = _expanded(default, known) if value is None else value
+    return known
+
+
+def _parse_stages(dockerfile: str, args: Mapping[str, str | None]) -> list[_Stage]:
+    known = _parse_globals(dockerfile, args)
+    stages: list[_Stage] = []
+    for instruction, rest in _instructions(dockerfile):
+        if instruction == "FROM":
+            words = [word for word in _expanded(rest, known).split() if not word.startswith("--")]
+            if len(words) == 3 and words[1].upper() != "AS" and stages:
+                # `from os import path` in a here-document begins no stage. If the builder disagrees, it is checked.
+                stages[-1].sources.append(words[0])
+            else:
+                stages.append(_Stage(words[2].lower() if len(words) == 3 else "", words[:1], []))
+        elif instruction in ("COPY", "RUN") and stages:
+            stages[-1].sources.extend(_SOURCE.findall(_expanded(" ".join(_split_flags(rest)[0]), known)))
+    return stages
 
 
 def find_obstacle(dockerfile: str, args: Mapping[str, str | None]) -> str:

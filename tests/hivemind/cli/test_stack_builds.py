@@ -2,12 +2,24 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
+import os
+from collections.abc import Iterator
+from itertools import permutations
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
+import click
 import pytest
 from click.testing import CliRunner
 
+from api.formats.compose.loader.loading import load
+from consensus.model.cluster_image import CONTEXT_LABEL, tagged
+from hivemind.cli.commands.stacks import builds
 from hivemind.cli.main import cli
+from tests.support.git_server import GitServer, needs_lfs
 
 
 @pytest.mark.parametrize(("key", "value"), [("secrets", "[token]"), ("ssh", "[default]")])
@@ -22,3 +34,175 @@ def test_builds_with_secrets_are_refused_with_what_to_do(key: str, value: str, t
         " ".join(result.output.split())
     )
     assert "`hivemind image push shop-web -n shop`, and use --no-build" in " ".join(result.output.split())
+
+
+class Builder:
+    """Builds the images of a project in `folder` as a deploy does, for a cluster that only remembers them."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.held: dict[str, dict[str, str]] = {}
+        self.files: dict[str, dict[str, bytes]] = {}
+        self.dockerfiles: dict[str, str] = {}
+        self.count = 0
+
+    def record(self, context: Any, images: list[str], options: Any) -> str:
+        self.count += 1
+        digest = hashlib.sha256(str(self.count).encode()).hexdigest()
+        for name in map(tagged, images):
+            self.held[name] = {"name": name, "digest": digest, "made_from": options["labels"][CONTEXT_LABEL]}
+        self.files[images[0]] = {name: path.read_bytes() for name, path in context.list_files() if path.is_file()}
+        self.dockerfiles[images[0]] = context.read_dockerfile()
+        return digest
+
+    def deploy(self, services: Any, *, only: list[str] | None = None, again: bool = False) -> list[str]:
+        """Return the services that were built, in their order."""
+        (self.folder / "compose.yaml").write_text(json.dumps({"services": services}))
+        session: Any = SimpleNamespace(run=lambda work: work())
+        with click.Context(cli):
+            found = builds.list_builds(load([self.folder / "compose.yaml"], name="shop"), only)
+            pending = list(builds.find_outdated(session, found, again=again))
+            builds.build_all(session, pending)
+        return [build.service for build in pending]
+
+
+@pytest.fixture
+def builder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Builder:
+    made = Builder(tmp_path)
+    (tmp_path / "empty").mkdir()
+    monkeypatch.setattr(builds, "fetch_all_rows", lambda *_: list(made.held.values()))
+    monkeypatch.setattr(builds, "run_build", made.record)
+    return made
+
+
+@pytest.fixture
+def git(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[GitServer]:
+    with GitServer(tmp_path, login="ann:secret") as server:
+        (tmp_path / "gitconfig").write_text(
+            "[credential]\nhelper = \"!printf 'username=ann\\\\npassword=secret\\\\n' #\"\n[core]\nautocrlf = true\n"
+        )
+        monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "gitconfig"))
+        monkeypatch.setenv("GIT_SSL_CAINFO", str(server.certificate))
+        monkeypatch.setenv("GIT_TERMINAL_PROMPT", "0")
+        yield server
+
+
+def inline(dockerfile: str, **keys: Any) -> dict[str, Any]:
+    return {"build": {"context": "empty", "dockerfile_inline": dockerfile.replace("$", "$$"), **keys}}
+
+
+@pytest.mark.parametrize(
+    "app",
+    [
+        inline("FROM shop-base"),
+        inline("FROM docker.io/library/shop-base:latest AS a\nFROM a"),
+        inline("FROM base:stable"),
+        inline("ARG B=other\nFROM ${B}", args={"B": "shop-base"}),
+        inline("FROM scratch\nCOPY --from=shop-base /a /a"),
+        inline("FROM shop-base\nRUN python <<END\nfrom os import path\nEND"),
+        inline("FROM x AS a\nRUN --mount=from=shop-base,target=/a true\nFROM y\nCOPY --from=0 /a /a"),
+        inline("FROM parent", additional_contexts={"parent": "service:base"}),
+        inline("FROM parent", additional_contexts=["parent=docker-image://shop-base"]),
+    ],
+)
+def test_images_follow_their_bases(builder: Builder, app: Any) -> None:
+    def describe(release: int) -> dict[str, Any]:
+        return {"base": inline(f"FROM x:{release}", tags=["base:stable"]), "app": app, "top": inline("FROM shop-app")}
+
+    for release, order in enumerate(permutations(describe(0))):
+        services = {**{name: describe(release)[name] for name in order}, "other": inline("FROM x")}
+        assert builder.deploy(services) == ["base", "app", "top", *(["other"] if release == 0 else [])]
+        assert builder.deploy(services) == []
+    assert builder.deploy(services, only=["base"], again=True) == ["base"]
+    assert builder.deploy(services) == ["app", "top"], "the same files may give another image"
+    assert builder.deploy(describe(9), only=["app"]) == ["base", "app"]
+
+
+def test_the_order_of_builds(builder: Builder) -> None:
+    first, between = inline("FROM x"), {"image": "x", "depends_on": ["b"]}
+    assert builder.deploy({"a": {**first, "depends_on": ["c"]}, "b": first, "c": between}) == ["b", "a"]
+    assert builder.deploy({"d": {**first, "depends_on": ["e"]}, "e": inline("FROM shop-d")}) == ["d", "e"]
+    stages = "FROM x AS f\nFROM shop-f AS g\nFROM shop-g AS h"
+    assert builder.deploy({name: inline(stages, target=name) for name in "hgf"}) == ["f", "g", "h"]
+    own_name = {"web": {**inline("FROM nginx"), "image": "nginx"}}
+    assert (builder.deploy(own_name), builder.deploy(own_name)) == (["web"], [])
+    with pytest.raises(click.UsageError, match="build on each other: i on shop-j:latest, j on shop-i:latest"):
+        builder.deploy({"i": inline("FROM shop-j"), "j": inline("FROM shop-i")})
+
+
+def test_named_contexts_replace_only_images(builder: Builder) -> None:
+    text = (
+        "ARG A=base\nFROM --platform=linux/amd64 \\\n {0} AS a\r\nfrom {1}\nCOPY --from={0} /base /base\n"
+        "RUN --mount=type=bind,from={0},target=/base python <<END\nfrom base import a\nEND\nCOPY --from=a /a /a\n"
+    )
+    builder.deploy({"app": inline(text.format("base", "$A"), additional_contexts={"base": "docker-image://b:1"})})
+    assert builder.dockerfiles["shop-app"] == text.format("b:1", "b:1")
+    for value, reason in (("../shared", "expected service:NAME"), ("service:none", "there is no service 'none'")):
+        with pytest.raises(click.UsageError, match=f"services.app.build.additional_contexts.base: {reason}"):
+            builder.deploy({"app": inline("FROM base", additional_contexts={"base": value})})
+
+
+@pytest.mark.soak
+def test_a_repository_is_built_when_its_commit_changes(builder: Builder, git: GitServer) -> None:
+    old = git.push("One", {"Dockerfile": "FROM x", "api/Dockerfile": "FROM shop-web", "api/release": "1\n"})
+    git.tag("v1")
+    services = {"api": {"build": f"{git.url}#main:api"}, "web": {"build": git.url}}
+    assert (builder.deploy(services), builder.deploy(services)) == (["web", "api"], [])
+    assert set(builder.files["shop-web"]) == {"Dockerfile", "api/Dockerfile", "api/release"}
+    git.push("Two", {"api/release": "2\n"})
+    assert builder.deploy(services) == ["web", "api"]
+    assert builder.files["shop-api"]["release"] == b"2\n"
+    for ending in ("#v1:api", f"#{old}:/api/", f"#{old[:8]}:api", "?tag=v1&subdir=api"):
+        builder.deploy({"api": {"build": git.url + ending}}, again=True)
+        assert builder.files["shop-api"]["release"] == b"1\n", ending
+    with pytest.raises(click.ClickException, match="no valid login") as failure:
+        builder.deploy({"api": {"build": git.url.replace("//", "//ann:wrong@")}})
+    assert "wrong" not in failure.value.message
+
+
+def test_nothing_outside_of_a_clone_is_read(builder: Builder, git: GitServer, tmp_path: Path) -> None:
+    (tmp_path / "Dockerfile").write_text("FROM x")
+    git.push("One", {"Dockerfile": "FROM x", "ignores/Dockerfile": "FROM x"})
+    git.add_link("out", tmp_path)
+    git.add_link("Linked", tmp_path / "Dockerfile")
+    git.add_link("ignores/.dockerignore", tmp_path / "Dockerfile")
+    git.push("Links", {})
+    for build in (
+        *({"context": f"{git.url}#:{folder}"} for folder in ("..", "out", "ignores")),
+        *({"context": git.url, "dockerfile": name} for name in ("Linked", "../x", str(tmp_path / "Dockerfile"))),
+    ):
+        with pytest.raises(click.UsageError, match="leads out of the repository"):
+            builder.deploy({"web": {"build": build}})
+    for context in (f"file://{tmp_path}", f"{git.url}#--upload-pack=true", f"{git.url}?a=b", f"{git.url}.tar.gz"):
+        with pytest.raises(click.UsageError, match=r"services\.web\.build\.context: expected"):
+            builder.deploy({"web": {"build": context}})
+
+
+@needs_lfs
+@pytest.mark.soak
+def test_submodules_and_lfs_over_https_and_ssh(
+    builder: Builder, git: GitServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with GitServer(tmp_path) as theme:
+        git.add_submodule("theme", f"../{theme.url.rpartition('/')[2]}", theme.push("Theme", {"style.css": "red"}))
+        git.track_in_lfs("*.png")
+        git.push("Site", {"Dockerfile": "FROM x", "logo.png": "picture"})
+        # Stands for ssh and its server: it runs the command here.
+        ssh = tmp_path / "bin" / "fake-ssh"
+        ssh.parent.mkdir()
+        ssh.write_text(f'#!/bin/sh\ncd {tmp_path} && [ "$1" = git@127.0.0.1 ] && exec sh -c "$2"\n')
+        login = ssh.with_name("git-lfs-authenticate")
+        login.write_text(f"#!/bin/sh\necho '{json.dumps({'href': f'{theme.url}/info/lfs'})}'\n")
+        ssh.chmod(0o755)
+        login.chmod(0o755)
+        monkeypatch.setenv("PATH", f"{ssh.parent}:{os.environ['PATH']}")
+        monkeypatch.setenv("GIT_SSH_COMMAND", ssh.name)
+        monkeypatch.setenv("GIT_SSH_VARIANT", "simple")
+        for url in (git.url, git.url.replace("//", "//ann:secret@"), f"git@127.0.0.1:{git.url.rpartition('/')[2]}"):
+            builder.deploy({"web": {"build": url}}, again=True)
+            assert {"theme/style.css": b"red", "logo.png": b"picture"}.items() <= builder.files.pop("shop-web").items()
+    git.add_submodule("theme", "../missing.git", "1" * 40)
+    git.push("Lost", {})
+    with pytest.raises(click.ClickException, match=r"submodule 'theme': .*add \?submodules=false to the URL"):
+        builder.deploy({"web": {"build": git.url}})
+    assert builder.deploy({"web": {"build": f"{git.url}?submodules=false#main"}}) == ["web"]

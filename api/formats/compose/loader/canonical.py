@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from api.formats.compose.loader.built_images import is_remote
 from api.formats.compose.loader.documents import Override, Reset
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.ports import expand_ports
@@ -107,7 +108,7 @@ def _convert_path(value: Any, place: str, folder: Path) -> str:
 def _convert_context(value: Any, place: str, folder: Path) -> str:
     """Return a directory, or the address of a repository."""
     context = parse_text(value, place)
-    return context if "://" in context or context.startswith("git@") else resolve_path(context, folder)
+    return context if is_remote(context) else resolve_path(context, folder)
 
 
 def _accept_anything(value: Any, place: str, folder: Path) -> Any:

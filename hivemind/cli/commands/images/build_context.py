@@ -37,6 +37,11 @@ class Context(Struct, frozen=True, kw_only=True):
     added: bytes | None
     ignored: PathPatterns
 
+    def read_dockerfile(self) -> str:
+        """Return the text of the Dockerfile. Raises OSError."""
+        data = (self.folder / self.dockerfile).read_bytes() if self.added is None else self.added
+        return data.decode("utf-8-sig", errors="surrogateescape")
+
     def list_files(self) -> Iterator[tuple[str, Path]]:
         """Yield the files and directories to send, by their names in the archive. Raises OSError."""
 

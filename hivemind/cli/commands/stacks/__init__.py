@@ -2,6 +2,7 @@
 
 apply.py     ``hivemind apply`` and ``hivemind delete``: Kubernetes manifests
 builds.py    builds the images of a compose project's services before the stack is deployed
+clones.py    contexts of builds that are git repositories
 folders.py   fills the new volumes of a stack with the files of the project's folders
 run.py       ``hivemind stack run``: a command in a new container of a service
 services.py  which services of a compose project are deployed, and with how many replicas

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Collection, Iterator, Mapping
+import re
+from collections import deque
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -13,13 +15,16 @@ import click
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.compose.loader.built_images import name_image
+from api.formats.compose.loader.built_images import is_remote, name_image
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from consensus.model.quantity import memory_bytes
 from hivemind.cli.commands.images.build import run_build
 from hivemind.cli.commands.images.build_context import Context, read_context
+from hivemind.cli.commands.stacks.clones import Clones
+from hivemind.cli.commands.stacks.services import list_needed
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session
+from runtime.builds.base_images import list_needed_images, replace_images
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -31,7 +36,6 @@ _BUILD_BY_HAND = (
 _REFUSED: Mapping[str, str] = {
     "secrets": _BUILD_BY_HAND,
     "ssh": _BUILD_BY_HAND,
-    "additional_contexts": "not supported: copy the files into the context",
     "privileged": "not supported",
     "entitlements": "not supported",
 }
@@ -42,59 +46,139 @@ _IGNORED: Mapping[str, str] = {
     "provenance": "ignored",
     "sbom": "ignored",
 }
-_REMOTE = ("http://", "https://", "git://", "ssh://", "git@", "github.com/", "docker-image://", "service:")
 _NOT_BUILT = f"sha256:{'0' * 64}"
 
 
 class ServiceBuild(Struct, frozen=True, kw_only=True):
-    """An image to build for a service, with its further names."""
+    """An image to build for a service, with its further names.
+
+    Attributes:
+        source: a digest of the files of `context`, or of their commit.
+        bases: the images that it is built from, with their tags.
+    """
 
     service: str
     image: str
     tags: list[str]
     context: Context
+    source: str
+    bases: list[str]
     options: dict[str, Any]
     always: bool
 
-    def fingerprint(self) -> str:
-        """Return a digest that changes with the files and the options. Raises OSError."""
-        text = json.dumps(self.options, sort_keys=True)
-        return hashlib.sha256(f"{self.context.fingerprint()} {text}".encode()).hexdigest()
+    @property
+    def names(self) -> list[str]:
+        """All names of the image, with their tags."""
+        return [tagged(name) for name in (self.image, *self.tags)]
+
+    def fingerprint(self, digests: Mapping[str, str]) -> str:
+        """Return a digest that changes with the files, the options and the bases. `digests`: of the cluster's
+        images."""
+        held = [digests[base] for base in self.bases if base in digests]
+        text = " ".join([self.source, json.dumps(self.options, sort_keys=True), *held])
+        return hashlib.sha256(text.encode()).hexdigest()
 
 
-def list_builds(project: Project) -> list[ServiceBuild]:
-    """Return the images to build, each once. Raises click.UsageError for what cannot be honoured."""
+def list_builds(project: Project, services: Collection[str] | None = None) -> list[ServiceBuild]:
+    """Return the images to build for `services`, by default for all, each once and after those that it is built from.
+
+    Clones of repositories last until the command ends. Raises click.ClickException for what cannot be honoured.
+    """
+    defined = project.document["services"]
+    builders: dict[str, str] = {}
+    # Of several services with one image, a chosen one builds it.
+    for name in (*(services or ()), *defined):
+        if given := defined[name].get("build"):
+            for image in (name_image(project.name, name, defined[name]), *(given.get("tags") or ())):
+                builders.setdefault(tagged(image), name)
+    clones = Clones()
     builds: dict[str, ServiceBuild] = {}
-    for name, service in project.document["services"].items():
-        given = service.get("build")
-        if not given:
+    waiting, seen = deque(defined if services is None else services), set[str]()
+    while waiting:
+        if (name := waiting.popleft()) in seen:
             continue
-        place, image = f"services.{name}.build", name_image(project.name, name, service)
-        context = str(given.get("context", "."))
-        if context.startswith(_REMOTE) or context.endswith(".git"):
-            raise click.UsageError(f"{place}.context: expected a directory, got {context}: clone it first")
-        if not Path(context).is_dir() and service.get("image"):
-            click.echo(f"warning: {place}: there is no {context}, so {image} comes from its registry", err=True)
-            continue
-        for key, message in _REFUSED.items():
-            if given.get(key):
-                advice = message.format(service=name, image=image, stack=project.name)
-                raise click.UsageError(f"{place}.{key}: {advice}")
-        for key, message in _IGNORED.items():
-            if given.get(key):
-                click.echo(f"warning: {place}.{key}: {message}", err=True)
-        builds.setdefault(
-            tagged(image),
-            ServiceBuild(
-                service=name,
-                image=image,
-                tags=given.get("tags") or [],
-                context=read_context(Path(context), given.get("dockerfile"), inline=given.get("dockerfile_inline")),
-                options=_parse_options(place, given),
-                always=service.get("pull_policy") == "build",
-            ),
-        )
-    return list(builds.values())
+        seen.add(name)
+        build = _read_build(project, name, clones)
+        if build is not None and builds.setdefault(build.names[0], build) is build:
+            waiting += [builders[base] for base in build.bases if base in builders]
+    return _sort_builds(list(builds.values()), defined)
+
+
+def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) -> list[ServiceBuild]:
+    """Order builds by their bases, then by `depends_on`, then as in the file. Raises click.UsageError for a cycle."""
+    left, done = list(builds), list[ServiceBuild]()
+    needs = {build.service: set(list_needed(services, [build.service])) - {build.service} for build in builds}
+    while left:
+        missing, later = {name for build in left for name in build.names}, {build.service for build in left}
+        ready = [build for build in left if missing.isdisjoint(build.bases)]
+        if not ready:
+            steps = [f"{build.service} on {base}" for build in left for base in build.bases if base in missing]
+            raise click.UsageError(f"services.{left[0].service}.build: images build on each other: {', '.join(steps)}")
+        # `depends_on` is about containers, so it yields where it contradicts the Dockerfiles.
+        done.append(next((build for build in ready if later.isdisjoint(needs[build.service])), ready[0]))
+        left.remove(done[-1])
+    return done
+
+
+def _read_build(project: Project, name: str, clones: Clones) -> ServiceBuild | None:
+    """Return the build of the service `name`; None if it has none. Raises click.ClickException."""
+    service = project.document["services"][name]
+    given = service.get("build")
+    if not given:
+        return None
+    place, image = f"services.{name}.build", name_image(project.name, name, service)
+    address, commit = str(given.get("context", ".")), ""
+    if not is_remote(address) and not Path(address).is_dir() and service.get("image"):
+        click.echo(f"warning: {place}: there is no {address}, so {image} comes from its registry", err=True)
+        return None
+    for key, message in _REFUSED.items():
+        if given.get(key):
+            advice = message.format(service=name, image=image, stack=project.name)
+            raise click.UsageError(f"{place}.{key}: {advice}")
+    for key, message in _IGNORED.items():
+        if given.get(key):
+            click.echo(f"warning: {place}.{key}: {message}", err=True)
+    options, named = _parse_options(place, given), _parse_named_contexts(place, given, project)
+    if is_remote(address):
+        context, commit = clones.read_context(place, given)
+    else:
+        context = read_context(Path(address), given.get("dockerfile"), inline=given.get("dockerfile_inline"))
+    dockerfile, args = context.read_dockerfile(), options.get("args", {})
+    if named:
+        # The API of engines has no named contexts.
+        dockerfile = replace_images(dockerfile, args, named)
+        added = dockerfile.encode(errors="surrogateescape")
+        context = replace(context, dockerfile=f"{context.dockerfile}.contexts", added=added)
+    tags = given.get("tags") or []
+    needed = list_needed_images(dockerfile, args, options.get("target", ""))
+    # An image nginx with `FROM nginx` would otherwise be outdated by each of its builds.
+    bases = {tagged(base) for base in needed if "@" not in base} - {tagged(each) for each in (image, *tags)}
+    return ServiceBuild(
+        service=name,
+        image=image,
+        tags=tags,
+        context=context,
+        source=json.dumps([commit, context.dockerfile, dockerfile]) if commit else context.fingerprint(),
+        bases=sorted(bases),
+        options=options,
+        always=service.get("pull_policy") == "build",
+    )
+
+
+def _parse_named_contexts(place: str, given: Mapping[str, Any], project: Project) -> dict[str, str]:
+    """Return the images of `additional_contexts` by their names in the Dockerfile. Raises click.UsageError."""
+    images, services = {}, project.document["services"]
+    for name, value in (given.get("additional_contexts") or {}).items():
+        where = f"{place}.additional_contexts.{name}"
+        match = re.fullmatch(r"service:(?P<service>.+)|docker-image://(?P<image>\S+)", value or "")
+        if match is None:
+            raise click.UsageError(
+                f"{where}: expected service:NAME or docker-image://IMAGE; copy files into the context"
+            )
+        if (other := match["service"]) is not None and other not in services:
+            raise click.UsageError(f"{where}: there is no service {other!r}, or none of its profiles is chosen")
+        images[name] = match["image"] or name_image(project.name, other, services[other])
+    return images
 
 
 def _parse_options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -122,23 +206,37 @@ def _parse_options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def find_outdated(session: Session, builds: Collection[ServiceBuild], *, again: bool = False) -> Iterator[ServiceBuild]:
-    """Yield the images that no reachable node has, or whose files or options changed; with `again`, all of them."""
-    rows = fetch_all_rows(session, "/images/held", "images") if builds else []
-    # Older daemons answer no status.
-    held = {row["name"]: row for row in rows if row.get("status", "available") == "available"}
+    """Yield the images that no reachable node has, or whose files, options or bases changed; with `again`, all.
+
+    `builds` are in the order of `list_builds`.
+    """
+    held = _fetch_held(session) if builds else {}
+    digests = {name: row["digest"] for name, row in held.items()}
+    outdated: set[str] = set()
     for build in builds:
         image = held.get(tagged(build.image))
-        fingerprint = build.fingerprint()
-        if again or build.always or image is None or image["made_from"] != fingerprint:
-            labels = {**build.options.get("labels", {}), CONTEXT_LABEL: fingerprint}
-            yield replace(build, options={**build.options, "labels": labels})
+        is_current = image is not None and image["made_from"] == build.fingerprint(digests)
+        if again or build.always or not is_current or not outdated.isdisjoint(build.bases):
+            outdated.update(build.names)
+            yield build
 
 
 def build_all(session: Session, builds: Collection[ServiceBuild]) -> None:
-    """Build the images. Raises click.ClickException if a build fails."""
+    """Build the images in their order. Raises click.ClickException if a build fails."""
+    digests = {name: row["digest"] for name, row in _fetch_held(session).items()}
     for build in builds:
         click.echo(f"building {build.image} for {build.service}", err=True)
-        session.run(partial(run_build, build.context, [build.image, *build.tags], build.options))
+        labels = {**build.options.get("labels", {}), CONTEXT_LABEL: build.fingerprint(digests)}
+        options = {**build.options, "labels": labels}
+        digest = session.run(partial(run_build, build.context, [build.image, *build.tags], options))
+        digests |= dict.fromkeys(build.names, digest)
+
+
+def _fetch_held(session: Session) -> dict[str, Any]:
+    """Return the images of the namespace that a reachable node has, by their names."""
+    rows = fetch_all_rows(session, "/images/held", "images")
+    # Older daemons answer no status.
+    return {row["name"]: row for row in rows if row.get("status", "available") == "available"}
 
 
 def add_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Project:

@@ -19,7 +19,7 @@ def select_services(project: Project, names: Sequence[str], *, with_needed: bool
     """
     services = project.document["services"]
     _require(services, names)
-    kept = set(_list_needed(services, names)) if with_needed else set(names)
+    kept = set(list_needed(services, names)) if with_needed else set(names)
     return _replace_services(project, {name: service for name, service in services.items() if name in kept})
 
 
@@ -36,7 +36,7 @@ def scale_services(project: Project, numbers: Sequence[str]) -> Project:
     return _replace_services(project, services)
 
 
-def _list_needed(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[str]:
+def list_needed(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[str]:
     """Yield `names`, and all that these services depend on."""
     left, seen = list(names), set[str]()
     while left:

@@ -107,11 +107,11 @@ def deploy(
     from hivemind.cli.commands.stacks.builds import add_images, build_all, find_outdated, list_builds
 
     project, source = _read_project(name, files, profiles, env_files)
-    project = stack_services.scale_services(project, scale)
+    project = whole = stack_services.scale_services(project, scale)
     if only:
         project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
     own = replace(session, namespace=project.name)
-    if build is not False and (builds := list_builds(project)):
+    if build is not False and (builds := list_builds(whole, project.document["services"])):
         pending = list(find_outdated(own, builds, again=bool(build)))
         if pending:
             # First see whether the stack can be deployed.

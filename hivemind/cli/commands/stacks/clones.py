@@ -1,0 +1,155 @@
+"""Contexts of builds that are git repositories.
+
+The command line clones them, not a node: it has the user's logins and SSH keys, as docker compose has.
+"""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from collections.abc import Mapping
+from ipaddress import ip_address, ip_network
+from pathlib import Path
+from typing import Any
+from urllib.parse import parse_qsl, unquote
+
+import click
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.pipeline import is_ref
+from consensus.model.urls import without_login
+from hivemind.cli.commands.images.build_context import Context, read_context
+from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
+
+_ARCHIVE = re.compile(r"\.(tar(\.\w+)?|tgz|tbz2?|txz|zip)$")
+_REFS = {"ref": "", "branch": "refs/heads/", "tag": "refs/tags/"}
+_SWITCHES = {"submodules": "submodules", "lfs": "lfs", "keep-git-dir": "keeps_git"}
+
+
+class GitSource(Struct, frozen=True, kw_only=True):
+    """What the address of a context names. `login` is ``user:password``, or empty."""
+
+    url: str
+    login: str = ""
+    ref: str = "HEAD"
+    directory: str = ""
+    submodules: bool = True
+    lfs: bool = True
+    keeps_git: bool = False
+
+
+def parse_source(address: str) -> GitSource:
+    """Parse ``URL#REF:DIRECTORY`` or ``URL?branch=…&subdir=…``. Raises CheckoutFailed."""
+    rest, _, fragment = address.partition("#")
+    url, _, query = rest.partition("?")
+    ref, _, directory = fragment.partition(":")
+    fields: dict[str, Any] = {"ref": ref or "HEAD", "directory": directory}
+    if url.startswith("github.com/"):
+        url = f"https://{url}"
+    if login := re.match("https?://([^/]*)@", url):
+        user, _, password = login[1].partition(":")
+        url, fields["login"] = without_login(url), f"{unquote(user)}:{unquote(password)}"
+    check_url(url, ("https", "http", "ssh", "git"))
+    if _ARCHIVE.search(url):
+        raise CheckoutFailed("expected a directory or a git repository, got an archive: unpack it first")
+    for key, value in parse_qsl(query, keep_blank_values=True):
+        if key in _REFS:
+            fields["ref"] = _REFS[key] + value
+        elif key == "subdir":
+            fields["directory"] = value
+        elif key in _SWITCHES and value in ("", "true", "1", "false", "0"):
+            fields[_SWITCHES[key]] = value not in ("false", "0")
+        else:
+            expected = f"{', '.join(_REFS)} or subdir, or true or false for {', '.join(_SWITCHES)}"
+            raise CheckoutFailed(f"expected {expected} after the question mark, got {key!r}")
+    # A plus would begin a refspec.
+    if not is_ref(fields["ref"]) or fields["ref"].startswith("+"):
+        raise CheckoutFailed(f"expected a branch, a tag or a commit, got {fields['ref']!r}")
+    return GitSource(url=url, **fields)
+
+
+class Clones:
+    """The clones of a command, which are deleted when it ends. Services with the same commit share one."""
+
+    def __init__(self) -> None:
+        self._made: dict[GitSource, tuple[Path, str]] = {}
+
+    def read_context(self, place: str, build: Mapping[str, Any]) -> tuple[Context, str]:
+        """Return the context of the `build` of a service, and a text that changes with its commit.
+
+        Raises click.ClickException.
+        """
+        try:
+            source = parse_source(build["context"])
+        except CheckoutFailed as error:
+            raise click.UsageError(f"{place}.context: {error}") from None
+        if (build.get("args") or {}).get("BUILDKIT_CONTEXT_KEEP_GIT_DIR") in ("1", "true"):
+            source = replace(source, keeps_git=True)
+        whole = replace(source, directory="")
+        if whole not in self._made:
+            self._made[whole] = _clone(f"{place}.context", whole)
+        root, commit = self._made[whole]
+        folder = _confine(root, root / source.directory.lstrip("/"), f"{place}.context")
+        if not folder.is_dir():
+            raise click.UsageError(f"{place}.context: the repository has no directory {source.directory!r}")
+        name, inline = build.get("dockerfile") or "Dockerfile", build.get("dockerfile_inline")
+        _confine(root, folder / ".dockerignore", f"{place}.context")
+        dockerfile = None
+        if inline is None:
+            dockerfile = _confine(root, folder / name, f"{place}.dockerfile")
+            _confine(root, Path(f"{dockerfile}.dockerignore"), f"{place}.dockerfile")
+            if not dockerfile.is_file():
+                raise click.UsageError(f"{place}.dockerfile: the repository has no file {name!r} in the context")
+        context = read_context(folder, None if dockerfile is None else str(dockerfile), inline=inline)
+        return context, f"{commit} {source.directory} {source.submodules} {source.lfs} {source.keeps_git}"
+
+
+def _confine(root: Path, path: Path, place: str) -> Path:
+    """Return `path` without links. Raises click.UsageError if it leads to files of this machine."""
+    try:
+        found = path.resolve()
+    except (OSError, RuntimeError, ValueError) as error:
+        raise click.UsageError(f"{place}: {path.name!r} is no valid path of the repository") from error
+    if not found.is_relative_to(root):
+        raise click.UsageError(f"{place}: {path.name!r} leads out of the repository")
+    return found
+
+
+def _clone(place: str, source: GitSource) -> tuple[Path, str]:
+    """Return the folder of a new clone, and the hash of its commit. Raises click.ClickException."""
+    # Imported here, so that projects without repositories do not wait for them.
+    import trio
+
+    from runtime.pipelines.checkout import ExtraFailed, Extras, Repository
+    from runtime.user_urls import UserUrls
+
+    scratch = click.get_current_context().with_resource(tempfile.TemporaryDirectory(prefix="hivemind-clone-"))
+    folder = Path(scratch).resolve() / "files"
+
+    async def show(line: str) -> None:
+        click.echo(line, err=True)
+
+    async def check_out() -> str:
+        try:
+            found = await trio.socket.getaddrinfo(find_server(source.url).host, None)
+        except OSError:
+            found = []  # A proxy or the settings of ssh may know the name.
+        # The user chose this server. Others, which the repository names, may not be on this machine or its link.
+        urls = UserUrls(ip_network(ip_address(item[4][0])) for item in found)
+        extras = Extras(submodules=source.submodules, lfs=source.lfs)
+        repository = Repository(source.url, source.login, urls, personal=True)
+        return (await repository.check_out_ref(source.ref, folder, show, extras)).hash
+
+    click.echo(f"cloning {source.url}", err=True)
+    try:
+        folder.mkdir()
+        commit = trio.run(check_out)
+        if not source.keeps_git:
+            (folder / ".git").rename(folder.with_name("git"))
+    except ExtraFailed as error:
+        way_out = f"to build without these files, add ?{error.extra}=false to the URL, before any #"
+        raise click.ClickException(f"{place}: {error}; {way_out}") from None
+    except (CheckoutFailed, OSError) as error:
+        raise click.ClickException(f"{place}: {source.url}: {error}") from None
+    return folder, commit
