@@ -37,6 +37,7 @@ class ConfigFileBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     Attributes:
         content: up to 500 KiB.
         encoding: `base64` for contents that are not text.
+        allow_empty: whether `content` may be empty, which otherwise counts as a mistake.
     """
 
     name: Reference
@@ -45,6 +46,7 @@ class ConfigFileBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     content: str
     encoding: Encoding = "text"
     labels: dict[str, str] = field(default_factory=dict)
+    allow_empty: bool = False
 
 
 class ConfigFileChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -53,12 +55,14 @@ class ConfigFileChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     Attributes:
         content: the contents of the next version.
         encoding: `base64` for contents that are not text.
+        allow_empty: whether `content` may be empty, which otherwise counts as a mistake.
     """
 
     content: str | None = None
     encoding: Encoding = "text"
     description: str | None = None
     labels: dict[str, str] | None = None
+    allow_empty: bool = False
 
 
 class ContentAnswer(Struct, frozen=True, kw_only=True):
@@ -109,7 +113,8 @@ async def get_config_file_content(call: Call) -> Response:
 async def create(call: Call) -> Response:
     """Create a config file."""
     body = await call.place_new_row(await call.decode_body(ConfigFileBody))
-    content, by = await data_body.read("content", body.content, body.encoding), call.identity.username
+    content = await data_body.read("content", body.content, body.encoding, allow_empty=body.allow_empty)
+    by = call.identity.username
     row = ConfigFile(
         name=body.name,
         namespace=body.namespace,
@@ -131,7 +136,9 @@ async def update(call: Call) -> Response:
     """
     key = call.path["config_file_name"]
     body = await call.decode_body(ConfigFileChange, answer=ConfigFileDetail)
-    content = None if body.content is None else await data_body.read("content", body.content, body.encoding)
+    content = None
+    if body.content is not None:
+        content = await data_body.read("content", body.content, body.encoding, allow_empty=body.allow_empty)
     await call.propose(
         UpdateConfigFile(
             name=key, by=call.identity.username, content=content, description=body.description, labels=body.labels

@@ -10,7 +10,7 @@ from api.http.errors import InvalidRequest
 from consensus.model.versions import MAX_BYTES, Encoding
 
 
-async def read(field: str, text: str, encoding: Encoding) -> bytes:
+async def read(field: str, text: str, encoding: Encoding, *, allow_empty: bool = False) -> bytes:
     """Return the bytes that `text` stands for.
 
     Raises InvalidRequest, whose message names `field` and never has the text.
@@ -25,7 +25,7 @@ async def read(field: str, text: str, encoding: Encoding) -> bytes:
             raise InvalidRequest(f"{field}: expected base64, as `encoding` says") from None
     else:
         data = text.encode()
-    if not data:
+    if not (data or allow_empty):
         raise InvalidRequest(f"{field}: expected 1 byte at least, got none")
     if len(data) > MAX_BYTES:
         raise InvalidRequest(f"{field}: expected {MAX_BYTES // 1024} KiB at most, got {-(-len(data) // 1024)} KiB")

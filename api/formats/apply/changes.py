@@ -315,7 +315,10 @@ def _plan_contents(state: State, namespace: str, wanted: Wanted, same_secrets: C
     )
     for kind, table, path, creation, field, contents in kinds:
         for name, content in contents.items():
-            value = {field: content.content, "encoding": content.encoding}
+            value: dict[str, object] = {field: content.content, "encoding": content.encoding}
+            if table == "config_files" and not content.content:
+                # Projects mount empty files as placeholders.
+                value["allow_empty"] = True
             row = getattr(state, table).get(_find_key(state, table, namespace, name))
             is_same = name in same_secrets if table == "secrets" else row is not None and _has(state, row, content)
             if row is not None and is_same:

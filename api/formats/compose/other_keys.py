@@ -45,7 +45,7 @@ REFUSED: Mapping[str, str] = {
     "use_api_socket": "not supported: mount /var/run/docker.sock",
     "userns_mode": "not supported",
     "uts": "not supported",
-    "volumes_from": "not supported: list the volumes in `volumes`",
+    "volumes_from": "expected services with named volumes or paths, and no anonymous ones: name the volumes",
 }
 """Keys that decide whether a service works."""
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import ComposeContent, Wanted, convert_or_note
 from api.formats.compose.aliases import map_aliases
+from api.formats.compose.loader.inherited_volumes import inherit_volumes
 from api.formats.compose.model import ComposeProject, ComposeService, ComposeVolume
 from api.formats.compose.networks import Networks, check_addresses, check_drivers
 from api.formats.compose.other_keys import check_keys
@@ -35,7 +36,9 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
     apps: dict[str, AppSpec] = {}
     unsized, allowance = set(), Allowance("ranges of ports")
     unnumbered: dict[str, list[Port]] = {}
-    services = _select_services(project, notes)
+    inherited, warnings = inherit_volumes(project.services, Allowance("`volumes_from`"))
+    notes += [Note(*warning) for warning in warnings]
+    services = _select_services(replace(project, services=inherited), notes)
     other_names, networks = map_aliases(services, notes), Networks(project, stack)
     for name, service in services.items():
         place = f"services.{name}"
@@ -132,7 +135,7 @@ def _translate_volumes(
         volume = Volume(name=name, namespace=stack, labels=labels, created_at_s=0.0)
         if declared.driver not in (None, "local", "default"):
             notes.append(Note(f"volumes.{key}.driver", f"expected local, got {declared.driver!r}", refused=True))
-        elif options:
+        elif any(options.values()):  # Templates fill all options from variables, which are mostly empty.
             volume = _translate_mounted_volume(volume, f"volumes.{key}.driver_opts", options, notes)
         volumes[name] = volume
     return volumes, frozenset(external)

@@ -114,7 +114,7 @@ class ServiceMapping:
         }
         for name in _SAME:
             value = getattr(service, name)
-            if value not in (None, [], False):
+            if value not in (None, [], False, ""):
                 fields[name] = value
         if service.stdin_open or service.tty:
             # Shells and other interpreters end at once if they have neither.

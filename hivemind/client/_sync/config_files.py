@@ -28,6 +28,7 @@ class SyncConfigFileMethods(SyncOperations):
         description: str | None = None,
         encoding: str | None = None,
         labels: Mapping[str, str] | None = None,
+        allow_empty: bool | None = None,
     ) -> models.Done:
         """Create a config file."""
         body = given(
@@ -38,6 +39,7 @@ class SyncConfigFileMethods(SyncOperations):
                 "description": description,
                 "encoding": encoding,
                 "labels": labels,
+                "allow_empty": allow_empty,
             }
         )
         return typed(self.post("/config-files", body), models.Done)
@@ -54,13 +56,22 @@ class SyncConfigFileMethods(SyncOperations):
         encoding: str | None = None,
         description: str | None = None,
         labels: Mapping[str, str] | None = None,
+        allow_empty: bool | None = None,
     ) -> models.NewestVersion:
         """Give a config file new contents, which become its next version, or another description.
 
         Apps and jobs that did not choose a version get the new one. Contents that the file has already change
         nothing.
         """
-        body = given({"content": content, "encoding": encoding, "description": description, "labels": labels})
+        body = given(
+            {
+                "content": content,
+                "encoding": encoding,
+                "description": description,
+                "labels": labels,
+                "allow_empty": allow_empty,
+            }
+        )
         return typed(self.put(f"/config-files/{path_part(name)}", body), models.NewestVersion)
 
     def delete_config_file(self, name: str) -> models.Done:

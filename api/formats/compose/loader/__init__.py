@@ -7,6 +7,7 @@ merging.py        several files over each other
 local_files.py    files of the project's folder, which nodes do not have
 sources.py        the files as they are written, for later changes
 built_images.py   the names of images that services build
+inherited_volumes.py   writes out `volumes_from`
 errors.py         `ComposeError`
 
 Values of variables keep their text: ``0755`` stays ``0755``, where docker compose makes it 493.

@@ -137,7 +137,8 @@ def _convert_mounts(value: Any, place: str, folder: Path) -> list[dict[str, Any]
         if "target" not in mount:
             raise ComposeError(f"{where}.target: required, but missing")
         mounts.append(mount)
-    return mounts
+    # As between files, the last mount at a path replaces the earlier ones.
+    return list({mount["target"]: mount for mount in mounts}.values())
 
 
 def _convert_devices(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:

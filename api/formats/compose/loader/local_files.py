@@ -15,7 +15,10 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
+
 from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.inherited_volumes import inherit_volumes
 from api.formats.compose.loader.loading import GROWTH, Project
 from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.namespace import name_from
@@ -33,11 +36,19 @@ def embed_local_files(project: Project, folder: Path) -> Project:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
     """
     try:
+        project = _inherit_volumes(project)
         embedded = _Embedding(project, folder).project()
         Allowance(GROWTH).spend_tree(embedded.document)
     except TooLarge as error:
         raise ComposeError(f"the project has {error}") from None
     return embedded
+
+
+def _inherit_volumes(project: Project) -> Project:
+    """Write out `volumes_from` while files are still mounts, and before a deploy selects services."""
+    services, notes = inherit_volumes(project.document["services"], Allowance(GROWTH))
+    warnings = (*project.warnings, *map(": ".join, notes))
+    return replace(project, document={**project.document, "services": services}, warnings=warnings)
 
 
 class _Embedding:

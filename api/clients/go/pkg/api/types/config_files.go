@@ -22,6 +22,8 @@ type ConfigFile struct {
 	Content string `json:"content"`
 	// Encoding: base64 for contents that are not text.
 	Encoding string `json:"encoding,omitempty"`
+	// AllowEmpty: whether Content may be empty, which otherwise counts as a mistake.
+	AllowEmpty bool `json:"allow_empty,omitempty"`
 
 	rest string // of a newer server
 }
@@ -52,6 +54,8 @@ type ConfigFileChange struct {
 	Encoding    string            `json:"encoding,omitempty"`
 	Description string            `json:"description,omitempty"`
 	Labels      map[string]string `json:"labels,omitempty"`
+	// AllowEmpty: whether Content may be empty, which otherwise counts as a mistake.
+	AllowEmpty bool `json:"allow_empty,omitempty"`
 }
 
 // Content is the contents of one version of a config file.

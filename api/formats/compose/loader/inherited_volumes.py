@@ -1,0 +1,64 @@
+"""Writes out `volumes_from`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from graphlib import CycleError, TopologicalSorter
+from typing import Any
+
+from consensus.model.expansion import Allowance
+
+_VALUES_PER_MOUNT = 5
+
+
+def inherit_volumes(services: Mapping[str, Any], allowance: Allowance) -> tuple[dict[str, Any], list[tuple[str, str]]]:
+    """Return the services with the mounts of those in their `volumes_from`, and warnings with their places.
+
+    Raises TooLarge.
+
+    A service keeps the key, and so is refused, if it names a container, a service without mounts in the file, or one
+    with an anonymous volume, which belongs to a single replica.
+    """
+    result, warnings = dict(services), []
+    sources = {name: _list_sources(service) for name, service in services.items()}
+    try:
+        order = list(TopologicalSorter({name: dict(named) for name, named in sources.items()}).static_order())
+    except CycleError:
+        return result, []
+    for name in order:
+        named = sources.get(name)
+        if not named or not all(_can_share(result.get(source)) for source, _ in named):
+            continue
+        own = result[name].get("volumes") or []
+        if not _are_mounts(own):
+            continue
+        mounts = {}
+        for source, mode in named:
+            allowance.spend(values=_VALUES_PER_MOUNT * len(result[source]["volumes"]))
+            for mount in result[source]["volumes"]:
+                if mount.get("type") != "tmpfs":
+                    mounts[mount["target"]] = {**mount, "read_only": True} if mode == "ro" else mount
+            message = f"gets the `volumes` of {source}, but no VOLUME of its image"
+            warnings.append((f"services.{name}.volumes_from", message))
+        mounts |= {mount["target"]: mount for mount in own}
+        result[name] = {key: value for key, value in result[name].items() if key != "volumes_from"}
+        result[name]["volumes"] = list(mounts.values())
+    return result, warnings
+
+
+def _list_sources(service: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the services in `volumes_from` with their modes. Entries of another form name no service."""
+    given = service.get("volumes_from")
+    parts = [str(entry).partition(":") for entry in given] if isinstance(given, list) else []
+    return [(name if mode in ("", "ro", "rw") else "", mode) for name, _, mode in parts]
+
+
+def _are_mounts(mounts: Any) -> bool:
+    return isinstance(mounts, list) and all(isinstance(m, dict) and isinstance(m.get("target"), str) for m in mounts)
+
+
+def _can_share(service: Mapping[str, Any] | None) -> bool:
+    if service is None or service.get("volumes_from") or not _are_mounts(mounts := service.get("volumes")):
+        return False
+    shared = [mount for mount in mounts or () if mount.get("type") != "tmpfs"]
+    return bool(shared) and all(mount.get("source") for mount in shared)

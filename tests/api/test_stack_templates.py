@@ -1,0 +1,96 @@
+"""What the compose files of public templates have, and docker compose accepts."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from api.formats.compose.loader.loading import load
+from api.formats.compose.loader.local_files import embed_local_files
+from consensus.log.features import LEVEL
+from scripts.plan_templates import list_templates, open_cluster, plan_template
+
+
+@pytest.fixture
+async def world(make_world: Any) -> Any:
+    made = make_world()
+    await made.found(feature_level=LEVEL)
+    return made
+
+
+async def deploy(admin: Any, folder: Path, services: dict[str, Any], *, embeds: bool = True) -> tuple[int, Any]:
+    volumes = {"data": {"driver_opts": {"type": "${TYPE}", "o": "${OPTIONS}", "device": "${DEVICE}"}}, "other": {}}
+    document = {"services": {name: {"image": "x", **keys} for name, keys in services.items()}, "volumes": volumes}
+    (folder / "compose.yaml").write_text(json.dumps(document))
+    project = load([folder / "compose.yaml"], name="shop")
+    project = embed_local_files(project, folder) if embeds else project
+    return await admin.send("PUT", "/stacks/shop", {"compose": project.document})
+
+
+@pytest.mark.parametrize("contents", [("", "a {}"), ("a {}", "")])
+async def test_empty_values_and_repeated_mounts(admin: Any, tmp_path: Path, contents: tuple[str, str]) -> None:
+    web = {"hostname": "${NAME}", "volumes": ["other:/data", "data:/data", "./custom.css:/custom.css:ro"]}
+    for content in contents:
+        (tmp_path / "custom.css").write_text(content)
+        status, answer = await deploy(admin, tmp_path, {"web": web})
+        assert status == 200, answer
+        assert (await admin.get("/config-files/custom.css/content?namespace=shop"))["content"] == content
+    assert [mount["name"] for mount in (await admin.get("/apps/web?namespace=shop"))["volumes"]] == ["data"]
+    status, answer = await admin.send("PUT", "/config-files/custom.css?namespace=shop", {"content": ""})
+    assert (status, answer["message"]) == (400, "content: expected 1 byte at least, got none")
+
+
+@pytest.mark.parametrize("embeds", [True, False])
+async def test_volumes_from(admin: Any, tmp_path: Path, embeds: bool) -> None:
+    services = {
+        "backup": {"volumes_from": ["worker:ro"]},
+        "worker": {"volumes_from": ["web"], "volumes": ["other:/logs"]},
+        "web": {"volumes": ["data:/data", "data:/logs", {"type": "tmpfs", "target": "/tmp"}]},
+    }
+    status, answer = await deploy(admin, tmp_path, services, embeds=embeds)
+    assert status == 200, answer
+    for name, read_only in (("worker", False), ("backup", True)):
+        mounts = (await admin.get(f"/apps/{name}?namespace=shop"))["volumes"]
+        found = {(mount["name"], mount["mount_path"], mount.get("read_only", False)) for mount in mounts}
+        assert found == {("data", "/data", read_only), ("other", "/logs", read_only)}
+    for source, web in (("container:web", services["web"]), ("web", {}), ("web", {"volumes": ["data:/a", "/b"]})):
+        status, answer = await deploy(admin, tmp_path, {"web": web, "job": {"volumes_from": [source]}}, embeds=embeds)
+        assert status == 400
+        assert "services.job.volumes_from: expected services with named volumes" in answer["message"]
+
+
+async def test_templates_are_laid_out_as_by_their_platforms(tmp_path: Path) -> None:
+    files = {
+        "templates/compose/blog.yaml": """# port: 80
+services:
+  web:
+    image: blog
+    exclude_from_hc: true
+    environment: [SERVICE_URL_BLOG, "URL=$SERVICE_URL_BLOG"]
+    volumes: ["posts/:/posts", {type: bind, source: ./a.conf, target: /a.conf, content: "a = 1"}]
+""",
+        "templates/compose/windows.yaml": "services: {web: {image: x, credential_spec: {file: a}}}",
+        "blueprints/blog/docker-compose.yml": """
+services: {web: {image: blog, environment: ["URL=${URL}"], volumes: ["../files/a.conf:/a.conf:ro"]}}
+""",
+        "blueprints/blog/template.toml": """variables.blog = "${domain}"
+config.env.URL = "https://${blog}"
+config.domains = [{serviceName = "web", port = 80, host = "${blog}"}]
+config.mounts = [{filePath = "a.conf", content = "a = 1"}]
+""",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    client, templates = await open_cluster(), list_templates(tmp_path, tmp_path)
+    plans = {name: await plan_template(client, *each, with_apps=True) for name, each in templates.items()}
+    assert "credential_spec: not supported" in plans.pop("coolify-windows").refusal
+    assert list(plans) == ["coolify-blog", "dokploy-blog"]
+    for plan in plans.values():
+        assert plan.refusal == ""
+        web = plan.apps["web"]
+        assert (web["env"]["URL"], web["routes"][0]["domain"]) == ("https://blog.example.com", "blog.example.com")
+        assert [mount["target"] for mount in web["configs"]] == ["/a.conf"]
