@@ -41,6 +41,14 @@ _STEPS = (
     ("memory", "`hivemind app update {app} --memory-limit SIZE` gives it more"),
 )
 """A part of the reason → what to do next."""
+_CORRECTIONS = (
+    (("nothing listens on",), "name the port on which the program listens"),
+    (("out of memory",), "raise the memory limit"),
+    (("pull", "no image"), "correct the image's name, or log in to its registry with `hivemind registry login HOST`"),
+    (("exited with code 126", "exited with code 127"), "correct the command, which the image cannot run"),
+    (("exited with code",), "look in the logs for a wrong variable, config file or command, and correct it"),
+)
+"""Parts of the reason for a rollback → what to change."""
 
 
 def suggest_next_step(app: str, reason: str) -> str:
@@ -48,6 +56,12 @@ def suggest_next_step(app: str, reason: str) -> str:
     if _ADVICE in reason:
         return ""
     return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
+
+
+def suggest_correction(reason: str) -> str:
+    """Return what to do after a rollback. The mistake is in the user's file or flags, since the app is as before."""
+    known = (correction for parts, correction in _CORRECTIONS if any(part in reason for part in parts))
+    return f"{next(known, 'correct the cause that is shown above')}, then deploy again"
 
 
 def _find_remedy(app: str, reason: str) -> str:

@@ -10,6 +10,7 @@ import click
 from hivemind.cli.connection.session import Session
 from hivemind.cli.exits import Exit, explain_interrupt
 from hivemind.cli.output.progress import Bar, show_bar
+from hivemind.cli.waits.diagnosis import suggest_correction
 from hivemind.cli.waits.polling import look_on_events
 from hivemind.client import Client
 
@@ -35,6 +36,8 @@ def wait_for_rollout(session: Session, deployment_id: str, timeout_s: float) -> 
             click.echo(f"\n{replica['container_id']} on {replica['node_id']}: {replica['message']}", err=True)
             click.echo(replica["logs"], nl=False, err=True)
             click.echo(f"Full logs: hivemind container logs {replica['container_id']}", err=True)
+        if last["status"] == "rolled_back" and last.get("failed_replicas"):
+            click.echo(f"Next: {suggest_correction(last['failed_replicas'][0]['message'])}", err=True)
         sys.exit(Exit.GENERAL)
     return str(last["message"])
 

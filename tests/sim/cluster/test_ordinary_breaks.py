@@ -25,16 +25,20 @@ LONGEST_S = 30
 SERVE = "test $$MODE != none && check-files || exit 3; listen 80"
 WEB = service(SERVE, environment={"MODE": "on"}, ports=["28080:80"], configs=["site"], restart="always")
 BREAKS = {
-    "image": ({"image": "busybxo:local"}, "busybxo"),
-    "port": ({"ports": ["28080:8080"], "expose": ["80"]}, "nothing listens on 8080"),
-    "command": ({"command": ["sh", "-c", "sevre"]}, "sevre: not found"),
-    "variable": ({"environment": {"MODE": "none"}}, "exited with code 3"),
-    "memory": ({"command": ["outgrow"], "mem_limit": "16m"}, "memory"),
-    "config file": ({"configs": ["broken"]}, "exited with code 3"),
-    "late crash": ({"command": ["listen", "80", "3"]}, "cannot find module"),
-    "migration": ({"depends_on": AFTER_MIGRATION, "environment": {"MODE": "new"}}, "relation exists"),
+    "image": ({"image": "busybxo:local"}, "busybxo", "correct the image's name"),
+    "port": ({"ports": ["28080:8080"], "expose": ["80"]}, "nothing listens on 8080", "name the port"),
+    "command": ({"command": ["sh", "-c", "sevre"]}, "sevre: not found", "correct the command"),
+    "variable": ({"environment": {"MODE": "none"}}, "exited with code 3", "wrong variable"),
+    "memory": ({"command": ["outgrow"], "mem_limit": "16m"}, "memory", "raise the memory limit"),
+    "config file": ({"configs": ["broken"]}, "exited with code 3", "config file"),
+    "late crash": ({"command": ["listen", "80", "3"]}, "cannot find module", "look in the logs"),
+    "migration": (
+        {"depends_on": AFTER_MIGRATION, "environment": {"MODE": "new"}},
+        "relation exists",
+        "`hivemind logs migrate -n shop`",
+    ),
 }
-"""The change of the service, and a part of the reason that the deploy must give."""
+"""The change of the service, and parts of the reason and of the next step that the deploy must give."""
 
 
 @pytest.mark.parametrize("name", BREAKS)
@@ -55,7 +59,7 @@ def test_a_broken_deploy(simulate, tmp_path, monkeypatch, name):
     stack, engine = Stack(cluster, tmp_path, "shop"), cluster.node(1).engine
     write(WEB)
     stack.deploy()
-    change, reason = BREAKS[name]
+    change, reason, step = BREAKS[name]
     if name == "image":
         ensure_image = engine.ensure_image
 
@@ -72,11 +76,13 @@ def test_a_broken_deploy(simulate, tmp_path, monkeypatch, name):
     said = " ".join(stack.deploy(code=1).split())
     assert time.monotonic() - began_s < LONGEST_S, said
     assert reason in said
-    assert list_commands(said), said
+    assert step in said.partition("Next: ")[2], said
 
     def serves_as_before():
         app = stack.get("/apps/web")
         return (app["status"], app["image"], app["env"]) == ("running", WEB["image"], WEB["environment"])
 
     wait_until(serves_as_before, LONGEST_S, poll_s=1)
-    assert list_commands(stack.run("status"))
+    status = stack.run("status")
+    assert "of shop/web failed: " in status
+    list_commands(status)
