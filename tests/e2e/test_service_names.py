@@ -15,7 +15,8 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.lab
 
 NGINX = "user nginx; events {} http { server { listen 80; location / { proxy_pass http://api:3000; } } }"
-# `api` binds to its own name, and is healthy only after `front` has started and `seed` has reached it.
+# `api` binds to the address of its own name, which httpd takes only as a number. It is healthy only after `front` has
+# started and `seed` has reached it.
 COMPOSE = """
 services:
   api:
@@ -27,7 +28,7 @@ services:
         mkdir -p /w/cgi-bin; echo release RELEASE > /w/index.html
         printf '#!/bin/sh\\ntouch /w/seeded; echo\\n' > /w/cgi-bin/seed; chmod +x /w/cgi-bin/seed
         [ RELEASE = 1 ] || touch /w/seeded
-        exec httpd -f -p api:3000 -h /w
+        exec httpd -f -p $$(ping -c1 -W1 api | head -n1 | cut -d'(' -f2 | cut -d')' -f1):3000 -h /w
     healthcheck: {test: [CMD, wget, -q, -O, /dev/null, "http://api:3000/seeded"], interval: 1s, start_period: 120s}
     stop_grace_period: 0s
   front:
