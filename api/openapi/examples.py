@@ -47,6 +47,7 @@ _BY_NAME: dict[str, Any] = {
     "replicas": 2,
     "mount_path": "/data",
     "anonymous_volumes": ["/var/lib/data"],
+    "empty": [".gitkeep"],
     "host_path": "/srv/data",
     "working_dir": "/app",
     "mode": "0440",

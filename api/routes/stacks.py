@@ -21,6 +21,7 @@ from api.formats.compose import traefik_static
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.networks import check_isolation
+from api.formats.compose.node_paths import warn_of_node_paths
 from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
 from api.formats.compose.stored_files import list_own_volumes, load_files, plan_storage
@@ -32,7 +33,7 @@ from api.resources.names import get_read_need
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, answer_logs
-from api.views.stack import LABEL, StackDetail, StackItem, apps_by_stack, stack_detail, stack_item
+from api.views.stack import FOLDER_LABEL, LABEL, StackDetail, StackItem, apps_by_stack, stack_detail, stack_item
 from consensus.model.app import App
 from consensus.model.namespace import Name, short
 from consensus.model.published_port import PublishedPort
@@ -121,6 +122,8 @@ async def deploy_stack(call: Call) -> Response:
     done = await deploy(
         call, name, objects, owner=Owner(LABEL, name), prune=body.prune, dry_run=body.dry_run, more=more
     )
+    # Only now: the deploy has checked that the user may mount paths of nodes.
+    warnings += await warn_of_node_paths(call, objects.apps.values())
     message = "Nothing was changed" if body.dry_run else "Stack deployed successfully"
     return Response(StackAnswer(name=name, message=message, objects=done.objects, warnings=[*done.warnings, *warnings]))
 
@@ -159,9 +162,11 @@ async def read_compose_file(call: Call) -> Response:
     state, present = call.state, {}
     # Only those who may deploy the stack learn what it has.
     if call.identity.reach(SEE_ENV).holds(name):
+        volumes = [row for row in state.volumes.values() if row.namespace == name]
         present = {
             "secrets": {short(row.name) for row in state.secrets.values() if row.namespace == name},
-            "volumes": {short(row.name) for row in state.volumes.values() if row.namespace == name},
+            "volumes": {short(row.name) for row in volumes},
+            "folders": {short(row.name) for row in volumes if FOLDER_LABEL in row.labels},
             "images": {row.name for row in state.cluster_images.values() if row.namespace == name and row.digest},
         }
     return Response(await trio.to_thread.run_sync(read_project, name, body, present))

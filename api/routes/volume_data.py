@@ -17,7 +17,7 @@ from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.byte_body import Archive
 from api.http.errors import Conflict, InvalidRequest
-from api.http.parameter import Parameter
+from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.route import Route
@@ -31,6 +31,7 @@ from consensus.model.volume import Volume
 from consensus.queries.namespaces import map_homes
 from consensus.queries.volume_copies import describe_absent, find_live_copy, list_blocking_users
 from consensus.store.names import find_or_make_key
+from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.gateway import (
     ARRIVED,
     COPY,
@@ -179,6 +180,21 @@ async def restore(call: Call) -> Response:
     _refuse_users(call, volume, node_id)
     fill = partial(call.deps.volumes.restore, node_id, volume.name, call.pieces)
     return await _restored(call, volume, node_id, fill, "Volume restored successfully")
+
+
+async def sync(call: Call) -> Response:
+    """Copy the edits of a folder to a volume, except over files that containers have changed.
+
+    The body is a compressed tar archive with ``index.json``, which describes the folder, and the contents of the
+    edited files, named by their SHA-256. `hivemind stack deploy` sends it.
+    """
+    volume, dry_run = _find(call), call.query.boolean("dry_run")
+    if volume.snapshot:
+        raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")
+    report = await call.deps.volumes.sync(_home(volume), volume.name, call.pieces, dry_run=dry_run)
+    if not (dry_run or report.conflicts):
+        call.note(f"{len(report.copied)} files copied, {len(report.removed)} removed")
+    return Response(report)
 
 
 async def restore_stored(call: Call) -> Response:
@@ -362,6 +378,19 @@ ROUTES = (
         parameters=(_NODE,),
         upload=True,
         answer=DataAnswer,
+        batchable=False,
+        replicated=False,
+    ),
+    Route(
+        method="PUT",
+        path="/volumes/{volume_name}/sync",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=sync,
+        owner=_VOLUME,
+        parameters=(Parameter("dry_run", Kind.BOOLEAN, "only list the edits; the archive needs only its index"),),
+        upload=True,
+        answer=SyncReport,
         batchable=False,
         replicated=False,
     ),

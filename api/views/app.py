@@ -36,7 +36,7 @@ from consensus.model.findings import is_about_ports
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.http_route import HttpRoute
 from consensus.model.image import known_digest
-from consensus.model.mounts import AbsolutePath, BindMount, DataMount, Id, ScratchMount
+from consensus.model.mounts import AbsolutePath, BindMount, DataDirectory, DataMount, Id, ScratchMount
 from consensus.model.namespace import short
 from consensus.model.quantity import Duration, Memory
 from consensus.model.side_container import SideContainer
@@ -282,6 +282,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     aliases: list[str] = field(default_factory=list)
     routes: list[HttpRoute] = field(default_factory=list)
     anonymous_volumes: list[AbsolutePath] = field(default_factory=list)
+    data_directories: list[DataDirectory] = field(default_factory=list)
     image_volumes: Literal["keep", "discard"] = "keep"
     endpoint_mode: EndpointMode | None = None
     virtual_services: list[VirtualService] = field(default_factory=list)

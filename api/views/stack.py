@@ -18,6 +18,8 @@ from consensus.store.state import State
 
 LABEL = "hivemind.stack"
 """Label of the apps of a stack; its value is the stack's name."""
+FOLDER_LABEL = "hivemind.folder"
+"""Label of the volumes that began as copies of a project's files."""
 
 
 class StackItem(Struct, frozen=True, kw_only=True):

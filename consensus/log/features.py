@@ -110,7 +110,7 @@ from consensus.model.health_check import HealthCheck, HttpProbe, TcpProbe
 from consensus.model.hook import Hook
 from consensus.model.job import JobSpec
 from consensus.model.join_token import JoinToken
-from consensus.model.mounts import ScratchMount, VolumeMount
+from consensus.model.mounts import DataMount, ScratchMount, VolumeMount
 from consensus.model.namespace import Reference
 from consensus.model.network import Network
 from consensus.model.network_policy import NetworkPolicy, Selector
@@ -143,6 +143,8 @@ DOMAINS_OF_NAMESPACES = 4
 """From this level on, a user of some namespaces cannot add routes to the domains of others."""
 ANONYMOUS_VOLUMES = 4
 """From this level on, replicas pass on the data in their images' `VOLUME` paths and in their anonymous volumes."""
+PROJECT_MOUNTS = 4
+"""From this level on, mounts of stacks and manifests hide the image's files, and config files can be writable."""
 VOLUME_COPIES = 4
 """From this level on, the cluster has records of the copies of local volumes' data."""
 BOUND_CREDENTIALS = 4
@@ -306,6 +308,9 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Selector, "namespace"): 3,
     (Selector, "expressions"): 3,
     **{(kind, "anonymous_volumes"): 4 for kind in (AppSpec, JobSpec, SideContainer)},
+    **{(kind, "data_directories"): 4 for kind in (AppSpec, JobSpec, SideContainer)},
+    (DataMount, "writable"): 4,
+    (VolumeMount, "no_copy"): 4,
     (AppSpec, "image_volumes"): 4,
     **{(ScratchMount, name): 4 for name in ("executable", "mode", "uid", "gid")},
     (AppSpec, "endpoint_mode"): 4,

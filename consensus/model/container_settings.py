@@ -20,7 +20,7 @@ from consensus.model.container_values import (
     user,
 )
 from consensus.model.health_check import HealthCheck, LifecycleAction
-from consensus.model.mounts import AbsolutePath, BindMount, DataMount, Id, ScratchMount
+from consensus.model.mounts import AbsolutePath, BindMount, DataDirectory, DataMount, Id, ScratchMount
 from consensus.model.quantity import Memory, memory_bytes, unreadable
 from consensus.model.resources import Resources
 
@@ -88,6 +88,7 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
         anonymous_volumes: paths at which each replica has a volume of its own, with a generated name. It starts with
             the image's files, and the replica's successors find it again. For a job, it is deleted with the attempt.
         secrets, configs: secrets and config files, as files or variables.
+        data_directories: directories that have only the files of `secrets` and `configs`, and not those of the image.
         startup_check: until it has passed, the other checks do not run. Too many failures restart the container.
         readiness_check: while it fails, the container gets no requests; it is not restarted. `health_check` then only
             decides about restarts.
@@ -126,6 +127,12 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
     post_start: LifecycleAction | None = None
     pre_stop: LifecycleAction | None = None
     anonymous_volumes: list[AbsolutePath] = field(default_factory=list)
+    data_directories: list[DataDirectory] = field(default_factory=list)
+
+    @property
+    def has_data_mounts(self) -> bool:
+        """Whether the node must write secrets, configs or their directories for the container."""
+        return bool(self.secrets or self.configs or self.data_directories)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Checks beyond the types: pairs of field path and what was expected there."""

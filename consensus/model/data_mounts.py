@@ -8,7 +8,7 @@ from posixpath import normpath
 from signal import Signals
 
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.mounts import DataKind, DataMount
+from consensus.model.mounts import DataKind, DataMount, normal
 
 
 def mounted(settings: ContainerSettings) -> Iterator[tuple[DataKind, DataMount]]:
@@ -45,6 +45,11 @@ def data_problems(
             if path in paths:
                 yield f"{field}.target", f"{path} is the path of {paths[path]}, too"
             paths[path] = files[path] = field
+    for i, directory in enumerate(settings.data_directories):
+        for j, name in enumerate(directory.empty):
+            field, path = f"data_directories[{i}].empty[{j}]", f"{normal(directory.mount_path)}/{name}"
+            # A directory counts as a file in it, which no file may be above.
+            files.setdefault(f"{path}." if name.endswith("/") else path, field)
     yield from _nested_files(files)
 
 
@@ -54,7 +59,8 @@ def _nested_files(fields: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     for pair in pairwise(sorted(fields, key=lambda path: f"{path}/")):
         if pair[1].startswith(f"{pair[0]}/"):
             other, path = sorted(pair, key=position.__getitem__)
-            yield f"{fields[path]}.target", f"{path} and {other}, the path of {fields[other]}, cannot both be files"
+            field = fields[path] if fields[path].startswith("data_directories") else f"{fields[path]}.target"
+            yield field, f"{path} and {other}, the path of {fields[other]}, cannot both be files"
 
 
 def _own_problems(mount: DataMount) -> Iterator[tuple[str, str]]:
@@ -68,6 +74,8 @@ def _own_problems(mount: DataMount) -> Iterator[tuple[str, str]]:
         yield "env", f"expected a variable name without '=', got {mount.env!r}"
     if mount.target is not None:
         yield "target", "expected none with env: a variable has no file"
+    if mount.writable:
+        yield "writable", "expected false with env: a variable has no file"
     if mount.follows:
         yield (
             "on_change",

@@ -34,6 +34,7 @@ class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
         sub_path: mount this directory or file of the volume, not the whole volume.
         per_replica: whether each replica has a volume of its own, which its successors find again: replica 2 of an app
             with volume `data` mounts `data-2`.
+        no_copy: whether an empty volume stays empty. By default it gets the files that the image has at `mount_path`.
     """
 
     name: Reference
@@ -42,6 +43,7 @@ class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     shared: bool | None = None
     sub_path: Annotated[str, Meta(min_length=1, max_length=4096)] | None = None
     per_replica: bool = False
+    no_copy: bool = False
 
     def of_slot(self, slot: int) -> VolumeMount:
         """The mount of the replica in `slot`. Its own volume has a single writer, unless `shared` is set."""
@@ -114,6 +116,8 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         env: the variable that gets the value. There is no file then.
         mode: the permissions of the file as an octal number, such as ``0440``.
         uid, gid: the owner and the group of the file; by default root.
+        writable: whether the container may change the file. Each replica has its own copy in its node's memory, whose
+            changes are lost when the replica is replaced, the machine restarts, or the file gets a new version.
         on_change: what happens when the secret or config gets a new version, unless `version` is set: the replicas are
             replaced by the app's update strategy (roll), the file is replaced and the container gets `signal` (signal),
             only the file is replaced (write), or the next deployment uses the new version (none).
@@ -131,6 +135,7 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     on_change: Literal["roll", "signal", "write", "none"] = "roll"
     signal: str = "SIGHUP"
     pinned: int = 0
+    writable: bool = False
 
     @property
     def used_version(self) -> int:
@@ -149,6 +154,18 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return target if target.startswith("/") else folder + target
 
 
+class DataDirectory(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A read-only directory with only the secrets and configs whose targets are in it. It hides the image's files.
+
+    Attributes:
+        mount_path: in the container.
+        empty: the relative paths of its empty files, and with a final slash those of its empty directories.
+    """
+
+    mount_path: AbsolutePath
+    empty: list[Annotated[str, Meta(min_length=1, max_length=4096)]] = []
+
+
 class Mounting(Protocol):
     """A container of a replica, as far as its mounts are concerned: the main one or a `SideContainer`."""
 
@@ -164,6 +181,9 @@ class Mounting(Protocol):
     @property
     def anonymous_volumes(self) -> Sequence[str]: ...
 
+    @property
+    def data_directories(self) -> Sequence[DataDirectory]: ...
+
 
 def mount_paths(container: Mounting) -> Iterator[tuple[str, str]]:
     """All mounts of a container, as pairs of field path and path in the container."""
@@ -171,6 +191,7 @@ def mount_paths(container: Mounting) -> Iterator[tuple[str, str]]:
     yield from ((f"binds[{i}]", mount.mount_path) for i, mount in enumerate(container.binds))
     yield from ((f"scratch[{i}]", mount.mount_path) for i, mount in enumerate(container.scratch))
     yield from ((f"anonymous_volumes[{i}]", path) for i, path in enumerate(container.anonymous_volumes))
+    yield from ((f"data_directories[{i}]", each.mount_path) for i, each in enumerate(container.data_directories))
 
 
 def mount_problems(container: Mounting) -> Iterator[tuple[str, str]]:
@@ -186,6 +207,10 @@ def mount_problems(container: Mounting) -> Iterator[tuple[str, str]]:
         yield from _volume_problems(f"volumes[{i}]", volume)
     for i, bind in enumerate(container.binds):
         yield from _path_problems(f"binds[{i}].host_path", bind.host_path, root=True)
+    for i, directory in enumerate(container.data_directories):
+        for j, path in enumerate(directory.empty):
+            if "\0" in path or not {"", ".", ".."}.isdisjoint(path.removesuffix("/").split("/")):
+                yield f"data_directories[{i}].empty[{j}]", f"expected a relative path without '..', got {path!r}"
     for i, scratch in enumerate(container.scratch):
         if scratch.size is not None:
             yield from unreadable(f"scratch[{i}].size", memory_bytes, scratch.size)

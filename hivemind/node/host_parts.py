@@ -7,7 +7,7 @@ from hivemind.node.fact_keeper import FactKeeper
 from runtime.node.conditions import NodeConditions, condition_reporter
 from runtime.node.disks import DiskWatch
 from runtime.supervision.supervisor import Part
-from runtime.volumes.host_paths import HostPaths, path_reporter
+from runtime.volumes.host_paths import FIND_PATHS, HostPaths, path_reporter
 
 
 class HostParts:
@@ -15,6 +15,7 @@ class HostParts:
         config, node_id, fsm = core.config, core.node_id, core.fsm
         self.conditions = NodeConditions()
         host_paths = HostPaths(fsm, core.engine, local=core.engine_is_local)
+        core.nodes.serve(FIND_PATHS, host_paths.find)
         self.path_reporter = path_reporter(node_id, core.boot_id, fsm, core.proposer, host_paths)
         self.condition_reporter = condition_reporter(node_id, core.boot_id, fsm, core.proposer, self.conditions)
         self.fact_keeper = FactKeeper(

@@ -90,7 +90,7 @@ class DataDelivery:
         Raises:
             DataUnavailable: a value does not exist, or this node cannot deliver it.
         """
-        if not (settings.secrets or settings.configs):
+        if not settings.has_data_mounts:
             return NOTHING
         settings = self._latest(task_id, settings)
         await self._write(task_id, settings)
@@ -111,10 +111,9 @@ class DataDelivery:
 
     async def _write(self, task_id: str, settings: ContainerSettings) -> list[DataFile]:
         plan = data_plan(settings, self._path(task_id, settings))
-        if self._remote and plan.files:
-            raise DataUnavailable(
-                f"{plan.files[0].value}: the container engine is on another machine, so it gets no files: use env"
-            )
+        if self._remote and plan.mounts:
+            what = plan.files[0].value if plan.files else plan.mounts[0].target
+            raise DataUnavailable(f"{what}: the container engine is on another machine, so it gets no files: use env")
         # The embedded engine's tasks are not in a container, and must be able to reach the files on the machine.
         reader = user_ids(settings.user).uid if settings.user and self._engine.name == "process" else None
 

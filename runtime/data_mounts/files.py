@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 import shutil
@@ -10,11 +11,15 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from runtime.data_mounts.plan import DataFile, DataPlan, DataVersion, inside
 
 VARIABLES = "variables.json"
 """The container's variables with secret values."""
+_WRITTEN = "written.json"
+"""The version that each writable file began with."""
+_EMPTY_FILE = 0o644
 _SHOWN_FOLDER = 0o755
 _PASSABLE_FOLDER = 0o711
 _PRIVATE_FOLDER = 0o700
@@ -38,9 +43,44 @@ def write(folder: Path, plan: DataPlan, value: Value, *, reader: int | None = No
     if plan.variables:
         texts = {name: _text(version, value(version)) for name, version in plan.variables.items()}
         _replace(folder, folder / VARIABLES, msgspec.json.encode(texts), _PRIVATE_FILE)
-    changed = [file for file in plan.files if _write(folder, file, value(file.value))]
-    _remove_others(folder, (inside(folder, file.path) for file in plan.files))
+    begun = _read_written(folder)
+    due = [file for file in plan.files if not (file.writable and begun.get(file.path) == file.value)]
+    changed = [file for file in due if _write(folder, file, value(file.value))]
+    if any(file.writable for file in due):
+        versions = {file.path: file.value for file in plan.files if file.writable}
+        _replace(folder, folder / _WRITTEN, msgspec.json.encode(versions), _PRIVATE_FILE)
+    _make_empty(folder, plan)
+    paths = (*(file.path for file in plan.files), *plan.empty_files, *plan.folders)
+    _remove_others(folder, (inside(folder, path) for path in paths))
     return changed
+
+
+def _read_written(folder: Path) -> dict[str, DataVersion]:
+    try:
+        return msgspec.json.decode((folder / _WRITTEN).read_bytes(), type=dict[str, DataVersion])
+    except FileNotFoundError:
+        return {}
+
+
+def _make_empty(folder: Path, plan: DataPlan) -> None:
+    """Create the empty files and folders. The process engine replaces those that are mount points by links."""
+    for path in (inside(folder, each) for each in (*plan.empty_files, *plan.folders)):
+        _refuse_links(folder, path.parent)
+    for path in (inside(folder, each) for each in plan.empty_files):
+        if not os.path.lexists(path):
+            _make_shown(folder, path.parent)
+            _replace(folder, path, b"", _EMPTY_FILE)
+    for path in (inside(folder, each) for each in plan.folders):
+        if not os.path.lexists(path):
+            _make_shown(folder, path)
+
+
+def _refuse_links(folder: Path, path: Path) -> None:
+    """Raise OSError if `path` leads through a link, behind which containers may write."""
+    while path != folder:
+        if path.is_symlink():
+            raise OSError(errno.ELOOP, "the process engine cannot put it inside another mount", path.name)
+        path = path.parent
 
 
 def _let_in(folder: Path, user: int) -> None:
@@ -71,6 +111,10 @@ def _text(version: DataVersion, value: bytes) -> str:
 
 def _write(folder: Path, file: DataFile, content: bytes) -> bool:
     path = inside(folder, file.path)
+    _refuse_links(folder, path)
+    if file.writable and os.geteuid() != 0:
+        # Compose files make most files writable without need, so their owner must not keep a container from starting.
+        file = replace(file, uid=None, gid=None)
     _make_shown(folder, path.parent)
     if not path.exists():
         _replace(folder, path, content, file.mode, file.uid, file.gid)

@@ -233,7 +233,7 @@ class Operations:
 
     async def _deliver(self, task_id: str, settings: ContainerSettings) -> Delivered:
         """Write the secrets and configs of a container before it is created or started."""
-        if not (settings.secrets or settings.configs):
+        if not settings.has_data_mounts:
             return NOTHING
         if self._data is None:
             raise DataUnavailable("this node cannot deliver secrets and configs")

@@ -12,6 +12,7 @@ inventory    pure: compares the engine's volumes with the cluster's records
 uses         keeps a volume's data from being replaced while a container uses it
 turns        makes a container wait for others that write to the same volume
 data         usage, backup, restore and copy of this node's volumes; `results` has their values and errors
+folder_plan  pure: which edits of a client's folder go to its volume; `folder_sync` copies them
 thread_streams  streams between the event loop and worker threads
 directories  replaces a volume's directory atomically
 archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase

@@ -20,6 +20,8 @@ from runtime.engine.errors import EngineError
 from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.directories import copy_contents, replace_contents
+from runtime.volumes.folder_plan import SyncReport
+from runtime.volumes.folder_sync import forget_base, sync_folder
 from runtime.volumes.provider import VolumeProvider, made_whole
 from runtime.volumes.results import (
     ArchiveRefused,
@@ -51,6 +53,7 @@ class VolumeData:
         self._cleaner = cleaner
         self._node_id = provider.node_id
         self._changing: set[str] = set()
+        self._syncing: set[str] = set()
 
     async def usage(self, name: str) -> VolumeContents:
         directory = self._directory(name, await self._find(name))
@@ -111,6 +114,24 @@ class VolumeData:
                 done = await trio.to_thread.run_sync(replace_contents, directory, fill, abandon_on_cancel=False)
         return ArrivedData(done.size_bytes, done.files, new)
 
+    async def sync(self, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
+        """Copy the edits of a client's folder to the volume, which containers may use. See `folder_sync`."""
+        if name in self._syncing:
+            raise VolumeBusy(f"another deploy is copying files to volume {name!r}")
+        self._syncing.add(name)
+        try:
+            with self._reading(name), _disk_errors(name):
+                directory, volume = self._directory(name, await self._find(name)), self._provider.find(name)
+                if not dry_run:
+                    self._provider.uses.note_write(name)
+                read = cast(IO[bytes], ThreadReader(pieces))
+                created_at_s = 0.0 if volume is None else volume.created_at_s
+                return await trio.to_thread.run_sync(
+                    partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s)
+                )
+        finally:
+            self._syncing.discard(name)
+
     async def copy(self, source: str, name: str) -> ArrivedData:
         """Give `name` a copy of the contents of `source`, which is also on this node.
 
@@ -164,6 +185,8 @@ class VolumeData:
                 found, new = None, self._provider.new_name(name)
         if found is not None:
             yield self._directory(name, found), new
+            with _disk_errors(name):
+                await trio.to_thread.run_sync(forget_base, Path(found.path))
             return
         self._cleaner.filling(new)
         try:

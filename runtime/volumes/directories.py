@@ -78,6 +78,19 @@ def remove_left_over(directory: Path) -> None:
         remove_tree(left_over)
 
 
+@contextmanager
+def staging_beside(directory: Path) -> Iterator[Path]:
+    """Yield a new, empty directory on the disk of `directory`, and remove it afterwards. Raises OSError."""
+    remove_left_over(directory)
+    private = _new_beside(directory)
+    try:
+        # One level down, because an archive sets the owner and the permissions of the directory that it is put into.
+        (private / "files").mkdir()
+        yield private / "files"
+    finally:
+        remove_tree(private)
+
+
 def copy_contents(source: Path, target: Path) -> None:
     """Copy into an empty directory all but sockets, as archives do, with everything that archives keep.
 

@@ -11,6 +11,7 @@ from runtime.peers.pieces import Download, declare_download, declare_upload
 from runtime.peers.responses import ErrorFamily
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
+from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.results import (
     KINDS,
     ArchiveRefused,
@@ -59,6 +60,13 @@ class RestoreStoredRequest(Struct, frozen=True):
     volume: str
 
 
+class SyncRequest(Struct, frozen=True):
+    """Copy the edits of a client's folder to the volume, or with `dry_run` only list them."""
+
+    name: str
+    dry_run: bool
+
+
 USAGE = Service("volume.usage", str, VolumeContents, _READ_TIMEOUT_S, VOLUME_ERRORS)
 COPY = Service("volume.copy", CopyRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 FETCH = Service("volume.fetch", FetchRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
@@ -69,6 +77,7 @@ STORED = Service("volume.stored", str, list[StoredBackup], _READ_TIMEOUT_S, VOLU
 RESTORE_STORED = Service("volume.restore_stored", RestoreStoredRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 BACKUP = declare_download("volume.backup", BackupRequest, VOLUME_ERRORS)
 RESTORE = declare_upload("volume.restore", str, ArrivedData, VOLUME_ERRORS, ArchiveRefused)
+SYNC = declare_upload("volume.sync", SyncRequest, SyncReport, VOLUME_ERRORS, ArchiveRefused)
 
 
 class VolumeGateway:
@@ -89,6 +98,7 @@ class VolumeGateway:
         nodes.serve(RESTORE_STORED, lambda request: backups.restore(request.schedule, request.backup, request.volume))
         nodes.serve_streaming(BACKUP, self._pack)
         nodes.serve_streaming(RESTORE, local.restore)
+        nodes.serve_streaming(SYNC, lambda request, pieces: local.sync(request.name, pieces, dry_run=request.dry_run))
 
     def _pack(self, request: BackupRequest) -> Download:
         return self._local.backup(request.name, request.compression, moving=request.moving, kept=request.kept)
@@ -108,6 +118,10 @@ class VolumeGateway:
     async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
         """Replace the contents of the volume with those of an archive, once all of `pieces` has been read."""
         return await self._nodes.call_streaming(node_id, RESTORE, name, pieces)
+
+    async def sync(self, node_id: str, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
+        """Copy the edits of the folder that an archive describes to the volume."""
+        return await self._nodes.call_streaming(node_id, SYNC, SyncRequest(name, dry_run), pieces)
 
 
 async def _ignore_arrival(name: str) -> None:

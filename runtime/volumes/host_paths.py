@@ -20,8 +20,11 @@ from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.node.reporter import NodeReporter
+from runtime.peers.nodes import Service
 
 LOOK_INTERVAL_S = 2.0
+FIND_PATHS = Service("node.find_paths", list[str], list[str])
+"""Returns those of the given paths that exist."""
 
 
 class HostPaths:
@@ -54,8 +57,13 @@ class HostPaths:
 
     async def _look(self, state: State) -> Mapping[str, bool]:
         paths = await trio.to_thread.run_sync(_mounted, state) if state.specs else []
-        if not paths:
-            return {}
+        return await self._check(paths) if paths else {}
+
+    async def find(self, paths: list[str]) -> list[str]:
+        """Return those of `paths` that exist."""
+        return [path for path, exists in (await self._check(paths)).items() if exists]
+
+    async def _check(self, paths: list[str]) -> Mapping[str, bool]:
         if self._sees_files is None:
             self._sees_files = await self._finds_data_root()
         return await trio.to_thread.run_sync(_existing, paths) if self._sees_files else dict.fromkeys(paths, True)

@@ -50,6 +50,7 @@ def mount_of(mount: VolumeMount, volume: Volume | None, engine_name: str) -> Mou
                 target=mount.mount_path,
                 read_only=read_only,
                 sub_path=mount.sub_path or "",
+                is_scratch=mount.no_copy,
                 name=name,
             )
 

@@ -67,6 +67,7 @@ from runtime.proxy.handled_request import HandledRequest, RequestQuery
 from runtime.registry.messages import refusal
 from runtime.user_urls import UserUrls
 from runtime.volumes import gateway as volumes
+from runtime.volumes.host_paths import FIND_PATHS
 from tests.api.fake_charts import FakeCharts
 from tests.api.fake_scans import FakeScans
 from tests.api.fake_volumes import FakeVolumes
@@ -295,6 +296,7 @@ class FakeNodes:
             READ_USAGE: lambda node, query: world.usage.read(node, query),
             READ_REQUESTS: lambda node, query: world.requests.read(node, query),
             READ_LOG: self._fail,
+            FIND_PATHS: self._fail,
             images.LIST: lambda node, _: world.images.all(node),
             images.PROGRESS: lambda node, _: world.images.under_way(node),
             images.PULL: lambda node, request: world.images.pull(node, *astuple(request)),

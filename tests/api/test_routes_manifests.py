@@ -268,14 +268,9 @@ async def test_a_node_port_without_a_number_gets_a_free_one(admin: Any) -> None:
 
 async def test_empty_values(admin: Any) -> None:
     status, answer = await applied(admin, documents(EMPTY))
-    assert (status, answer["warnings"]) == (
-        200,
-        [
-            "Deployment a.containers[a].volumeMounts[c]: without the empty files x",
-            "Deployment a.containers[a].volumeMounts[s]: without the empty files NONE",
-        ],
-    ), answer
+    assert (status, answer["warnings"]) == (200, []), answer
     app = await admin.get("/apps/a")
+    assert app["data_directories"] == [{"mount_path": "/c", "empty": ["x"]}, {"mount_path": "/s", "empty": ["NONE"]}]
     assert (app["env"], [each["target"] for each in app["configs"]]) == ({"NONE": ""}, ["/c/y"])
     assert sorted(each.get("env") or each["target"] for each in app["secrets"]) == ["/s/y", "y"]
 

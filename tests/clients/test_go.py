@@ -32,6 +32,7 @@ STREAMED = {
     "GET /volumes/{}/backup",
     "GET /kept-copies/{}/backup",
     "PUT /volumes/{}/restore",
+    "PUT /volumes/{}/sync",
     "GET /cluster/backup",
     "POST /images/build",
     "GET /containers/{}/files",

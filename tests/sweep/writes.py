@@ -337,6 +337,8 @@ def _volumes(scene: Scene) -> dict[str, Any]:
         {"type": "hostpath", "path": "/tmp"},
         {"type": "nfs", "node": None, "server": "127.0.0.1", "path": "/x"},
     )
+
+    index = {"index.json": '{"entries": {"a": ["directory"]}}'}
     one = "/volumes/{volume_name}"
     return {
         "POST /volumes/create": [
@@ -346,6 +348,7 @@ def _volumes(scene: Scene) -> dict[str, Any]:
         "POST /volumes/delete": of_volume(lambda name: Write({"name": name})),
         f"PUT {one}/restore": of_volume(lambda name: Write(archive({"a": "b"}, compressed=True), [name])),
         f"POST {one}/restore": of_volume(from_backup),
+        f"PUT {one}/sync": of_volume(lambda name: Write(archive(index, compressed=True), [name])),
         f"POST {one}/clone": of_volume(lambda name: Write({"name": f"{name}-copy"}, [name])),
         f"POST {one}/snapshots": of_volume(lambda name: Write({"name": f"{name}-copy"}, [name])),
         f"POST {one}/reset": of_volume(lambda name: Write(None, [name], status=409)),

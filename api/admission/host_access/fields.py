@@ -23,7 +23,7 @@ from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, Life
 from consensus.model.hook import Hook, Hooks
 from consensus.model.http_route import HttpRoute, Redirect
 from consensus.model.job import JobSpec, KeptRuns
-from consensus.model.mounts import BindMount, DataMount, ScratchMount, VolumeMount
+from consensus.model.mounts import BindMount, DataDirectory, DataMount, ScratchMount, VolumeMount
 from consensus.model.pipeline import PipelineBuild, PipelineDeployment, PipelineRuns, PipelineSpec, PipelineTests
 from consensus.model.pipeline_cache import PipelineCache
 from consensus.model.pipeline_step import PipelineStep, StepSecret
@@ -74,7 +74,7 @@ _CONTAINER = {
     # Nodes ask the registry before they use an image that another namespace has pulled.
     **_all(CONFINED, "image image_digest pull_policy"),
     **_all(CONFINED, "entrypoint command args env env_fields working_dir user group_add read_only cap_drop"),
-    **_all(CONFINED, "stdin_open init stop_signal volumes scratch anonymous_volumes secrets configs"),
+    **_all(CONFINED, "stdin_open init stop_signal volumes scratch anonymous_volumes secrets configs data_directories"),
     # Probes have no host: they go to the replica's own address.
     **_all(CONFINED, "startup_check readiness_check post_start pre_stop"),
     # The node's reserve bounds the resources, and the node chooses the log driver.
@@ -114,12 +114,13 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     VolumeMount: {
         "name": Rule(power=values.bound_volume),
         "sub_path": Rule(reserved=values.host_sub_path),
-        **_all(CONFINED, "mount_path read_only per_replica"),
+        **_all(CONFINED, "mount_path read_only per_replica no_copy"),
         "shared": FREE,
     },
     BindMount: {**_all(CONFINED, "host_path mount_path read_only"), "shared": FREE},
     ScratchMount: {**_all(CONFINED, "mount_path name"), **_all(FREE, "memory size executable mode uid gid")},
-    DataMount: {**_all(CONFINED, "name version target env mode uid gid on_change signal"), "pinned": FREE},
+    DataDirectory: _all(CONFINED, "mount_path empty"),
+    DataMount: {**_all(CONFINED, "name version target env mode uid gid on_change signal writable"), "pinned": FREE},
     Port: _all(CONFINED, "container_port host_port protocol name service service_port host_address"),
     HttpRoute: _all(
         CONFINED,

@@ -17,6 +17,7 @@ from api.formats.apply.endpoints import adapt_endpoints
 from api.formats.apply.fields import PlanFields
 from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
+from api.formats.apply.older_mounts import downgrade_mounts
 from api.formats.apply.wanted import Owner, Wanted
 from api.http.errors import Conflict, InvalidRequest, translate_refusal
 from api.specs import data_body, image_pins
@@ -25,7 +26,7 @@ from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_sett
 from api.specs.secret_values import has_value
 from api.views.differences import FieldChange
 from api.views.guard_warnings import warn_of_placement
-from consensus.log.features import ANONYMOUS_VOLUMES, ENDING_APPS, NAMES_PER_NAMESPACE
+from consensus.log.features import ANONYMOUS_VOLUMES, ENDING_APPS, NAMES_PER_NAMESPACE, PROJECT_MOUNTS
 from consensus.model.anonymous_volume import downgraded
 from consensus.model.secret import SecretUnavailable
 from consensus.model.workload import WorkloadSpec
@@ -106,6 +107,8 @@ async def deploy(
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
     wanted = adapt_endpoints(call.state, wanted)
+    if call.state.feature_level < PROJECT_MOUNTS:
+        wanted = downgrade_mounts(wanted)
     same_secrets = await _find_same_secrets(call, namespace, wanted)
     dismisses = call.state.feature_level >= ENDING_APPS and call.identity.reach(_DISMISS).holds(namespace)
     state = call.state

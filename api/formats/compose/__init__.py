@@ -7,6 +7,7 @@ aliases.py           the other names under which the services of a project find 
 files.py             a compose file as text, with the files beside it
 model.py             the project as ``docker compose config --format json`` prints it
 networks.py          the networks of a compose project, and who is in them
+node_paths.py        warnings about the paths of nodes that services mount
 other_keys.py        notes on the keys of a compose service that are not honoured
 project.py           turns a compose project into the objects of a stack
 reading.py           reads a compose file that a client sent as text, with the files beside it that it sent, too

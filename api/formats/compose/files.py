@@ -6,11 +6,24 @@ import base64
 from collections.abc import Mapping
 from itertools import count
 from pathlib import PurePath
-from typing import Any
+from typing import Annotated, Any
 
-from msgspec import Struct, field
+from msgspec import Meta, Struct, field
 
+from consensus.model.mounts import Id
 from consensus.model.versions import Encoding
+
+
+class FileAccess(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The permissions and the owner of a file.
+
+    Attributes:
+        mode: an octal number, such as ``0600``.
+    """
+
+    mode: Annotated[str, Meta(pattern=r"^0?[0-7]{3}$")]
+    uid: Id = 0
+    gid: Id = 0
 
 
 class LocalFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -18,11 +31,16 @@ class LocalFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     Attributes:
         encoding: `base64` for contents that are not text.
+        access: by default ``0644``, or ``0755`` if the file is `executable`, and root.
     """
 
     content: str
     encoding: Encoding = "text"
     executable: bool = False
+    access: FileAccess | None = None
+
+    def get_access(self) -> FileAccess:
+        return self.access or FileAccess(mode="0755" if self.executable else "0644")
 
     @property
     def data(self) -> bytes:
@@ -37,7 +55,8 @@ class ComposeFiles(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         variables: the contents of the file ``.env`` beside it.
         environment: variables that take precedence over those, as the ones of a shell.
         overrides: the names in `files` of compose files that override `file`, each those before it.
-        files: the files that it names, by their paths relative to it. The node has no others.
+        files: the files that it names, by their paths relative to it. The node has no others. A path with a final
+            slash is an empty directory.
     """
 
     file: str

@@ -7,6 +7,7 @@ from typing import Any
 from msgspec import Struct, field
 
 from api.formats.apply.wanted import ComposeContent, Texts
+from consensus.model.mounts import DataDirectory
 
 
 class ComposePort(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -42,13 +43,14 @@ class ComposeMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class ComposeFileMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A secret or a config in a container."""
+    """A secret or a config in a container. `writable` is set for a file of the project that is mounted without `ro`."""
 
     source: str
     target: str | None = None
     uid: str | None = None
     gid: str | None = None
     mode: str | int | None = None
+    writable: bool = field(default=False, name="x-writable")
 
 
 class ComposeDependency(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -162,6 +164,7 @@ class ComposeService(Struct, frozen=True, kw_only=True):
     tmpfs: list[str] = []
     secrets: list[ComposeFileMount] = []
     configs: list[ComposeFileMount] = []
+    data_directories: list[DataDirectory] = field(default_factory=list, name="x-directories")
     depends_on: dict[str, ComposeDependency] = field(default_factory=dict)
     healthcheck: ComposeHealthcheck | None = None
     deploy: ComposeDeploy = ComposeDeploy()

@@ -23,7 +23,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.expansion import Allowance
 from consensus.model.volume import Volume
 
-_HONOURED = frozenset(ComposeService.__struct_fields__)
+_HONOURED = frozenset(ComposeService.__struct_encode_fields__)
 _NFS_OPTION = "addr="
 
 

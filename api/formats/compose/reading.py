@@ -12,11 +12,13 @@ from msgspec.structs import replace
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.loader.built_images import name_image
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.loading import Project, load
+from api.formats.compose.loader.loading import GROWTH, Project, load
 from api.formats.compose.loader.local_files import embed_local_files
+from api.formats.compose.loader.mount_layout import MountLayout
 from api.formats.compose.loader.sources import write
 from api.http.errors import InvalidRequest
 from consensus.model.cluster_image import tagged
+from consensus.model.expansion import Allowance, TooLarge
 
 _WAY_OUT = "`hivemind stack deploy` sends the files of its folder, too"
 
@@ -25,7 +27,7 @@ def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collectio
     """Return the project in `files`. This blocks, so call it in a worker thread. Raises InvalidRequest.
 
     `present` has the names of the `secrets`, `volumes` and `images` that the stack has. Their files are not needed
-    again.
+    again. Its `folders` are the volumes that began as copies of the project's files.
     """
     # A folder of its own, so that no path of the file leads to files of this node.
     with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:
@@ -46,11 +48,13 @@ def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collectio
         try:
             chosen = [root / path for path in (files.main, *files.overrides)]
             project = _add_present(load(chosen, read=read, environment=files.environment, name=name), given, present)
-            missing = list(_find_missing_files(project, root, given))
+            volumes = {each: each in present.get("folders", ()) for each in present.get("volumes", ())}
+            missing = list(_find_missing_files(project, root, given, volumes))
             if missing:
                 raise InvalidRequest(f"file: {'; '.join(missing)}: the node does not have these files; {_WAY_OUT}")
-            embedded = embed_local_files(project, root)
-        except ComposeError as error:
+            access = {root / path: file.get_access() for path, file in files.all.items()}
+            embedded = embed_local_files(project, root, volumes, copies=False, get_access=access.__getitem__)
+        except (ComposeError, TooLarge, OSError) as error:
             raise InvalidRequest(f"file: {str(error).replace(f'{folder}/', '')}") from None
         created = set(embedded.document.get("volumes", {})) - set(project.document.get("volumes", {}))
         notes = [
@@ -86,7 +90,11 @@ def _is_missing(item: Mapping[str, Any], project: Project, given: Collection[Pat
     return "environment" in item and item["environment"] not in project.variables
 
 
-def _find_missing_files(project: Project, folder: Path, given: Collection[Path]) -> Iterator[str]:
+def _find_missing_files(
+    project: Project, folder: Path, given: Collection[Path], volumes: Mapping[str, bool]
+) -> Iterator[str]:
+    # Without `beside`: those would be files of the node.
+    layout = MountLayout(replace(project, beside=frozenset()), folder, volumes, Allowance(GROWTH), copies=False)
     for kind in ("secrets", "configs"):
         for name, item in project.document.get(kind, {}).items():
             if "file" in item and Path(item["file"]) not in given:
@@ -95,5 +103,8 @@ def _find_missing_files(project: Project, folder: Path, given: Collection[Path])
         for i, mount in enumerate(service.get("volumes", ())):
             source = Path(mount.get("source") or "/")
             looks_like_file = source.is_relative_to(folder) and "." in source.name.lstrip(".") and not source.exists()
-            if mount["type"] == "bind" and (source in project.beside or looks_like_file):
+            if mount["type"] != "bind" or not (source in project.beside or looks_like_file):
+                continue
+            place = None if source in project.beside else layout.find_place(source)
+            if place is None or place.volume not in volumes:
                 yield f"services.{name}.volumes[{i}]"

@@ -359,8 +359,8 @@ class ServiceMapping:
         binds: list[BindMount] = []
         anonymous: list[str] = []
         for i, mount in enumerate(service.volumes):
-            if mount.volume.nocopy:
-                self._note(f"volumes[{i}].volume.nocopy", "ignored: an empty volume gets the image's files")
+            if mount.volume.nocopy and mount.source is None:
+                self._note(f"volumes[{i}].volume.nocopy", "ignored: an anonymous volume gets the image's files")
             match mount.type:
                 case "tmpfs":
                     mode = None if mount.tmpfs.mode in (None, 0, 0o1777) else f"{mount.tmpfs.mode:o}"
@@ -374,6 +374,7 @@ class ServiceMapping:
                             mount_path=mount.target,
                             read_only=mount.read_only,
                             sub_path=mount.volume.subpath,
+                            no_copy=mount.volume.nocopy,
                         )
                     )
                 case "bind" if mount.source is not None:
@@ -389,6 +390,7 @@ class ServiceMapping:
             "binds": binds,
             "scratch": scratch,
             "anonymous_volumes": anonymous,
+            "data_directories": service.data_directories,
             "secrets": [self._map_data_mount(f"secrets[{i}]", mount) for i, mount in enumerate(service.secrets)],
             "configs": [self._map_data_mount(f"configs[{i}]", mount) for i, mount in enumerate(service.configs)],
         }
@@ -417,10 +419,10 @@ class ServiceMapping:
             "target": mount.target or (None if name == mount.source else mount.source),
             "uid": self._read(f"{key}.uid", mount.uid, _parse_whole_number),
             "gid": self._read(f"{key}.gid", mount.gid, _parse_whole_number),
-            "mode": f"0{mount.mode:o}" if isinstance(mount.mode, int) else mount.mode,
+            "mode": None if (mode := self._read(f"{key}.mode", mount.mode, _parse_mode)) is None else f"0{mode:03o}",
         }
         given = {field: value for field, value in given.items() if value is not None}
-        return DataMount(name=name, **given)
+        return DataMount(name=name, writable=mount.writable, **given)
 
 
 _SAME = (
@@ -451,6 +453,16 @@ def _parse_whole_number(value: str | int) -> int:
     if not str(value).isdecimal():
         raise ValueError(f"expected a whole number, got {value!r}")
     return int(value)
+
+
+def _parse_mode(value: str | int) -> int:
+    """Parse ``0440``, ``0o440`` or ``440``, and the same as a decimal number: 288."""
+    digits = str(value).removeprefix("0o")
+    if re.fullmatch(r"[0-9]{1,5}", digits):
+        is_octal = isinstance(value, str) and re.fullmatch(r"[0-7]+", digits)
+        if (mode := int(digits, 8 if is_octal else 10)) <= 0o777:
+            return mode
+    raise ValueError(f"expected permissions such as 0440, got {value!r}")
 
 
 def _parse_port_number(value: str | int) -> int:

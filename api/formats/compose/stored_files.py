@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping
 import msgspec
 import trio
 import zstandard
+from msgspec.structs import replace
 
 from api.auth.access import Access, Need
 from api.dispatch.batch import Operation
@@ -16,6 +17,7 @@ from api.formats.compose.files import ComposeFiles
 from api.http.errors import Unavailable
 from api.specs.secret_values import has_value
 from api.views.stack import LABEL, find_files_secret
+from consensus.log.features import PROJECT_MOUNTS
 from consensus.model.namespace import short
 from consensus.model.secret import SecretUnavailable
 from consensus.model.versions import MAX_BYTES
@@ -62,6 +64,10 @@ async def plan_storage(
     """
     given_up = " ".join(short(key) for key in _list_created_volumes(call, stack) if short(key) in external)
     before, path = find_files_secret(call.state, stack), f"/security/secrets/{NAME}?namespace={stack}"
+    if files is not None and call.state.feature_level < PROJECT_MOUNTS:
+        # Older nodes could not read them.
+        plain = {name: replace(file, access=None) for name, file in files.files.items() if not name.endswith("/")}
+        files = replace(files, files=plain)
     data = b"" if files is None else await trio.to_thread.run_sync(_pack, files)
     problem = ""
     if len(data) > MAX_BYTES:

@@ -49,6 +49,7 @@ _REFERENCE = re.compile(r"\$(?:(\$)|\(([A-Za-z_][\w.-]*)\))")
 """``$(NAME)``, or ``$$``, which Kubernetes reduces to one dollar sign anywhere."""
 _OPERATING_SYSTEM = ("kubernetes.io/os", "beta.kubernetes.io/os")
 _CHOICES = {"In": "in", "NotIn": "notin"}
+_DEFAULT_MODE = 0o644
 _PULL = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
 
 
@@ -304,7 +305,7 @@ class PodMapping:
 
     def _map_mounts(self, place: str, mounts: Sequence[Mount]) -> dict[str, list[dict[str, Any]]]:
         fields: dict[str, list[dict[str, Any]]] = {
-            name: [] for name in ("volumes", "binds", "scratch", "secrets", "configs")
+            name: [] for name in ("volumes", "binds", "scratch", "secrets", "configs", "data_directories")
         }
         for mount in mounts:
             volume = self._volumes.get(mount.name)
@@ -331,25 +332,49 @@ class PodMapping:
                     {"host_path": source, "mount_path": path, **_drop_unset(read_only=mount.read_only)}
                 )
             else:
-                files = list(self._list_files(where, volume))
-                if not files and not _is_optional(volume):
-                    self._note(where, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True)
-                for field, name, target, mode in files:
-                    self._allowance.spend(size=len(path) + len(target), values=4)
-                    if mount.sub_path is None:
-                        target = posixpath.join(path, target)
-                    elif posixpath.normpath(mount.sub_path) == target:
-                        target = path
-                    else:
-                        continue
-                    fields[field].append({"name": name, "target": target, **_drop_unset(mode=_format_mode(mode))})
+                for field, value in self._map_files(where, volume, mount, path):
+                    fields[field].append(value)
         for field in ("secrets", "configs"):
             # Of several sources with one path, the last one counts.
             fields[field] = list({each["target"]: each for each in fields[field]}.values())
         return fields
 
-    def _list_files(self, place: str, volume: PodVolume) -> Iterator[tuple[str, str, str, int | None]]:
-        """Yield field, name, relative path and mode of each file of a configMap, secret or projected volume."""
+    def _map_files(
+        self, place: str, volume: PodVolume, mount: Mount, path: str
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
+        """Yield the fields and values that show a configMap, secret or projected volume at `path`."""
+        files = list(self._list_files(place, volume))
+        if not files and not _is_optional(volume):
+            self._note(place, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True)
+        part = posixpath.normpath(mount.sub_path or ".")
+        empty, is_file = [], False
+        for field, content, name, mode in files:
+            self._allowance.spend(size=len(path) + len(name), values=4)
+            relative = posixpath.relpath(f"/{name}", f"/{part}")
+            if relative.split("/")[0] == "..":
+                continue
+            is_file |= relative == "."
+            if not content.is_unset:
+                target = path if relative == "." else posixpath.join(path, relative)
+                yield field, {"name": content.name, "target": target, **self._map_access(mode)}
+            elif relative == ".":
+                self._note(place, f"without the empty file {name}")
+            else:
+                empty.append(relative)
+        if not is_file and (empty or part == "." or any(name.startswith(f"{part}/") for _, _, name, _ in files)):
+            yield "data_directories", {"mount_path": path, "empty": empty}
+
+    def _map_access(self, mode: int | None) -> dict[str, Any]:
+        """Return the permissions of a file. The pod's `fsGroup` may always read it."""
+        mode = _DEFAULT_MODE if mode is None else mode & 0o777
+        group = (self._pod.security_context or SecurityContext()).fs_group
+        if group is None:
+            return {"mode": f"0{mode:03o}"}
+        # Only a daemon that is root can set the group, so it is set only where it decides who may read.
+        return {"mode": f"0{mode | 0o440:03o}", **({} if mode & 0o004 else {"gid": group})}
+
+    def _list_files(self, place: str, volume: PodVolume) -> Iterator[tuple[str, Content, str, int | None]]:
+        """Yield field, content, relative path and mode of each file of a configMap, secret or projected volume."""
         sources: list[ConfigMapVolume | SecretVolume | None] = [volume.config_map, volume.secret]
         default = None
         if volume.projected is not None:
@@ -361,20 +386,17 @@ class PodMapping:
             is_secret = isinstance(source, SecretVolume)
             name = source.secret_name or source.name if isinstance(source, SecretVolume) else source.name
             kind: Kind = "Secret" if is_secret else "ConfigMap"
-            known = self._find_keys(place, kind, name, source.optional)
-            keys = {key: content for key, content in known.items() if not content.is_unset}
-            if len(keys) < len(known):
-                self._note(place, f"without the empty files {', '.join(sorted(known.keys() - keys))}")
+            keys = self._find_keys(place, kind, name, source.optional)
             field = "secrets" if is_secret else "configs"
             mode = default if source.default_mode is None else source.default_mode
             if source.items is None:
-                yield from ((field, content.name, key, mode) for key, content in keys.items())
+                yield from ((field, content, key, mode) for key, content in keys.items())
                 continue
             for item in source.items:
                 content = keys.get(item.key)
                 if content is not None:
-                    yield field, content.name, item.path, mode if item.mode is None else item.mode
-                elif known and item.key not in known and not source.optional:
+                    yield field, content, item.path, mode if item.mode is None else item.mode
+                elif keys and not source.optional:
                     self._note(place, f"{kind} {name!r} has no key {item.key!r}", refused=True)
 
     def _map_scratch(self, where: str, volume: PodVolume, mount: Mount, path: str) -> dict[str, Any]:
@@ -487,10 +509,6 @@ def _translate_node_label(name: str) -> str:
     return {"kubernetes.io/arch": "node.arch", "kubernetes.io/hostname": "node.id"}.get(
         name.removeprefix("beta."), name
     )
-
-
-def _format_mode(mode: int | None) -> str | None:
-    return None if mode is None else f"0{mode & 0o777:03o}"
 
 
 def _is_optional(volume: PodVolume) -> bool:

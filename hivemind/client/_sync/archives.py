@@ -75,6 +75,11 @@ class SyncArchiveMethods(SyncOperations):
         answer = self.upload(f"/volumes/{path_part(name)}/restore", pieces, node=node)
         return typed(answer.data, models.VolumeData)
 
+    def sync_volume(self, name: str, pieces: Iterator[bytes], *, dry_run: bool = False) -> models.SyncReport:
+        """Copy the edits of a folder to a volume, from an archive as `hivemind stack deploy` makes it."""
+        answer = self.upload(f"/volumes/{path_part(name)}/sync", pieces, dry_run=dry_run)
+        return typed(answer.data, models.SyncReport)
+
     def read_files(
         self,
         container_id: str,

@@ -299,6 +299,7 @@ class AppDetail(App, frozen=True, kw_only=True):
     aliases: list[str] = field(default_factory=list)
     routes: list[dict[str, Any]] = field(default_factory=list)
     anonymous_volumes: list[str] = field(default_factory=list)
+    data_directories: list[dict[str, Any]] = field(default_factory=list)
     image_volumes: str = ""
     endpoint_mode: str | None = None
     virtual_services: list[dict[str, Any]] = field(default_factory=list)

@@ -121,6 +121,26 @@ class VolumeData(Struct, frozen=True, kw_only=True):
     message: str
 
 
+class SyncReport(Struct, frozen=True, kw_only=True):
+    """What a sync does with the files of a volume, by their relative paths. With conflicts it does nothing.
+
+    Attributes:
+        copied: the edits of the folder.
+        removed: the edits of the folder.
+        conflicts: the files that differ, and that containers may have changed.
+        left: the files that the folder no longer has, and that stay in the volume.
+        complete: whether the lists have all paths. Each is cut at 1 MiB.
+        up_to_date: whether a sync would neither change nor record anything.
+    """
+
+    copied: list[str]
+    removed: list[str]
+    conflicts: list[str]
+    left: list[str]
+    complete: bool
+    up_to_date: bool
+
+
 class NodeResources(Struct, frozen=True, kw_only=True):
     """The resources of a node: cores of CPU, and bytes. Available is what the node last reported as free."""
 

@@ -88,7 +88,8 @@ class ComposeFiles(Struct, frozen=True, kw_only=True):
         variables: the contents of the file ``.env`` beside it.
         environment: variables that take precedence over those, as the ones of a shell.
         overrides: the names in `files` of compose files that override `file`, each those before it.
-        files: the files that it names, by their paths relative to it. The node has no others.
+        files: the files that it names, by their paths relative to it. The node has no others. A path with a final slash
+            is an empty directory.
     """
 
     file: str

@@ -41,7 +41,7 @@ async def _bound(docker: Docker, mount: Mount) -> Mount:
     volume = volume_state(decoded(Volume, await (await docker.volumes.get(mount.source)).show()))
     if volume.on_demand:
         raise _unsupported(docker, mount.sub_path)
-    return replace(mount, kind="bind", source=os.path.join(volume.path, mount.sub_path), sub_path="")
+    return replace(mount, kind="bind", source=os.path.join(volume.path, mount.sub_path), sub_path="", is_scratch=False)
 
 
 async def make_directory(docker: Docker, volume: VolumeState, path: str, image: str) -> None:

@@ -94,10 +94,13 @@ class Volumes:
         """
         paths: dict[str, Path] = {}
         linked: set[Path] = set()
-        for mount in mounts:
+        # Outer mounts first, as in Docker.
+        for mount in sorted(mounts, key=lambda mount: len(inside(root, mount.target).parts)):
             target = inside(root, mount.target)
             _remove_links_before(target, root, linked)
             if not linked.isdisjoint(target.parents):
+                if self._is_shown(mount, target):
+                    continue
                 _refuse_hiding(mount, target)
             if mount.kind == "volume":
                 source = Path(self.create(mount.source, {}, "local", now_s).path)
@@ -119,10 +122,19 @@ class Volumes:
             if mount.name:
                 paths[mount.name] = source
             target.parent.mkdir(parents=True, exist_ok=True)
+            if target.is_dir() and not target.is_symlink():
+                target.rmdir()
             target.unlink(missing_ok=True)
             target.symlink_to(source)
             linked.add(target)
         return paths
+
+    def _is_shown(self, mount: Mount, target: Path) -> bool:
+        """Return whether an outer mount has the source of `mount` at `target` already."""
+        if mount.kind == "tmpfs" or target.is_symlink() or not target.exists():
+            return False
+        source = Path(mount.source) if mount.kind == "bind" else self._path(mount.source) / "data" / mount.sub_path
+        return source.exists() and source.samefile(target)
 
     def _path(self, name: str) -> Path:
         if not _NAME.fullmatch(name):

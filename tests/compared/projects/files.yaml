@@ -11,6 +11,7 @@ compose: |
         - filled:/bin
         - ./shared:/shared
         - ./settings.ini:/settings.ini
+        - ./state.db:/state.db
     empty: {<<: *base, volumes: [{type: volume, source: bare, target: /var, volume: {nocopy: true}}]}
     reader:
       <<: *base
@@ -43,6 +44,7 @@ steps:
       site/index.html: one
       site/gone.html: gone
       settings.ini: "a=1\n"
+      state.db: "first\n"
       run.sh: "#!/bin/sh\necho ran\n"
       id.key: private
       password.txt: s3cret
@@ -55,11 +57,8 @@ steps:
         service: empty
         inspect: "[{{range .HostConfig.Mounts}}{{with .VolumeOptions}}{{.NoCopy}}{{end}}{{end}}]"
         expect: \[true\]
-        instead: \[(false)?\]
-        announced: "volume.nocopy: ignored"
-        difference: It is ignored.
       - {what: "A writable folder has the project's files.", service: writer, run: "cat /shared/notes.txt; echo new > /shared/uploads/new.txt", expect: one}
-      - {what: "A file without `:ro` is writable.", service: writer, run: "echo b=2 > /settings.ini; cat /settings.ini", expect: b=2}
+      - {what: "A file without `:ro` is writable.", service: writer, run: "echo saved >> /state.db; echo b=2 > /settings.ini; cat /settings.ini", expect: b=2}
       - {what: "A script stays executable.", service: reader, run: /run.sh, expect: ran}
       - {what: "A key keeps mode 600.", service: reader, run: stat -Lc %a /id.key, expect: "600"}
       - {what: "A path of the machine is mounted.", service: reader, run: grep -c ^ID= /machine, expect: "1"}
@@ -83,6 +82,13 @@ steps:
       - {what: "An anonymous volume keeps its data in an update.", service: writer, run: cat /anonymous/file, expect: kept}
       - {what: "A writable folder keeps the container's files in an update.", service: writer, run: cat /shared/uploads/new.txt, expect: new}
       - {what: "An edit of a writable folder arrives.", service: writer, run: cat /shared/notes.txt, expect: two}
-      - {what: "What a container wrote to a mounted file outlives an update.", service: writer, run: cat /settings.ini, expect: b=2}
+      - {what: "What a container wrote to a mounted database file outlives an update.", service: writer, run: cat /state.db, expect: first saved}
+      - what: What a container wrote to a mounted text file outlives an update.
+        service: writer
+        run: cat /settings.ini
+        expect: b=2
+        instead: a=1
+        announced: "writes to ./settings.ini stay in each container's own copy"
+        difference: "Each container has [its own copy](compose-mounts.md)."
       - {what: "An edit of a `:ro` folder arrives.", service: reader, run: cat /root/index.html, expect: two}
       - {what: "A changed secret and config arrive.", service: reader, run: cat /run/secrets/password; echo; cat /greeting, expect: changed hello 2}

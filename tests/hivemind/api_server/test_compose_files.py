@@ -68,7 +68,7 @@ services:
     build: .
     env_file: .env
     environment: [SHELL_MODE]
-    volumes: ["./site:/www:ro", "./entry.sh:/entry.sh", "./data:/data"]
+    volumes: ["./site:/www:ro", "./entry.sh:/entry.sh", "./data:/data", "./data/x.conf:/x.conf:ro"]
     secrets: [key, token]
 secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
 """
@@ -82,11 +82,15 @@ secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
         "entry.sh": "#!/bin/sh",
         "key.txt": "hush",
         "data/first": "x",
+        "data/x.conf": "x",
     }
     for name, text in contents.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
     (tmp_path / "entry.sh").chmod(0o755)
+    (tmp_path / "site/index.html").chmod(0o600)
+    (tmp_path / "site/.gitkeep").touch()
+    (tmp_path / "site/uploads").mkdir()
     read: dict[Path, bytes] = {}
 
     def remembered(path: Path) -> bytes:
@@ -109,7 +113,10 @@ secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
     assert document["services"] == {**project.document["services"], "web": web}
     assert document["configs"] == project.document["configs"]
     assert document["secrets"] == {"key": {"external": True}, "token": {"external": True}}
-    assert warnings == ["services.web.build: shop-web stays as it is; `hivemind stack deploy` builds it"]
+    assert warnings == [
+        "services.web.build: shop-web stays as it is; `hivemind stack deploy` builds it",
+        *project.warnings,
+    ]
 
     key = {"key.txt": LocalFile(content="hush")}
     answer = read_project("shop", replace(given, files={**given.files, **key}), present)

@@ -11,7 +11,7 @@ import click
 import pytest
 from msgspec import Struct
 
-from api.formats.compose.loader.loading import Project
+from api.formats.compose.loader.loading import Folder, Project
 from hivemind.cli.commands.stacks.folders import fill_volumes
 from hivemind.cli.inputs.compose_files import find_default_files
 from runtime.volumes.archive import read_archive
@@ -37,6 +37,10 @@ class FakeClient:
         if self.full:
             raise ValueError("the disk is full")
         self.archives[path] = b"".join([piece async for piece in pieces])
+        if path.endswith("/sync"):
+            return Stored(
+                {"copied": [], "removed": [], "conflicts": [], "left": [], "complete": True, "up_to_date": False}
+            )
         self.nodes.append(params.get("node"))
         return Stored({"node_id": params.get("node", "n1")})
 
@@ -48,7 +52,7 @@ def project(tmp_path: Path) -> Project:
         (tmp_path / name / "sub/file").write_text(name * 3_000_000)
     mounts = [{"type": "volume", "source": name, "target": f"/{name}"} for name in ("old", "a", "b")]
     document = {"services": {"web": {"volumes": mounts}}}
-    return Project(name="shop", document=document, folders={"a": tmp_path / "a", "b": tmp_path / "b"})
+    return Project(name="shop", document=document, folders={"a": Folder(tmp_path / "a"), "b": Folder(tmp_path / "b")})
 
 
 async def test_only_missing_volumes_are_filled_beside_those_of_the_same_service(

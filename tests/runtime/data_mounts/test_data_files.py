@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.mounts import DataMount
+from consensus.model.mounts import DataDirectory, DataMount, ScratchMount
 from runtime.data_mounts import files
 from runtime.data_mounts.memory_folder import MemoryFolder, mount_point
 from runtime.data_mounts.plan import DataVersion, data_plan, inside
@@ -131,3 +131,38 @@ def test_mountinfo_tells_the_file_system_and_its_namespace() -> None:
     assert (run.file_system, run.receives) == ("tmpfs", False)
     assert (other.file_system, other.receives) == ("ext4", True)
     assert mount_point(os.makedev(9, 9), text) is None
+
+
+def test_a_directory_is_mounted_whole_with_the_mount_points_of_others(tmp_path: Path) -> None:
+    settings = ContainerSettings(
+        data_directories=[DataDirectory(mount_path="/www", empty=[".gitkeep", "none/"])],
+        scratch=[ScratchMount(mount_path="/www/cache")],
+        configs=[
+            DataMount(name="page", version=1, target="/www/sub/page"),
+            DataMount(name="state", version=1, target="/www/state", writable=True),
+            DataMount(name="seed", version=1, target="/www/cache/seed"),
+        ],
+    )
+    folder = tmp_path / "task/_main"
+    plan = data_plan(settings, folder)
+    mounts = [(mount.target, mount.read_only) for mount in plan.mounts]
+    assert mounts == [("/www", True), ("/www/state", False), ("/www/cache/seed", True)]
+    for _ in range(2):
+        files.write(folder, plan, lambda version: b"x")
+        found = {path.name: path.is_dir() for path in inside(folder, "/www").iterdir()}
+        assert found == {".gitkeep": False, "none": True, "cache": True, "sub": True, "state": False}
+
+
+def test_a_writable_file_keeps_its_changes_until_it_gets_another_version(tmp_path: Path) -> None:
+    folder = tmp_path / "task/_main"
+
+    def write(version: int) -> str:
+        settings = ContainerSettings(configs=[DataMount(name="state", version=version, mode="0644", writable=True)])
+        files.write(folder, data_plan(settings, folder), lambda value: f"version {value.version}".encode())
+        return inside(folder, "/state").read_text()
+
+    assert write(1) == "version 1"
+    inside(folder, "/state").write_text("changed")
+    inside(folder, "/state").chmod(0o600)
+    assert (write(1), inside(folder, "/state").stat().st_mode & 0o777) == ("changed", 0o600)
+    assert write(2) == "version 2"

@@ -5,6 +5,7 @@ documents.py      YAML; interpolation.py: variables in texts; env_file.py: files
 canonical.py      long forms and types, with scalars.py, ports.py and volumes.py
 merging.py        several files over each other
 local_files.py    files of the project's folder, which nodes do not have
+mount_layout.py   which of these files are in volumes
 sources.py        the files as they are written, for later changes
 built_images.py   the names of images that services build
 inherited_volumes.py   writes out `volumes_from`

@@ -32,6 +32,19 @@ Read = Callable[[Path], bytes]
 """Reads a file. Raises OSError."""
 
 
+class Folder(Struct, frozen=True):
+    """The local directory that a volume stands for. It need not exist.
+
+    Attributes:
+        parts: the relative paths that services mount; "" is the whole directory.
+        read_only: whether all of them are mounted read-only.
+    """
+
+    path: Path
+    parts: frozenset[str] = frozenset({""})
+    read_only: bool = False
+
+
 class Project(Struct, frozen=True, kw_only=True):
     """A project in the shape of ``docker compose config --format json``.
 
@@ -39,8 +52,8 @@ class Project(Struct, frozen=True, kw_only=True):
         warnings: what does not stop the project, but its author should know.
         variables: those of the process and of ``.env``.
         beside: the paths outside of the project's folder that the files name relative to it.
-        folders: the volumes that begin with the files of a folder.
-        embedded: the local files whose contents are configs.
+        folders: the volumes that stand for files of the project, by name.
+        embedded: the local files whose contents are configs, and the empty files and directories beside them.
     """
 
     name: str
@@ -48,7 +61,7 @@ class Project(Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     variables: Mapping[str, str] = {}
     beside: frozenset[Path] = frozenset()
-    folders: Mapping[str, Path] = {}
+    folders: Mapping[str, Folder] = {}
     embedded: frozenset[Path] = frozenset()
 
 

@@ -2,7 +2,7 @@
 
 - Secrets and configs get the contents of their files or variables.
 - A bind mount of a file, or of a directory that all services mount read-only, becomes configs.
-- Another bind mount below the folder becomes a volume, which begins with the files of the directory.
+- Another bind mount below the folder becomes a volume, or a part of one (see `mount_layout`).
 
 Other paths, such as ``/var/run/docker.sock``, are those of the nodes.
 """
@@ -10,37 +10,53 @@ Other paths, such as ``/var/run/docker.sock``, are those of the nodes.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
-from itertools import islice
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
 
+from api.formats.compose.files import FileAccess
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.inherited_volumes import inherit_volumes
-from api.formats.compose.loader.loading import GROWTH, Project
+from api.formats.compose.loader.loading import GROWTH, Folder, Project
+from api.formats.compose.loader.mount_layout import VALUES_PER_FILE, MountLayout, Place, is_local
 from consensus.model.expansion import Allowance, TooLarge
-from consensus.model.namespace import name_from
+from consensus.model.mounts import normal
 from consensus.model.versions import MAX_BYTES, written
 
-_MOST_FILES = 200
-_VALUES_PER_FILE = 20
-"""What it costs to look at a file."""
+
+def read_access(file: Path) -> FileAccess:
+    """Return the permissions and the owner of a file of this machine. Raises OSError."""
+    status = file.stat()
+    return FileAccess(mode=f"0{status.st_mode & 0o777:03o}", uid=status.st_uid, gid=status.st_gid)
 
 
-def embed_local_files(project: Project, folder: Path) -> Project:
+def embed_local_files(
+    project: Project,
+    folder: Path,
+    volumes: Mapping[str, bool] = {},
+    *,
+    copies: bool = True,
+    get_access: Callable[[Path], FileAccess] = read_access,
+) -> Project:
     """Return `project` without references to files below `folder`, or to those that it names relative to it.
+
+    `volumes` and `copies` are as for MountLayout.
 
     Raises:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
     """
     try:
         project = _inherit_volumes(project)
-        embedded = _Embedding(project, folder).project()
+        allowance = Allowance(GROWTH)
+        layout = MountLayout(project, folder, volumes, allowance, copies=copies)
+        embedded = _Embedding(project, folder, layout, allowance, get_access).project()
         Allowance(GROWTH).spend_tree(embedded.document)
     except TooLarge as error:
         raise ComposeError(f"the project has {error}") from None
+    except OSError as error:
+        raise ComposeError(f"{error.filename}: {error.strerror}") from None
     return embedded
 
 
@@ -52,20 +68,24 @@ def _inherit_volumes(project: Project) -> Project:
 
 
 class _Embedding:
-    def __init__(self, project: Project, folder: Path) -> None:
+    def __init__(
+        self,
+        project: Project,
+        folder: Path,
+        layout: MountLayout,
+        allowance: Allowance,
+        get_access: Callable[[Path], FileAccess],
+    ) -> None:
         self._project = project
         self._folder = folder
-        self._allowance = Allowance(GROWTH)
+        self._layout = layout
+        self._allowance = allowance
+        self._get_access = get_access
         self._configs: dict[str, Any] = {}
-        self._volumes: dict[str, Any] = {}
         self._paths: dict[str, Path] = {}
-        self._folders: dict[str, Path] = {}
+        self._folders: dict[str, Folder] = {}
         self._embedded: set[Path] = set()
         self._warnings: list[str] = []
-        mounts = [mount for service in project.document["services"].values() for mount in service.get("volumes", ())]
-        self._written = {
-            Path(mount["source"]) for mount in mounts if mount["type"] == "bind" and not mount.get("read_only")
-        }
 
     def project(self) -> Project:
         document = self._project.document
@@ -81,7 +101,7 @@ class _Embedding:
                 **document,
                 "services": services,
                 "configs": {**document["configs"], **self._configs},
-                "volumes": {**document.get("volumes", {}), **self._volumes},
+                "volumes": {**document.get("volumes", {}), **{name: {} for name in self._folders}},
             },
             warnings=(*self._project.warnings, *dict.fromkeys(self._warnings)),
             folders=self._folders,
@@ -102,74 +122,140 @@ class _Embedding:
         return rest
 
     def _embed_service(self, name: str, service: Mapping[str, Any]) -> dict[str, Any]:
-        mounts, configs = [], list(service.get("configs", ()))
-        for i, mount in enumerate(service.get("volumes", ())):
-            source = Path(mount.get("source") or "/")
-            local = source.is_relative_to(self._folder) or source in self._project.beside
-            if mount["type"] != "bind" or not local:
+        given = service.get("volumes", ())
+        mounts, directories, configs = [], [], list(map(self._add_mode, service.get("configs", ())))
+        targets = {normal(mount["target"]) for mount in given}
+        targets |= {normal(text.partition(":")[0]) for text in service.get("tmpfs", ())}
+        targets |= {normal(each["target"]) for each in (*configs, *service.get("secrets", ())) if each.get("target")}
+        sources = {normal(mount["target"]): Path(mount.get("source") or "/") for mount in given}
+        writable = []
+        for i, mount in enumerate(given):
+            if not is_local(self._project, self._folder, mount):
                 mounts.append(mount)
                 continue
-            place = f"services.{name}.volumes[{i}]"
-            if source.is_file():
-                configs.append(self._add_config(place, source, mount["target"]))
-            elif (files := self._list_files(source)) is not None:
-                configs += [
-                    self._add_config(place, file, f"{mount['target']}/{file.relative_to(source)}") for file in files
-                ]
+            place, source = f"services.{name}.volumes[{i}]", Path(mount["source"])
+            self._note_separate(source, normal(mount["target"]), sources)
+            if (found := self._layout.find_place(source)) is not None:
+                mounts.append(self._add_volume(found, source, mount))
+            elif source.is_file():
+                is_writable = not mount.get("read_only")
+                configs.append(self._add_config(place, source, mount["target"], service, writable=is_writable))
+                writable += [self._show(source)] if is_writable else []
             else:
-                mounts.append(self._add_volume(source, mount))
-        changed = {"volumes": mounts, "configs": configs}
+                target = normal(mount["target"])
+                files, empty = self._split_folder(source, target, targets)
+                configs += [self._add_config(place, source / file, f"{target}/{file}", service) for file in files]
+                directories.append({"mount_path": target, **({"empty": empty} if empty else {})})
+        if writable:
+            self._warnings.append(
+                f"services.{name}: writes to {', '.join(writable)} stay in each container's own copy, and are lost when"
+                " it is replaced or its machine restarts. To keep them, mount the file's folder; if nothing writes,"
+                " add :ro"
+            )
+        changed = {"volumes": mounts, "configs": configs, "x-directories": directories}
         return {**service, **{key: value for key, value in changed.items() if value or key in service}}
 
-    def _list_files(self, folder: Path) -> list[Path] | None:
-        """Return the files of a folder that can be configs; None if it must be a volume."""
-        if folder in self._written or not folder.is_dir():
-            return None
-        files = list(islice((file for file in folder.rglob("*") if file.is_file()), _MOST_FILES + 1))
-        self._allowance.spend(values=len(files) * _VALUES_PER_FILE)
-        if 0 < len(files) <= _MOST_FILES and sum(file.stat().st_size for file in files) <= MAX_BYTES:
-            return sorted(files)
-        if files:
-            self._warnings.append(f"{folder} is large: it is copied to a volume once, and later changes are not")
-        return None
+    def _split_folder(self, folder: Path, target: str, targets: set[str]) -> tuple[list[str], list[str]]:
+        """Return the relative paths of the folder's configs, and the `empty` of its DataDirectory.
 
-    def _add_config(self, place: str, file: Path, target: str) -> dict[str, Any]:
-        name = self._make_name("configs", file)
+        What other mounts of the service hide is left out. `targets` are the paths of these mounts.
+        """
+        contents = self._layout.list_contents(folder) or []
+        parents = {path.parent for path in contents}
+        files: list[str] = []
+        empty: list[str] = []
+        for path in contents:
+            name = path.relative_to(folder)
+            self._allowance.spend(size=len(target) * len(name.parts), values=1)
+            if any(f"{target}/{parent}" in targets for parent in name.parents[:-1]):
+                continue
+            if path.is_file():
+                self._embedded.add(path)
+                is_config = path.stat().st_size and f"{target}/{name}" not in targets
+                (files if is_config else empty).append(str(name))
+            elif path.is_symlink() or not path.is_dir():
+                self._warnings.append(
+                    f"{self._show(path)} is left out: expected a file, a directory or a link to a file"
+                )
+            elif path not in parents:
+                self._embedded.add(path)
+                empty.append(f"{name}/")
+        return files, empty
+
+    def _add_mode(self, mount: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return the mount of a config with the permissions of its file, if that is a script and the mount has none."""
+        file = self._project.document.get("configs", {}).get(mount["source"], {}).get("file")
+        if file is None or "mode" in mount or not int(self._get_access(Path(file)).mode, 8) & 0o100:
+            return mount
+        return {**mount, "mode": "0555"}
+
+    def _add_config(
+        self, place: str, file: Path, target: str, service: Mapping[str, Any], *, writable: bool = False
+    ) -> dict[str, Any]:
+        name = self._claim(self._layout.make_name("configs", file), file)
         self._embedded.add(file)
-        self._allowance.spend(size=len(target), values=_VALUES_PER_FILE)
+        self._allowance.spend(size=len(target), values=VALUES_PER_FILE)
         if name not in self._configs:
             self._configs[name] = self._embed(place, file)
-        return {"source": name, "target": target, "mode": "0555" if os.access(file, os.X_OK) else "0444"}
+        access = self._get_access(file)
+        mount: dict[str, Any] = {"source": name, "target": target, "mode": access.mode}
+        mode = int(access.mode, 8)
+        # Owners differ between the machines that deploy, so they are sent only where they decide who has access.
+        needed = 0o006 if writable else 0o004 | (mode >> 6 & 1)
+        if mode & needed != needed:
+            mount |= {field: str(number) for field, number in (("uid", access.uid), ("gid", access.gid)) if number}
+        user = (service.get("user") or "0").partition(":")[0]
+        if not mode & 0o044 and user not in ("0", "root", str(access.uid)):
+            self._warnings.append(
+                f"{place}: {self._show(file)} has mode {access.mode}, so only root and uid {access.uid} can read it;"
+                f" the service runs as {user}"
+            )
+        return {**mount, "x-writable": True} if writable else mount
 
     def _embed(self, place: str, file: Path) -> dict[str, str]:
         data = _read(place, file)
-        self._allowance.spend(size=len(data), values=_VALUES_PER_FILE)
+        self._allowance.spend(size=len(data), values=VALUES_PER_FILE)
         return _encode_text(data)
 
-    def _add_volume(self, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
-        name = self._make_name("volumes", source)
-        self._volumes[name] = {}
-        if source.is_dir() and any(source.iterdir()):
-            self._folders[name] = source
+    def _add_volume(self, place: Place, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
+        is_alone = place.volume != self._layout.make_name("volumes", place.root)
+        self._claim(place.volume, source if is_alone else place.root)
+        read_only = bool(mount.get("read_only"))
+        known = self._folders.get(place.volume, Folder(place.root, parts=frozenset(), read_only=True))
+        self._folders[place.volume] = replace(
+            known, parts=known.parts | {place.sub_path}, read_only=known.read_only and read_only
+        )
+        options = {"subpath": place.sub_path, "nocopy": read_only}
         return {
             **{key: value for key, value in mount.items() if key != "bind"},
             "type": "volume",
-            "source": name,
-            "volume": {},
+            "source": place.volume,
+            "volume": {key: value for key, value in options.items() if value},
         }
 
-    def _make_name(self, kind: str, path: Path) -> str:
-        """Name a file ``./proxy/nginx.conf`` ``proxy.nginx.conf``, with a hash if the project declares something of
-        that name."""
-        parts = Path(os.path.relpath(path, self._folder)).parts
-        text = ".".join(part for part in parts if part != "..") or "folder"
-        name = name_from(text)
-        if name in map(str.lower, self._project.document.get(kind, {})):
-            name = name_from(f"./{text}")
+    def _note_separate(self, outer: Path, target: str, sources: Mapping[str, Path]) -> None:
+        """Warn of paths in `outer` that have volumes of their own. `sources` has the service's mounts by target."""
+        around = self._layout.find_place(outer)
+        for path in self._layout.list_inner(outer):
+            place = self._layout.find_place(path)
+            is_written = path in self._layout.written or outer in self._layout.written
+            if place is None or not is_written or (around is not None and around.volume == place.volume):
+                continue
+            if sources.get(f"{target}/{path.relative_to(outer)}") != path:
+                self._warnings.append(
+                    f"{self._show(path)} has its own volume {place.volume}, so the mounts of {self._show(outer)} show"
+                    " other files there; see `hivemind help compose-mounts`"
+                )
+
+    def _claim(self, name: str, path: Path) -> str:
         other = self._paths.setdefault(name, path)
         if other != path:
             raise ComposeError(f"{other} and {path} would both be called {name!r} in the cluster: rename one")
         return name
+
+    def _show(self, path: Path) -> str:
+        relative = os.path.relpath(path, self._folder)
+        return relative if relative.split("/")[0] in (".", "..") else f"./{relative}"
 
 
 def _read(place: str, file: Path) -> bytes:

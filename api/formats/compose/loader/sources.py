@@ -8,8 +8,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.loading import Project, read_project_variables
+from api.formats.compose.loader.local_files import read_access
 from api.formats.text_files import decode_file
 from consensus.model.versions import written
 
@@ -48,12 +51,14 @@ def collect_sources(
         **{name: environment[name] for name in sorted(named & set(environment))},
         **({"COMPOSE_PROFILES": ",".join(profiles)} if profiles else {}),
     }
-    contents |= {_make_absolute(path): path.read_bytes() for path in project.embedded}
+    contents |= {_make_absolute(path): path.read_bytes() for path in project.embedded if path.is_file()}
     beside = {
         str(path.relative_to(folder)): _describe_file(path, data)
         for path, data in sorted(contents.items())
         if path.is_relative_to(folder) and path not in (first, folder / ".env")
     }
+    empty = sorted(_make_absolute(path) for path in project.embedded if path.is_dir())
+    beside |= {f"{path.relative_to(folder)}/": {"content": ""} for path in empty if path.is_relative_to(folder)}
     return {
         "file": texts[first],
         "variables": decode_file(contents.get(folder / ".env", b"")),
@@ -70,9 +75,12 @@ def write(files: ComposeFiles, folder: Path) -> list[Path]:
     written_to = []
     for name, file in files.all.items():
         path = folder / name
+        if name.endswith("/"):
+            path.mkdir(parents=True, exist_ok=True)
+            continue
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(file.data)
-        path.chmod(0o755 if file.executable else 0o644)
+        path.chmod(int(file.get_access().mode, 8) | 0o400)
         written_to.append(path)
     return written_to
 
@@ -93,4 +101,6 @@ def _describe_file(path: Path, data: bytes) -> dict[str, Any]:
         file["encoding"] = encoding
     if os.access(path, os.X_OK):
         file["executable"] = True
+    if path.is_file():
+        file["access"] = msgspec.to_builtins(read_access(path))
     return file

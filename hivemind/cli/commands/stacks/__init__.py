@@ -3,7 +3,8 @@
 apply.py     ``hivemind apply`` and ``hivemind delete``: Kubernetes manifests
 builds.py    builds the images of a compose project's services before the stack is deployed
 clones.py    contexts of builds that are git repositories
-folders.py   fills the new volumes of a stack with the files of the project's folders
+folders.py   fills the volumes that stand for the project's folders, and copies later edits to them
+folder_archives.py  describes these folders, and sends them
 run.py       ``hivemind stack run``: a command in a new container of a service
 services.py  which services of a compose project are deployed, and with how many replicas
 stack.py     ``hivemind stack …``

@@ -1,54 +1,250 @@
-"""Fills the new volumes of a stack with the files of the project's folders."""
+"""Keeps the volumes that stand for the project's folders up to date: fills new ones, and copies later edits."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import os
+import shlex
+import tempfile
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 import trio
+from msgspec import Struct
+from msgspec.structs import replace
 
-from api.views.stack import LABEL
+from api.views.stack import FOLDER_LABEL, LABEL
+from hivemind.cli.commands.stacks.folder_archives import Write, index_folder, send_edits, upload
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output.printing import warn
 from hivemind.client.address import path_part
-from hivemind.exception_groups import first_error
+from hivemind.client.errors import ApiError
+from runtime.volumes import archive
+from runtime.volumes.folder_plan import FolderIndex, SyncReport, is_within
 
 if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
+    from api.formats.compose.loader.loading import Folder, Project
     from hivemind.client import Client
 
 _CLEANUP_S = 30.0
+_NAMED_FILES = 10
+
+
+class Orders(Struct, frozen=True):
+    """The local paths of ``--overwrite`` and ``--keep``."""
+
+    overwrite: Sequence[Path] = ()
+    keep: Sequence[Path] = ()
+
+
+class Edits(Struct, frozen=True):
+    """How a folder differs from its volume."""
+
+    folder: Folder
+    index: FolderIndex
+    report: SyncReport
+
+    @property
+    def changes_files(self) -> bool:
+        return not self.report.conflicts and bool(self.report.copied or self.report.removed)
+
+    def touch(self, part: str) -> bool:
+        """Return whether files at or below `part` of the volume differ."""
+        paths = (*self.report.copied, *self.report.removed, *self.report.conflicts)
+        return not self.report.complete or any(is_within(path, [part]) for path in paths)
+
+
+def check_orders(project: Project, orders: Orders) -> None:
+    """Raise click.UsageError for a path that has nothing to do with a volume."""
+    for option, paths in (("--overwrite", orders.overwrite), ("--keep", orders.keep)):
+        for path in paths:
+            if not any(_relate([path], folder) for folder in project.folders.values()):
+                raise click.UsageError(f"{option}: expected a path of the project that is in a volume, got {path}")
+
+
+def _relate(paths: Sequence[Path], folder: Folder) -> list[str]:
+    """Return those of the local `paths` that concern `folder`, relative to it."""
+    top, related = Path(os.path.abspath(folder.path)), []
+    for path in (Path(os.path.abspath(each)) for each in paths):
+        if top.is_relative_to(path):
+            related.append("")
+        elif path.is_relative_to(top):
+            name = str(path.relative_to(top))
+            related += (
+                [name] if any(is_within(name, [part]) or is_within(part, [name]) for part in folder.parts) else []
+            )
+    return related
+
+
+async def compare_folders(
+    client: Client, project: Project, homes: Mapping[str, str | None], orders: Orders
+) -> dict[str, Edits]:
+    """Compare the folders that services mount with their volumes, and warn of what a deploy will not copy.
+
+    `homes` has the node of each volume of the stack.
+
+    Raises:
+        ClientError: the server does not answer.
+    """
+    found = {}
+    mounted = {mount["source"] for _, mount in _list_mounts(project)}
+    for name, folder in project.folders.items():
+        if name not in mounted:
+            continue
+        if name not in homes and not folder.read_only and not _has_files(folder):
+            warn(f"{_show(folder.path)} has no files, so its volume {name} begins with those that the image has there")
+        if not homes.get(name) or not any((folder.path / part).exists() for part in folder.parts):
+            continue
+        try:
+            index = await trio.to_thread.run_sync(index_folder, folder)
+            index = replace(index, overwrite=_relate(orders.overwrite, folder), keep=_relate(orders.keep, folder))
+            found[name] = Edits(folder, index, await send_edits(client, name, folder, index, None))
+        except (OSError, ApiError) as error:
+            warn(f"edits of {_show(folder.path)} are not copied: it cannot be compared with volume {name}: {error}")
+            continue
+        for warning in _describe_differences(name, found[name]):
+            warn(warning)
+    for name, mount in _list_mounts(project):
+        is_global = (project.document["services"][name].get("deploy") or {}).get("mode") == "global"
+        if is_global and _has_files(folder := project.folders[mount["source"]]):
+            warn(f"services.{name}: {_show(folder.path)} is a volume, whose files only one of the nodes gets")
+    return found
+
+
+def _describe_differences(name: str, edits: Edits) -> Iterator[str]:
+    top, report = edits.folder.path, edits.report
+    if report.conflicts:
+        yield (
+            f"no edits of {_show(top)} are copied to volume {name}, because these files differ, and containers may have"
+            f" changed them: {_name_files(top, report.conflicts)}. To replace them by yours, run"
+            f" `{_make_command('--overwrite', top, report.conflicts)}`; to copy only your other edits, run"
+            f" `{_make_command('--keep', top, report.conflicts)}`"
+        )
+    if report.left:
+        yield (
+            f"volume {name} still has files that are gone here: {_name_files(top, report.left)}. To delete them, run"
+            f" `{_make_command('--overwrite', top, report.left)}`; --keep in its place ends this warning"
+        )
+
+
+def _name_files(top: Path, paths: Sequence[str]) -> str:
+    more = f" and {len(paths) - _NAMED_FILES} more" if len(paths) > _NAMED_FILES else ""
+    return ", ".join(_show(top / path) for path in paths[:_NAMED_FILES]) + more
+
+
+def _make_command(option: str, top: Path, paths: Sequence[str]) -> str:
+    """Return the running command line as a deploy with `option` for the files, or for the folder that has them all."""
+    named = paths if len(paths) <= _NAMED_FILES else [os.path.commonpath(paths)]
+    context = click.get_current_context(silent=True)
+    given = {} if context is None else context.params
+    words = ["hivemind", "stack", "deploy", *filter(None, [given.get("name")])]
+    for flag, key in (("-f", "files"), ("--profile", "profiles"), ("--env-file", "env_files"), ("--only", "only")):
+        words += [word for value in given.get(key, ()) for word in (flag, str(value))]
+    words += ["--no-prune"] if given.get("prune") is False else []
+    return shlex.join([*words, *(word for path in named for word in (option, _show(top / path)))])
+
+
+def _show(path: Path) -> str:
+    relative = os.path.relpath(path)
+    return str(path) if relative.startswith("../..") else relative if relative.startswith(".") else f"./{relative}"
+
+
+def refuse_stale_mounts(project: Project, edits: Mapping[str, Edits]) -> None:
+    """Raise click.ClickException if conflicts would leave a service with old files that it only reads."""
+    for name, mount in _list_mounts(project):
+        found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
+        if found is None or not found.report.conflicts or not found.touch(part):
+            continue
+        is_inner_file = "" in found.folder.parts and (found.folder.path / part).is_file()
+        if found.folder.read_only or (part and mount.get("read_only")) or is_inner_file:
+            path = _show(found.folder.path / part)
+            raise click.ClickException(
+                f"{name} would not get your {path}: use --overwrite or --keep. Nothing was changed"
+            )
+
+
+def list_readers(project: Project, edits: Mapping[str, Edits]) -> set[str]:
+    """Return the services that mount edited files read-only or singly. As with configs, they get new containers."""
+    readers = set()
+    for name, mount in _list_mounts(project):
+        found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
+        if found is not None and found.changes_files and found.touch(part):
+            readers |= {name.lower()} if mount.get("read_only") or (found.folder.path / part).is_file() else set()
+    return readers
+
+
+def _list_mounts(project: Project) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yield the mounts of `project.folders`, each with the name of its service."""
+    for name, service in project.document["services"].items():
+        for mount in service.get("volumes", ()):
+            if mount["type"] == "volume" and mount.get("source") in project.folders:
+                yield name, mount
+
+
+async def copy_edits(client: Client, edits: Mapping[str, Edits]) -> None:
+    """Copy the edits of the folders without conflicts.
+
+    Raises:
+        ClientError: a request failed.
+        click.ClickException: a file cannot be read, or a container has changed it since the comparison.
+    """
+    for name, each in edits.items():
+        if each.report.conflicts or each.report.up_to_date:
+            continue
+        if each.changes_files:
+            files = _name_files(each.folder.path, [*each.report.copied, *each.report.removed])
+            print_remark(f"updating volume {name}: {files}")
+        paths = each.report.copied if each.report.complete else each.index.entries
+        try:
+            report = await send_edits(client, name, each.folder, each.index, paths)
+        except OSError as error:
+            raise click.ClickException(f"{each.folder.path}: {error}") from error
+        if report.conflicts:
+            raise click.ClickException(next(_describe_differences(name, replace(each, report=report))))
 
 
 async def fill_volumes(client: Client, project: Project, present: Mapping[str, str | None]) -> set[str]:
-    """Create the volumes of `project.folders` that are not `present`, with their files. Returns their names.
+    """Give the volumes of `project.folders` that have no data yet their files. Returns their names.
 
-    A volume whose files did not arrive is deleted, so that the next deploy tries again. `present` has the node of each
-    volume of the stack.
+    A new volume whose files did not arrive is deleted, so that the next deploy tries again. `present` has the node of
+    each volume of the stack.
 
     Raises:
         ClientError: a request failed.
         click.ClickException: a file cannot be read.
     """
-    homes, created = dict(present), set()
+    homes, filled = dict(present), set()
     for name, folder in project.folders.items():
-        if name in homes:
+        if homes.get(name) or not _has_files(folder):
             continue
-        click.echo(f"copying {folder} to volume {name}", err=True)
-        body = {"name": name, "namespace": project.name, "labels": {LABEL: project.name}}
-        await client.post("/volumes/create", body)
+        print_remark(f"copying {', '.join(map(_show, _list_tops(folder)))} to volume {name}")
+        if name not in present:
+            labels = {LABEL: project.name, FOLDER_LABEL: "true"}
+            await client.post("/volumes/create", {"name": name, "namespace": project.name, "labels": labels})
         try:
-            answer = await _upload(client, name, folder, node=_find_sibling_node(project, name, homes))
+            homes[name] = await _fill(client, name, folder, node=_find_sibling_node(project, name, homes))
         except BaseException as error:
-            with trio.move_on_after(_CLEANUP_S, shield=True):
-                await client.post("/volumes/delete", {"name": name, "force": True})
-            cause = first_error(error)
-            if isinstance(cause, OSError):
-                raise click.ClickException(f"{folder}: {cause}") from error
-            raise cause from None
-        homes[name] = answer["node_id"]
-        created.add(name)
-    return created
+            if name not in present:
+                with trio.move_on_after(_CLEANUP_S, shield=True):
+                    await client.post("/volumes/delete", {"name": name, "force": True})
+            if isinstance(error, OSError):
+                raise click.ClickException(f"{folder.path}: {error}") from error
+            raise
+        filled.add(name)
+    return filled
+
+
+def _list_tops(folder: Folder) -> Collection[Path]:
+    return [folder.path] if "" in folder.parts else [folder.path / part for part in sorted(folder.parts)]
+
+
+def _has_files(folder: Folder) -> bool:
+    """A folder that cannot be read may have some."""
+    return any(
+        path.is_file() or (path.is_dir() and (not os.access(path, os.R_OK) or any(path.iterdir())))
+        for path in _list_tops(folder)
+    )
 
 
 def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | None]) -> str | None:
@@ -63,22 +259,22 @@ def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | No
     return None
 
 
-async def _upload(client: Client, name: str, folder: Path, *, node: str | None) -> dict[str, Any]:
-    from runtime.volumes.archive import write_archive
+async def _fill(client: Client, name: str, folder: Folder, *, node: str | None) -> str:
+    """Copy the files to a volume without data, and return its node."""
+    is_whole = "" in folder.parts
 
-    send, receive = trio.open_memory_channel[bytes](1)
+    def pack(write: Write) -> None:
+        with tempfile.TemporaryDirectory() as empty:
+            archive.write_archive(folder.path.resolve() if is_whole else Path(empty), write, "zstd")
 
-    def pack() -> None:
-        write_archive(folder, lambda piece: trio.from_thread.run(send.send, piece), "zstd")
-
-    async def packed() -> None:
-        await trio.to_thread.run_sync(pack)
-        # Only now: a truncated archive must not look like a whole one.
-        send.close()
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(packed)
-        params = {} if node is None else {"node": node}
-        answer = await client.upload(f"/volumes/{path_part(name)}/restore", receive, **params)
-    data: dict[str, Any] = answer.data
-    return data
+    params = {} if node is None else {"node": node}
+    answer = await upload(client, f"/volumes/{path_part(name)}/restore", pack, **params)
+    try:
+        # After a whole copy, this only records the base against which later deploys find the edits.
+        index = await trio.to_thread.run_sync(index_folder, folder)
+        await send_edits(client, name, folder, index, () if is_whole else index.entries)
+    except (OSError, ApiError) as error:
+        if not is_whole:
+            raise
+        warn(f"later edits of {_show(folder.path)} may need --overwrite: {error}")
+    return str(answer["node_id"])

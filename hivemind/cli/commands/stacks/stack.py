@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -82,6 +82,13 @@ _add_project_options = combine_options(_OPTIONS)
 @click.option("--no-deps", is_flag=True, help="With --only: not what the services need.")
 @click.option("--scale", multiple=True, metavar="SERVICE=N", help="Number of replicas of a service (repeatable).")
 @click.option("--force-recreate", is_flag=True, help="Replace the containers of unchanged services, too.")
+@click.option(
+    "--overwrite",
+    multiple=True,
+    type=_FILE,
+    help="Where containers may have changed this file or folder, replace theirs by yours (repeatable).",
+)
+@click.option("--keep", multiple=True, type=_FILE, help="The same, but keep theirs (repeatable).")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
 # The cluster has the logins for all nodes.
 @click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False)
@@ -99,6 +106,8 @@ def deploy(
     no_deps: bool,
     scale: Sequence[str],
     force_recreate: bool,
+    overwrite: Sequence[Path],
+    keep: Sequence[Path],
     detach: bool,
     timeout: float,
 ) -> None:
@@ -106,7 +115,7 @@ def deploy(
     from hivemind.cli.commands.stacks import services as stack_services
     from hivemind.cli.commands.stacks.builds import add_images, build_all, find_outdated, list_builds
 
-    project, source = _read_project(name, files, profiles, env_files)
+    project, source = _read_project(name, files, profiles, env_files, session)
     project = whole = stack_services.scale_services(project, scale)
     if only:
         project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
@@ -118,16 +127,16 @@ def deploy(
             _put(session, add_images(project, pending), prune=prune, dry_run=True, quiet=True)
             build_all(own, pending)
     project = add_images(project)
-    copied = _create_folder_volumes(own, project, prune=prune) if project.folders else frozenset()
+    mounts = [mount for service in project.document["services"].values() for mount in service.get("volumes", ())]
+    if project.folders or any(mount["type"] == "bind" for mount in mounts):
+        # First see whether the stack can be deployed, and say which services will wait for paths of the nodes.
+        _put(session, project, prune=prune, dry_run=True)
+    has_folders = project.folders or overwrite or keep
+    copied, readers = _update_folders(own, project, overwrite, keep, dry_run=False) if has_folders else ({}, set())
     answer = _put(session, project, prune=prune, source=source)
-    for change in answer["objects"]:
-        if change["kind"] == "volume" and change["name"] in copied:
-            change["change"] = "create"
-    if force_recreate:
-        unchanged = [each for each in answer["objects"] if (each["kind"], each["change"]) == ("app", "none")]
-        own.ask(lambda client: _restart(client, [each["name"] for each in unchanged]))
-        for change in unchanged:
-            change["change"] = "restart"
+    outdated = {each["name"] for each in answer["objects"]} if force_recreate else readers
+    if restarted := _add_folder_changes(answer, copied, outdated):
+        own.ask(lambda client: _restart(client, restarted))
     if not detach:
         for change in answer["objects"]:
             wait_for(own, change, timeout)
@@ -185,10 +194,12 @@ def diff(
     """Show what a deploy would change in what runs, with the old and new values of fields."""
     from hivemind.cli.commands.stacks.builds import add_images, find_outdated, list_builds
 
-    project, _ = _read_project(name, files, profiles, env_files)
+    project, _ = _read_project(name, files, profiles, env_files, session)
     builds = [] if build is False else list_builds(project)
     pending = list(find_outdated(replace(session, namespace=project.name), builds, again=bool(build)))
     answer = _put(session, add_images(project, pending), prune=prune, dry_run=True)
+    if project.folders:
+        _add_folder_changes(answer, *_update_folders(replace(session, namespace=project.name), project, dry_run=True))
     show_changes(session, answer)
 
 
@@ -286,16 +297,22 @@ def logs(session: Session, name: str, service: Sequence[str], **options: Any) ->
 
 
 def _read_project(
-    name: str | None, files: Sequence[Path], profiles: Sequence[str], env_files: Sequence[Path]
+    name: str | None,
+    files: Sequence[Path],
+    profiles: Sequence[str],
+    env_files: Sequence[Path],
+    session: Session | None = None,
 ) -> tuple[Project, dict[str, Any]]:
     """Return the project with the contents of its local files, and its files as they are written.
 
-    Raises click.UsageError.
+    With `session`, mounted paths stay in the volumes that the stack has. Raises click.UsageError.
     """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import load
     from api.formats.compose.loader.local_files import embed_local_files
+    from api.formats.compose.loader.mount_layout import list_local_mounts
     from api.formats.compose.loader.sources import collect_sources
+    from api.views.stack import FOLDER_LABEL
 
     contents: dict[Path, bytes] = {}
 
@@ -313,7 +330,13 @@ def _read_project(
             name=name,
             profiles=profiles,
         )
-        project = embed_local_files(project, chosen[0].absolute().parent)
+        folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
+        if session is not None and any(list_local_mounts(project, folder)):
+            if ".." in chosen[0].parts and _mounts_node_paths(session, project.name, folder):
+                # Earlier versions took the folder of `-f ../compose.yaml` for one of the nodes. The data is there.
+                folder = chosen[0].absolute().parent
+            volumes = _fetch_volumes(session, project.name)
+        project = embed_local_files(project, folder, {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes})
         source = collect_sources(
             project, chosen, contents, environment=os.environ, env_files=env_files, profiles=profiles
         )
@@ -324,14 +347,59 @@ def _read_project(
     return project, source
 
 
-def _create_folder_volumes(session: Session, project: Project, *, prune: bool) -> Collection[str]:
-    """Create the missing volumes that begin with files of the project. Returns their names."""
-    from hivemind.cli.commands.stacks.folders import fill_volumes
+def _mounts_node_paths(session: Session, stack: str, folder: Path) -> bool:
+    """Return whether a deployed service mounts a path of its node that is below `folder`."""
+    own = replace(session, namespace=stack)
 
-    # First see whether the stack can be deployed.
-    _put(session, project, prune=prune, dry_run=True, quiet=True)
-    present = {volume["name"]: volume["node_id"] for volume in fetch_all_rows(session, "/volumes", "volumes")}
-    return session.run(lambda client: fill_volumes(client, project, present))
+    async def fetch_binds(client: AsyncRequests, names: Sequence[str]) -> list[dict[str, Any]]:
+        apps = [await client.get(f"/apps/{path_part(name)}") for name in names]
+        return [bind for app in apps for each in (app, *app.get("sidecars", ())) for bind in each.get("binds", ())]
+
+    names = [app["name"] for app in fetch_all_rows(own, "/apps", "apps")]
+    return any(Path(bind["host_path"]).is_relative_to(folder) for bind in own.ask(lambda c: fetch_binds(c, names)))
+
+
+def _fetch_volumes(session: Session, stack: str) -> list[dict[str, Any]]:
+    return fetch_all_rows(replace(session, namespace=stack), "/volumes", "volumes")
+
+
+def _update_folders(
+    session: Session, project: Project, overwrite: Sequence[Path] = (), keep: Sequence[Path] = (), *, dry_run: bool
+) -> tuple[dict[str, str], set[str]]:
+    """Bring the project's files to their volumes.
+
+    Returns the change of each such volume, and the services that need new containers for it.
+    """
+    from hivemind.cli.commands.stacks import folders
+
+    orders = folders.Orders(overwrite, keep)
+    folders.check_orders(project, orders)
+    volumes = _fetch_volumes(session, project.name)
+    homes = {volume["name"]: volume["node_id"] for volume in volumes}
+    # The cluster does not manage the files of other types.
+    others = {volume["name"] for volume in volumes if volume["type"] != "local"}
+    project = replace(project, folders={name: each for name, each in project.folders.items() if name not in others})
+    edits = session.run(lambda client: folders.compare_folders(client, project, homes, orders))
+    changes = {name: "update" for name, each in edits.items() if each.changes_files}
+    if not dry_run:
+        folders.refuse_stale_mounts(project, edits)
+        filled = session.run(lambda client: folders.fill_volumes(client, project, homes))
+        changes |= {name: "update" if name in homes else "create" for name in filled}
+        session.run(lambda client: folders.copy_edits(client, edits))
+    return changes, folders.list_readers(project, edits)
+
+
+def _add_folder_changes(answer: dict[str, Any], volumes: Mapping[str, str], restarted: Collection[str]) -> list[str]:
+    """Add changes of volumes to `answer`, and restarts of the apps in `restarted` that it leaves unchanged. Returns
+    the names of these apps."""
+    names = []
+    for change in answer["objects"]:
+        if change["kind"] == "volume" and change["name"] in volumes:
+            change["change"] = volumes[change["name"]]
+        elif (change["kind"], change["change"]) == ("app", "none") and change["name"] in restarted:
+            change["change"] = "restart"
+            names.append(change["name"])
+    return names
 
 
 def _put(

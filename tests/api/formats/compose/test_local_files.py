@@ -59,7 +59,8 @@ volumes: {data: }"""
     src, data, new = (mount["source"] for mount in php["volumes"])
     assert (src, new) == ("src", "new")
     assert data != "data", "the volume of this name is another one"
-    assert project.folders == {"src": tmp_path / "src", data: tmp_path / "data"}
+    paths = {name: folder.path for name, folder in project.folders.items()}
+    assert paths == {name: tmp_path / name for name in ("src", "empty", "new")} | {data: tmp_path / "data"}
 
 
 def test_files_beside_the_folder_and_variables_of_the_env_file(tmp_path: Path) -> None:

@@ -38,6 +38,14 @@ func (c *Client) RestoreVolume(ctx context.Context, name string, archive io.Read
 	return &data, c.upload(ctx, "/volumes/"+part(name)+"/restore", nil, archive, &data)
 }
 
+// SyncVolume copies the edits of a folder to a volume, from an archive as `hivemind stack deploy` makes it. With dryRun
+// it only lists them.
+func (c *Client) SyncVolume(ctx context.Context, name string, archive io.Reader, dryRun bool) (*types.SyncReport, error) {
+	var report types.SyncReport
+	query := url.Values{"dry_run": {fmt.Sprint(dryRun)}}
+	return &report, c.upload(ctx, "/volumes/"+part(name)+"/sync", query, archive, &report)
+}
+
 // CopyFrom reads a file or directory of a container as a tar archive. Reading fails if it is incomplete. The caller must
 // close it.
 func (c *Client) CopyFrom(ctx context.Context, containerID, path string) (io.ReadCloser, error) {

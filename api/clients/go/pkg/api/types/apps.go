@@ -36,6 +36,7 @@ type Deployment struct {
 	PostStart          *LifecycleAction  `json:"post_start,omitempty"`
 	PreStop            *LifecycleAction  `json:"pre_stop,omitempty"`
 	AnonymousVolumes   []string          `json:"anonymous_volumes,omitempty"`
+	DataDirectories    []DataDirectory   `json:"data_directories,omitempty"`
 	Name               string            `json:"name"`
 	Namespace          string            `json:"namespace,omitempty"`
 	Image              string            `json:"image"`
@@ -203,6 +204,9 @@ type DataMount struct {
 	Signal string `json:"signal,omitempty"`
 	// Pinned: the version that the deployment found where Version is not set. Only the cluster sets it.
 	Pinned int `json:"pinned,omitempty"`
+	// Writable: whether the container may change the file. Each replica has its own copy in its node's memory, whose
+	// changes are lost when the replica is replaced, the machine restarts, or the file gets a new version.
+	Writable bool `json:"writable,omitempty"`
 
 	rest string // of a newer server
 }
@@ -279,6 +283,17 @@ type LifecycleAction struct {
 	rest string // of a newer server
 }
 
+// DataDirectory is a read-only directory with only the secrets and configs whose targets are in it. It hides the
+// image's files.
+type DataDirectory struct {
+	// MountPath: in the container.
+	MountPath string `json:"mount_path"`
+	// Empty: the relative paths of its empty files, and with a final slash those of its empty directories.
+	Empty []string `json:"empty,omitempty"`
+
+	rest string // of a newer server
+}
+
 // Resources is the requests of one replica, which placement reserves, and its limits, which the engine enforces.
 type Resources struct {
 	// CPU: the cores that placement reserves, such as 0.5.
@@ -309,6 +324,8 @@ type Volume struct {
 	// PerReplica: whether each replica has a volume of its own, which its successors find again: replica 2 of an app
 	// with volume data mounts data-2.
 	PerReplica bool `json:"per_replica,omitempty"`
+	// NoCopy: whether an empty volume stays empty. By default it gets the files that the image has at MountPath.
+	NoCopy bool `json:"no_copy,omitempty"`
 
 	rest string // of a newer server
 }
@@ -360,6 +377,7 @@ type SideContainer struct {
 	PostStart        *LifecycleAction  `json:"post_start,omitempty"`
 	PreStop          *LifecycleAction  `json:"pre_stop,omitempty"`
 	AnonymousVolumes []string          `json:"anonymous_volumes,omitempty"`
+	DataDirectories  []DataDirectory   `json:"data_directories,omitempty"`
 	// Name: for logs -c NAME, and exec.
 	Name string `json:"name"`
 	// Image: of this container.
@@ -798,6 +816,7 @@ type AppDetail struct {
 	Aliases            []string          `json:"aliases"`
 	Routes             []HttpRoute       `json:"routes"`
 	AnonymousVolumes   []string          `json:"anonymous_volumes"`
+	DataDirectories    []DataDirectory   `json:"data_directories"`
 	ImageVolumes       string            `json:"image_volumes"`
 	EndpointMode       string            `json:"endpoint_mode"`
 	VirtualServices    []VirtualService  `json:"virtual_services"`

@@ -134,6 +134,18 @@ func (l LifecycleAction) MarshalJSON() ([]byte, error) {
 	return marshal(plain(l), l.rest)
 }
 
+// UnmarshalJSON keeps the fields that DataDirectory lacks.
+func (d *DataDirectory) UnmarshalJSON(data []byte) error {
+	type plain DataDirectory
+	return unmarshal(data, (*plain)(d), &d.rest)
+}
+
+// MarshalJSON adds the fields that DataDirectory lacks.
+func (d DataDirectory) MarshalJSON() ([]byte, error) {
+	type plain DataDirectory
+	return marshal(plain(d), d.rest)
+}
+
 // UnmarshalJSON keeps the fields that Resources lacks.
 func (r *Resources) UnmarshalJSON(data []byte) error {
 	type plain Resources
@@ -360,6 +372,18 @@ func (l *LocalFile) UnmarshalJSON(data []byte) error {
 func (l LocalFile) MarshalJSON() ([]byte, error) {
 	type plain LocalFile
 	return marshal(plain(l), l.rest)
+}
+
+// UnmarshalJSON keeps the fields that FileAccess lacks.
+func (f *FileAccess) UnmarshalJSON(data []byte) error {
+	type plain FileAccess
+	return unmarshal(data, (*plain)(f), &f.rest)
+}
+
+// MarshalJSON adds the fields that FileAccess lacks.
+func (f FileAccess) MarshalJSON() ([]byte, error) {
+	type plain FileAccess
+	return marshal(plain(f), f.rest)
 }
 
 // UnmarshalJSON keeps the fields that Manifests lacks.

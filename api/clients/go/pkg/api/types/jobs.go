@@ -60,6 +60,7 @@ type JobSpec struct {
 	PostStart          *LifecycleAction  `json:"post_start,omitempty"`
 	PreStop            *LifecycleAction  `json:"pre_stop,omitempty"`
 	AnonymousVolumes   []string          `json:"anonymous_volumes,omitempty"`
+	DataDirectories    []DataDirectory   `json:"data_directories,omitempty"`
 	Name               string            `json:"name"`
 	Namespace          string            `json:"namespace,omitempty"`
 	Image              string            `json:"image"`

@@ -56,7 +56,8 @@ type ComposeFiles struct {
 	Environment map[string]string `json:"environment,omitempty"`
 	// Overrides: the names in Files of compose files that override File, each those before it.
 	Overrides []string `json:"overrides,omitempty"`
-	// Files: the files that it names, by their paths relative to it. The node has no others.
+	// Files: the files that it names, by their paths relative to it. The node has no others. A path with a final slash
+	// is an empty directory.
 	Files map[string]LocalFile `json:"files,omitempty"`
 
 	rest string // of a newer server
@@ -68,6 +69,18 @@ type LocalFile struct {
 	// Encoding: base64 for contents that are not text.
 	Encoding   string `json:"encoding,omitempty"`
 	Executable bool   `json:"executable,omitempty"`
+	// Access: by default 0644, or 0755 if the file is Executable, and root.
+	Access *FileAccess `json:"access,omitempty"`
+
+	rest string // of a newer server
+}
+
+// FileAccess is the permissions and the owner of a file.
+type FileAccess struct {
+	// Mode: an octal number, such as 0600.
+	Mode string `json:"mode"`
+	Uid  int    `json:"uid,omitempty"`
+	Gid  int    `json:"gid,omitempty"`
 
 	rest string // of a newer server
 }

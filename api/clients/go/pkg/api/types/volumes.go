@@ -65,6 +65,23 @@ type VolumeData struct {
 	Message string `json:"message"`
 }
 
+// SyncReport is answered by PUT /volumes/{volume_name}/sync. What a sync does with the files of a volume, by their
+// relative paths. With conflicts it does nothing.
+type SyncReport struct {
+	// Copied: the edits of the folder.
+	Copied []string `json:"copied"`
+	// Removed: the edits of the folder.
+	Removed []string `json:"removed"`
+	// Conflicts: the files that differ, and that containers may have changed.
+	Conflicts []string `json:"conflicts"`
+	// Left: the files that the folder no longer has, and that stay in the volume.
+	Left []string `json:"left"`
+	// Complete: whether the lists have all paths. Each is cut at 1 MiB.
+	Complete bool `json:"complete"`
+	// UpToDate: whether a sync would neither change nor record anything.
+	UpToDate bool `json:"up_to_date"`
+}
+
 // StoredSource is the scheduled backup from which a volume is restored.
 type StoredSource struct {
 	Schedule string `json:"schedule"`

@@ -1,0 +1,40 @@
+"""The mounts of stacks and manifests in a cluster whose older nodes cannot make them as they are meant. Pure."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import Wanted
+from consensus.log.features import PROJECT_MOUNTS
+from consensus.model.side_container import SideContainer
+from consensus.model.workload import WorkloadSpec
+
+C = TypeVar("C", bound=WorkloadSpec | SideContainer)
+_DIFFERENCE = (
+    f"until all nodes have feature level {PROJECT_MOUNTS}, its mounted files are read-only, and its mounted directories"
+    " also show the files of the image"
+)
+
+
+def downgrade_mounts(wanted: Wanted) -> Wanted:
+    """Return `wanted` without the fields of PROJECT_MOUNTS, and with a note for each app or job that had some."""
+    apps = {name: _downgrade(spec).with_sides(_downgrade) for name, spec in wanted.apps.items()}
+    jobs = {name: _downgrade(spec).with_sides(_downgrade) for name, spec in wanted.jobs.items()}
+    notes = [
+        *(Note(f"app {name}", _DIFFERENCE) for name, spec in apps.items() if spec != wanted.apps[name]),
+        *(Note(f"job {name}", _DIFFERENCE) for name, spec in jobs.items() if spec != wanted.jobs[name]),
+    ]
+    return replace(wanted, apps=apps, jobs=jobs, notes=(*wanted.notes, *notes))
+
+
+def _downgrade(container: C) -> C:
+    return replace(
+        container,
+        data_directories=[],
+        configs=[replace(mount, writable=False) for mount in container.configs],
+        secrets=[replace(mount, writable=False) for mount in container.secrets],
+        volumes=[replace(mount, no_copy=False) for mount in container.volumes],
+    )

@@ -1,0 +1,53 @@
+"""Warnings about the paths of nodes that the services of a stack mount. Compose files take them for local ones."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterable
+
+import trio
+
+from api.containers.each_node import call_nodes
+from api.dispatch.call import Call
+from consensus.model.app_spec import AppSpec
+from consensus.model.mounts import normal
+from consensus.model.namespace import short
+from consensus.model.node import MOST_HOST_PATHS
+from runtime.volumes.host_paths import FIND_PATHS
+
+_OF_SYSTEM = re.compile(r"/|/(dev|etc|lib|proc|run|sys|usr|var/(lib/docker|log|run))(/.*)?")
+"""Where the author means the files of the machine that runs the container."""
+_PATIENCE_S = 2.0
+
+
+async def warn_of_node_paths(call: Call, apps: Iterable[AppSpec]) -> list[str]:
+    """Ask the nodes for the paths that `apps` mount, and return a warning for each that may surprise their author."""
+    users: dict[str, list[str]] = {}
+    for app in apps:
+        for path in sorted(app.host_paths):
+            users.setdefault(path, []).append(short(app.name))
+    if not users:
+        return []
+    paths = list(users)[:MOST_HOST_PATHS]
+    found: dict[str, list[str]] = {}
+    is_known = False
+    with trio.move_on_after(_PATIENCE_S):
+        found, silent = await call_nodes(call.state, call.deps.nodes, None, FIND_PATHS, paths)
+        is_known = not silent
+    warnings = []
+    for path in paths:
+        names, having = ", ".join(users[path]), [node for node, existing in found.items() if path in existing]
+        start = f"{path} is a path of the nodes, and its files on your machine are not sent"
+        way_out = f"run `mkdir -p {shlex.quote(path)}` on the node that is to keep the files, or use a volume"
+        is_of_system = _OF_SYSTEM.fullmatch(normal(path)) is not None
+        if not having and is_known:
+            warnings.append(f"{start}. No node has it, so {names} will wait" + ("" if is_of_system else f": {way_out}"))
+        elif is_of_system:
+            continue
+        elif not having:
+            warnings.append(f"{start}. Until a node has it, {names} will wait: {way_out}")
+        else:
+            nodes = ", ".join(having[:5]) + (", …" if having[5:] else "")
+            warnings.append(f"{start}. {names} will use that of {'one of ' if having[1:] else ''}{nodes}")
+    return warnings

@@ -1,0 +1,106 @@
+"""Describes the project's folders, and sends them to their volumes."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import os
+import tarfile
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO, cast
+
+import msgspec
+import trio
+
+from hivemind.client.address import path_part
+from hivemind.exception_groups import first_error
+from runtime.volumes.archive import PIECE_BYTES
+from runtime.volumes.folder_plan import INDEX, Entry, FolderIndex, SyncReport, is_within
+from runtime.volumes.folder_sync import describe_file
+
+if TYPE_CHECKING:
+    from api.formats.compose.loader.loading import Folder
+    from hivemind.client import Client
+
+Write = Callable[[bytes], None]
+
+
+def index_folder(folder: Folder) -> FolderIndex:
+    """Describe the mounted parts of a folder that exist, without sockets, pipes and devices. Raises OSError."""
+    entries: dict[str, Entry] = {}
+    parts = sorted(part for part in folder.parts if (folder.path / part).exists())
+    waiting = [part for part in parts if not is_within(part, set(parts) - {part})]
+    tops = set(waiting)
+    for parent in {str(parent) for part in tops for parent in Path(part).parents[:-1]}:
+        entries[parent] = describe_file(str(folder.path / parent), (folder.path / parent).stat())
+    while waiting:
+        name = waiting.pop()
+        # As for Docker, a mounted link stands for its target.
+        path = (folder.path / name).resolve() if name in tops else folder.path / name
+        entry = describe_file(str(path), path.lstat())
+        if any("\ud800" <= letter <= "\udfff" for letter in name + entry.content):
+            raise OSError(f"expected names in UTF-8, got {str(path)!r}")
+        if entry.kind == "directory":
+            waiting += [os.path.join(name, each) for each in os.listdir(path)]
+        if name and entry.kind != "other":
+            entries[name] = entry
+    return FolderIndex(entries=entries, parts=parts, read_only=folder.read_only)
+
+
+async def send_edits(
+    client: Client, name: str, folder: Folder, index: FolderIndex, paths: Collection[str] | None
+) -> SyncReport:
+    """Copy the files `paths` to volume `name`. With None, only ask what a copy would do. Raises as `upload`."""
+
+    def pack(write: Write) -> None:
+        with (
+            io.BufferedWriter(_Pipe(write), PIECE_BYTES) as sink,
+            gzip.GzipFile(fileobj=cast(BinaryIO, sink), mode="wb", compresslevel=1) as packed,
+            tarfile.open(fileobj=packed, mode="w|") as tar,
+        ):
+            data = msgspec.json.encode(index)
+            tar.addfile(_make_member(INDEX, len(data)), io.BytesIO(data))
+            files = {index.entries[path].content: path for path in paths or () if index.entries[path].kind == "file"}
+            for digest, path in files.items():
+                with (folder.path / path).open("rb") as file:
+                    tar.addfile(_make_member(digest, os.fstat(file.fileno()).st_size), file)
+
+    answer = await upload(client, f"/volumes/{path_part(name)}/sync", pack, dry_run=paths is None)
+    return msgspec.convert(answer, SyncReport)
+
+
+def _make_member(name: str, size: int) -> tarfile.TarInfo:
+    member = tarfile.TarInfo(name)
+    member.size = size
+    return member
+
+
+class _Pipe(io.RawIOBase):
+    def __init__(self, write: Write) -> None:
+        self._write = write
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: Any) -> int:
+        self._write(bytes(data))
+        return len(data)
+
+
+async def upload(client: Client, path: str, pack: Callable[[Write], None], **params: Any) -> Any:
+    """PUT what `pack` writes in a worker thread, and return the answer's data. Raises ClientError and OSError."""
+    send, receive = trio.open_memory_channel[bytes](1)
+
+    async def packed() -> None:
+        await trio.to_thread.run_sync(pack, lambda piece: trio.from_thread.run(send.send, piece))
+        # Only now: a truncated archive must not look like a whole one.
+        send.close()
+
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(packed)
+            answer = await client.upload(path, receive, **params)
+    except BaseExceptionGroup as errors:
+        raise first_error(errors) from None
+    return answer.data

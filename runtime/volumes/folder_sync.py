@@ -1,0 +1,245 @@
+"""Copies the edits of a client's folder to a volume that containers use. Call the functions in a worker thread.
+
+The containers may put symbolic links anywhere in the volume, so each path is opened step by step, and no link is
+followed. The base of the next sync is beside the volume's directory, where containers do not see it.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import os
+import secrets
+import shutil
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO
+
+import msgspec
+
+from consensus import durable
+from runtime.volumes.archive import ArchiveError, read_archive
+from runtime.volumes.directories import staging_beside
+from runtime.volumes.folder_plan import INDEX, Entry, FolderIndex, SyncPlan, SyncReport, plan_sync
+from runtime.volumes.results import VolumeBusy
+
+_MOST_INDEX_BYTES = 128 * 1024 * 1024
+"""About 700,000 files."""
+_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_FILE = os.O_NOFOLLOW | os.O_NONBLOCK
+
+
+def sync_folder(directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s: float) -> SyncReport:
+    """Compare `directory` with the folder that the archive in `read` describes, and copy the edits.
+
+    Raises:
+        ArchiveError: the archive is damaged, or lacks a file. Nothing was changed.
+        VolumeBusy: a container has changed one of the files meanwhile. That file and later ones were not copied.
+        OSError: the disk is full or failed.
+    """
+    with staging_beside(directory) as staging:
+        read_archive(staging, read)
+        index, recorded = _read_index(staging), _read_base(directory)
+        base = {} if recorded is None and not os.listdir(directory) else recorded
+        volume = _Files(directory)
+        plan = plan_sync(index, base, volume.look, created_at_s=created_at_s)
+        up_to_date = not (plan.copied or plan.removed or plan.conflicts) and plan.base == recorded
+        if not (dry_run or plan.conflicts or up_to_date):
+            _carry_out(plan, index, volume, staging)
+            durable.write(_locate_base(directory), msgspec.msgpack.encode(plan.base))
+        return plan.report(up_to_date=up_to_date)
+
+
+def forget_base(directory: Path) -> None:
+    """Forget the last sync, because the volume has got other contents. Raises OSError."""
+    _locate_base(directory).unlink(missing_ok=True)
+
+
+def _locate_base(directory: Path) -> Path:
+    return directory.parent / f".hivemind-base-{directory.name}"
+
+
+def _read_base(directory: Path) -> dict[str, Entry] | None:
+    try:
+        return msgspec.msgpack.decode(_locate_base(directory).read_bytes(), type=dict[str, Entry])
+    except FileNotFoundError:
+        return None
+
+
+def _read_index(staging: Path) -> FolderIndex:
+    path = _find_member(staging, INDEX, INDEX)
+    try:
+        if path.stat().st_size > _MOST_INDEX_BYTES:
+            raise ValueError(f"expected {_MOST_INDEX_BYTES >> 20} MiB at most")
+        index = msgspec.json.decode(path.read_bytes(), type=FolderIndex)
+        index.check()
+    except ValueError as error:
+        raise ArchiveError(f"{INDEX}: {error}") from None
+    return index
+
+
+def _find_member(staging: Path, name: str, what: str) -> Path:
+    path = staging / name
+    if "/" in name or len(name) > 64 or path.is_symlink() or not path.is_file():
+        raise ArchiveError(f"the archive lacks the contents of {what}")
+    return path
+
+
+def _carry_out(plan: SyncPlan, index: FolderIndex, volume: _Files, staging: Path) -> None:
+    entries = index.entries
+    for path in plan.copied:
+        if entries[path].kind == "file":
+            with _find_member(staging, entries[path].content, repr(path)).open("rb") as file:
+                if hashlib.file_digest(file, "sha256").hexdigest() != entries[path].content:
+                    raise ArchiveError(f"{path!r} has changed while it was read")
+    for path in plan.modes:
+        volume.set_mode(path, entries[path].mode)
+    for path in reversed(plan.removed):
+        volume.remove(path)
+    for path in plan.copied:
+        volume.put(path, entries[path], staging, is_mounted=path in index.parts)
+
+
+class _Files:
+    """The files of a volume. A file is changed only if it still is what `look` has found."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._seen: dict[str, tuple[int, int, int]] = {}
+
+    @contextmanager
+    def _enter(self, path: str) -> Iterator[tuple[int, str]]:
+        """Yield the descriptor of the path's directory, and its last part."""
+        *parents, name = path.split("/")
+        folder = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            for part in parents:
+                inner = os.open(part, _FOLDER, dir_fd=folder)
+                os.close(folder)
+                folder = inner
+            yield folder, name
+        finally:
+            os.close(folder)
+
+    def look(self, path: str) -> Entry | None:
+        try:
+            with self._enter(path) as (folder, name):
+                status = os.lstat(name, dir_fd=folder)
+                self._seen[path] = _identify(status)
+                return describe_file(name, status, folder)
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+                raise
+            return None
+
+    def _check(self, path: str, folder: int, name: str) -> os.stat_result | None:
+        """Return the status of what is at `path`. Raises VolumeBusy if a container has written it since `look`."""
+        try:
+            status = os.lstat(name, dir_fd=folder)
+        except FileNotFoundError:
+            return None
+        if not stat.S_ISDIR(status.st_mode) and self._seen.get(path) != _identify(status):
+            raise VolumeBusy(f"a container has just changed {path!r}, which stays as it is: try again")
+        return status
+
+    def set_mode(self, path: str, mode: int) -> None:
+        with self._enter(path) as (folder, name):
+            descriptor = os.open(name, os.O_RDONLY | _FILE, dir_fd=folder)
+            try:
+                os.fchmod(descriptor, mode)
+            finally:
+                os.close(descriptor)
+
+    def remove(self, path: str) -> None:
+        """Remove a file, or a directory in which containers have left nothing."""
+        with self._enter(path) as (folder, name):
+            status = self._check(path, folder, name)
+            if status is not None and not stat.S_ISDIR(status.st_mode):
+                os.unlink(name, dir_fd=folder)
+            elif status is not None:
+                try:
+                    os.rmdir(name, dir_fd=folder)
+                except OSError as error:
+                    if error.errno != errno.ENOTEMPTY:
+                        raise
+
+    def put(self, path: str, entry: Entry, staging: Path, *, is_mounted: bool) -> None:
+        """Create or replace `path`. A file keeps its owner and permissions, which an entrypoint may have set.
+
+        A file that `is_mounted` alone is rewritten in place. After a rename, its containers would write to a deleted
+        file.
+        """
+        with self._enter(path) as (folder, name):
+            old = self._check(path, folder, name)
+            if old is not None and stat.S_ISREG(old.st_mode) and entry.kind == "file":
+                if is_mounted:
+                    _write(os.open(name, os.O_WRONLY | _FILE, dir_fd=folder), staging / entry.content)
+                    return
+                entry = Entry("file", entry.content, old.st_mode & 0o777, old.st_uid, old.st_gid)
+            new = f".hivemind-{secrets.token_hex(8)}"
+            try:
+                _create(new, folder, entry, staging)
+                old = self._check(path, folder, name)
+                if old is not None and stat.S_ISDIR(old.st_mode):
+                    if entry.kind == "directory":
+                        return
+                    if path not in self._seen:
+                        raise VolumeBusy(f"a container has just created {path!r}, which stays as it is: try again")
+                    shutil.rmtree(name, dir_fd=folder)
+                elif old is not None and entry.kind == "directory":
+                    os.unlink(name, dir_fd=folder)
+                os.rename(new, name, src_dir_fd=folder, dst_dir_fd=folder)
+                os.fsync(folder)
+            finally:
+                with suppress(FileNotFoundError):
+                    (os.rmdir if entry.kind == "directory" else os.unlink)(new, dir_fd=folder)
+
+
+def _create(name: str, folder: int, entry: Entry, staging: Path) -> None:
+    if entry.kind == "link":
+        os.symlink(entry.content, name, dir_fd=folder)
+        return
+    if entry.kind == "directory":
+        os.mkdir(name, 0o700, dir_fd=folder)
+        descriptor = os.open(name, _FOLDER, dir_fd=folder)
+    else:
+        descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder)
+    try:
+        if entry.kind == "file":
+            _write(os.dup(descriptor), staging / entry.content)
+        if os.geteuid() == 0:
+            os.fchown(descriptor, entry.uid, entry.gid)
+        os.fchmod(descriptor, entry.mode)
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _write(descriptor: int, source: Path) -> None:
+    """Give an open file the contents of `source`, and close it."""
+    with open(descriptor, "wb") as target, source.open("rb") as contents:
+        shutil.copyfileobj(contents, target)
+        target.truncate()
+        target.flush()
+        os.fsync(descriptor)
+
+
+def _identify(status: os.stat_result) -> tuple[int, int, int]:
+    return status.st_ino, status.st_size, status.st_mtime_ns
+
+
+def describe_file(name: str, status: os.stat_result, folder: int | None = None) -> Entry:
+    """Describe the file whose lstat(2) is `status`. `name` is relative to the descriptor `folder`. Raises OSError."""
+    rest = status.st_mode & 0o777, status.st_uid, status.st_gid
+    if stat.S_ISDIR(status.st_mode):
+        return Entry("directory", "", *rest)
+    if stat.S_ISLNK(status.st_mode):
+        return Entry("link", os.readlink(name, dir_fd=folder), *rest, status.st_mtime)
+    if not stat.S_ISREG(status.st_mode):
+        return Entry("other", "", *rest, status.st_mtime)
+    with open(os.open(name, os.O_RDONLY | _FILE, dir_fd=folder), "rb") as file:
+        if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+            return Entry("other", "", *rest, status.st_mtime)
+        return Entry("file", hashlib.file_digest(file, "sha256").hexdigest(), *rest, status.st_mtime)

@@ -1,0 +1,144 @@
+"""What the mounts of a project's folder become: configs, volumes or parts of volumes, with which modes and warnings."""
+
+from __future__ import annotations
+
+import json
+from itertools import combinations, product
+
+import msgspec
+import pytest
+
+from api.formats.apply.older_mounts import downgrade_mounts
+from api.formats.compose.files import FileAccess
+from api.formats.compose.loader.loading import load
+from api.formats.compose.loader.local_files import embed_local_files
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.project import translate_project
+from consensus.commands import DeployApp
+from consensus.log.features import compute_level
+from consensus.model.mounts import DataDirectory
+
+
+def write(folder, files):
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).mkdir() if name.endswith("/") else (folder / name).write_text(content)
+
+
+def embed(folder, services, volumes=None, *, top=None, **options):
+    """`services` has the keys of each service, or only its mounts."""
+    given = {
+        name: {"image": "x", **(each if isinstance(each, dict) else {"volumes": each})}
+        for name, each in services.items()
+    }
+    text = json.dumps({"services": given, **(top or {})}).encode()
+    project = load([folder / "compose.yaml"], read=lambda path: text if path.suffix == ".yaml" else b"", name="shop")
+    return embed_local_files(project, folder, volumes or {}, **options)
+
+
+def translate(project):
+    wanted = translate_project(msgspec.convert(project.document, ComposeProject, strict=False), "shop")
+    assert not wanted.refusals
+    return wanted
+
+
+def places(project):
+    return {
+        name: [(mount["source"], mount["volume"].get("subpath", "")) for mount in service["volumes"]]
+        for name, service in project.document["services"].items()
+    }
+
+
+def test_nested_paths_have_the_same_files_wherever_one_is_written(tmp_path):
+    """All pairs of paths and modes. A second deploy, which finds the volumes of the first, decides alike."""
+    write(tmp_path, {"data/x.conf": "x", "data/uploads/old": "x", "data/uploads/small/a": "x", "data/app.db": "x"})
+    paths = ("data", "data/uploads", "data/uploads/small", "data/x.conf", "data/app.db", "data/missing")
+    for (outer, inner), modes in product(combinations(paths, 2), product(("ro", "rw"), repeat=2)):
+        services = {"a": [f"./{outer}:/m:{modes[0]}"], "b": [f"./{inner}:/m:{modes[1]}"]}
+        first = embed(tmp_path, services)
+        found, case = places(first), (outer, inner, modes)
+        keeps_data = modes[0] == "rw" or (modes[1] == "rw" and inner != "data/x.conf")
+        if inner.startswith(f"{outer}/") and keeps_data:
+            volume = outer.replace("/", ".")
+            assert found == {"a": [(volume, "")], "b": [(volume, inner.removeprefix(f"{outer}/"))]}, case
+        else:
+            assert not {name for name, _ in found["a"]} & {name for name, _ in found["b"]}, case
+        assert embed(tmp_path, services, dict.fromkeys(first.folders, True)).document == first.document, case
+        translate(first)
+
+
+def test_volumes_of_a_stored_stack_keep_their_use(tmp_path):
+    write(tmp_path, {"data/uploads/old": "x"})
+    stored = {"data": False, "data.uploads": False}
+    project = embed(tmp_path, {"a": ["./data:/data"], "b": ["./data/uploads:/in"]}, stored)
+    assert places(project) == {"a": [("data", "")], "b": [("data.uploads", "")]}
+    (warning,) = project.warnings
+    assert "./data/uploads has its own volume data.uploads" in warning
+    assert not embed(tmp_path, {"a": ["./data:/data", "./data/uploads:/data/uploads"]}, stored).warnings
+
+
+def test_data_stays_in_its_volume_when_the_outer_mount_goes(tmp_path):
+    write(tmp_path, {"data/uploads/old": "x"})
+    assert places(embed(tmp_path, {"b": ["./data/uploads:/in"]}, {"data": True})) == {"b": [("data", "uploads")]}
+
+
+def test_a_link_in_a_written_folder_is_not_a_part_of_it(tmp_path):
+    write(tmp_path, {"data/a": "x", "real.conf": "x"})
+    (tmp_path / "data/x.conf").symlink_to("../real.conf")
+    project = embed(tmp_path, {"a": ["./data:/data", "./data/x.conf:/x.conf:ro"]})
+    assert (places(project), list(project.document["configs"])) == ({"a": [("data", "")]}, ["data.x.conf"])
+
+
+def test_a_read_only_folder_is_a_directory_with_nothing_but_its_files(tmp_path):
+    files = {"site/a": "x", "site/.gitkeep": "", "site/empty/": "", "site/cache/old": "x", "site/b": "x", "b": "y"}
+    write(tmp_path, files)
+    project = embed(tmp_path, {"a": {"volumes": ["./site:/www:ro", "./b:/www/b:ro"], "tmpfs": "/www/cache"}})
+    app = translate(project).apps["a"]
+    assert app.data_directories == [DataDirectory(mount_path="/www", empty=[".gitkeep", "b", "empty/"])]
+    assert [(mount.name, mount.target) for mount in app.configs] == [("site.a", "/www/a"), ("b", "/www/b")]
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "mode"),
+    [("state.db", "x", "rw"), ("acme.json", "", "rw"), ("blob", "\0", "rw"), ("photo", "x" * 900_000, "ro")],
+    ids=lambda value: value[:9],
+)
+def test_a_file_with_data_has_a_volume(tmp_path, name, content, mode):
+    write(tmp_path, {name: content})
+    project = embed(tmp_path, {"a": [f"./{name}:/m:{mode}"]})
+    assert (places(project), project.warnings) == ({"a": [(f"{name}.file", name)]}, ())
+
+
+@pytest.mark.parametrize(
+    ("mode", "suffix", "user", "owner", "warning"),
+    [
+        ("0755", ":ro", None, None, None),
+        ("0600", ":ro", None, 1000, None),
+        ("0600", ":ro", "1000:1000", 1000, None),
+        ("0600", ":ro", "472", 1000, "only root and uid 1000 can read it; the service runs as 472"),
+        ("0644", "", None, 1000, "writes to ./id stay in each container's own copy"),
+    ],
+)
+def test_a_file_keeps_its_mode_and_the_owner_that_matters(tmp_path, mode, suffix, user, owner, warning):
+    write(tmp_path, {"id": "x"})
+    service = {"volumes": [f"./id:/id{suffix}"], **({"user": user} if user else {})}
+    project = embed(tmp_path, {"a": service}, get_access=lambda path: FileAccess(mode=mode, uid=1000, gid=1000))
+    (mount,) = translate(project).apps["a"].configs
+    assert (mount.mode, mount.uid, mount.gid, mount.writable) == (mode, owner, owner, not suffix)
+    assert [warning in text for text in project.warnings] == ([True] if warning else [])
+
+
+@pytest.mark.parametrize("mode", ["0440", "0o440", "440", "288"])
+def test_the_mode_and_owner_of_a_secret_hold(tmp_path, mode):
+    service = {"secrets": [{"source": "key", "mode": mode, "uid": "103", "gid": "104"}]}
+    write(tmp_path, {"key": "x"})
+    (mount,) = translate(embed(tmp_path, {"a": service}, top={"secrets": {"key": {"file": "key"}}})).apps["a"].secrets
+    assert (mount.mode, mount.uid, mount.gid) == ("0440", 103, 104)
+
+
+def test_older_nodes_get_none_of_the_new_fields(tmp_path):
+    write(tmp_path, {"site/a": "x", "x.conf": "x"})
+    wanted = translate(embed(tmp_path, {"a": ["./site:/www:ro", "./x.conf:/x.conf", "./none:/none:ro"]}))
+    older = downgrade_mounts(wanted)
+    assert [compute_level(DeployApp(spec=each.apps["a"])) for each in (wanted, older)] == [4, 3]
+    assert "its mounted files are read-only" in str(older.notes[-1])
