@@ -174,6 +174,9 @@ class Repository:
                 await show(f"submodule {path!r}: {hash_}")
                 await repository.check_out_ref(hash_, place, show, extras, depth=depth + 1)
             except CheckoutFailed as error:
+                if isinstance(error, _LoginRefused) and self._login:
+                    reason = "it is missing or private, and repository_secret is only for the repository's server"
+                    raise ExtraFailed("submodules", f"submodule {path!r}: {reason}") from error
                 extra = error.extra if isinstance(error, ExtraFailed) else "submodules"
                 raise ExtraFailed(extra, f"submodule {path!r}: {error}") from error
             await trio.to_thread.run_sync(shutil.rmtree, place / ".git")

@@ -75,6 +75,11 @@ async def test_the_login_goes_only_to_the_server_of_the_repository(tmp_path: Pat
         site.push("Elsewhere", {".lfsconfig": f"[lfs]\nurl = {other.url}/info/lfs\n"})
         assert (await check_out(site, tmp_path, "ann:secret", submodules=False) / "logo.png").read_text() == "picture"
         assert set(other.logins) == {None}
+        with GitServer(tmp_path, login="ann:secret") as private:
+            site.add_submodule("foreign", private.url, commit)
+            site.push("Private", {})
+            with pytest.raises(ExtraFailed, match="submodule 'foreign': it is missing or private"):
+                await check_out(site, tmp_path, "ann:secret", lfs=False)
 
 
 @needs_lfs
