@@ -162,3 +162,20 @@ def test_paths_of_the_nodes(project: Project, tmp_path_factory: pytest.TempPathF
     (home / ".cfg").mkdir()
     wait_until(lambda: "running" in project.run("ps", "-n", project.name).output, 60, "the container")
     assert "web will use that of" in project.deploy()
+
+
+def test_a_file_named_with_dots(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its folder is that of the project, unless an earlier version has made the folder a path of the nodes."""
+    project.write({"data/a": "x", "sub/a": "x"})
+    project.declare(web=["./data:/data"])
+    monkeypatch.chdir(project.folder / "sub")
+    diff = ("stack", "diff", "-f", "../compose.yaml")
+    assert re.search(r"create +volume +data", project.run(*diff).output)
+
+    bind = {"type": "bind", "source": str(project.folder / "data"), "target": "/data"}
+    service = {"image": BUSYBOX_IMAGE, "command": ["sleep", "600"], "scale": 0, "volumes": [bind]}
+    with project.cluster.client(1) as client:
+        client.put(f"/api/stacks/{project.name}", json={"compose": {"services": {"web": service}}}).raise_for_status()
+    planned = project.run(*diff)
+    assert "/data is a path of the nodes" in planned.output
+    assert not re.search(r"create +volume", planned.output)
