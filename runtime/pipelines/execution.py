@@ -10,7 +10,7 @@ from pathlib import Path
 import trio
 
 from consensus.model.image import pinned
-from consensus.model.namespace import short
+from consensus.model.namespace import in_command, short
 from consensus.model.node import ConditionKind
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import CLONE, IMAGE, BuiltImage, Commit, PipelineRun
@@ -100,7 +100,8 @@ class Execution:
         try:
             commit = await repository.check_out(spec.branch, known, source, progress.line, extras)
         except ExtraFailed as error:
-            way_out = f"`hivemind pipeline update {short(self._pipeline.name)} --no-{error.extra}`"
+            argument = in_command(self._pipeline.name, self._pipeline.namespace)
+            way_out = f"`hivemind pipeline update {argument} --no-{error.extra}`"
             raise CheckoutFailed(f"{error}; to build without these files: {way_out}") from error
         await progress.line(f"{commit.hash} {commit.message}")
         await trio.to_thread.run_sync(workspace.pack, source, self._files)

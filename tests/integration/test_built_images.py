@@ -67,6 +67,6 @@ def test_bases_repositories_submodules_and_lfs(
         site.push("Lost", {"Dockerfile": dockerfile.replace("/site/theme/* ", "")})
         failed = hivemind("pipeline", "trigger", "site", "--follow")
         assert failed.exit_code == 1
-        assert "`hivemind pipeline update site --no-submodules`" in " ".join(failed.output.split())
+        assert "`hivemind pipeline update site -n default --no-submodules`" in " ".join(failed.output.split())
         run("pipeline", "update", "site", "--no-submodules", "--no-deploy")
         assert "submodules are left out" in run("pipeline", "trigger", "site", "--follow")

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from consensus.model.findings import is_about_crashes, is_about_ports
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -81,9 +80,14 @@ def is_failing(container: Mapping[str, Any]) -> bool:
     """Return whether a container lacks something for which there is a reason."""
     health = container.get("health")
     word = health["status"] if isinstance(health, Mapping) else health
-    message = container.get("message") or ""
+    message = container.get("message")
+    if not message:
+        return False
+    # Imported here, because lists of healthy containers must not wait for it.
+    from consensus.model.findings import is_about_crashes, is_about_ports
+
     is_faulty = is_about_crashes(message) or is_about_ports(message)
-    return is_faulty or (bool(message) and not (container["status"] == "running" and word in SERVING))
+    return is_faulty or not (container["status"] == "running" and word in SERVING)
 
 
 def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:

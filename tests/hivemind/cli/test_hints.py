@@ -14,7 +14,9 @@ from tests.hivemind.manual.parsing import lenient, refusal
 from tests.hivemind.manual.shell import ROOT
 from tests.tidy.sources import PACKAGES
 
-NAMESPACED = re.compile(r"(app|job|volume|service|secret|config-file|certificate|logs|wait|stop|start|restart|rm) ")
+NAMESPACED = re.compile(
+    r"(app|job|pipeline|volume|service|secret|config-file|certificate|logs|wait|stop|start|restart|rm) "
+)
 CARRIERS = re.compile(r"in_command\(|\.qualify\(|\b(app|argument|full|option|rest|scope|where)\b|busy\[2]")
 """Expressions whose value has `-n NAMESPACE` or ``NAMESPACE/`` where that is needed."""
 
@@ -47,7 +49,9 @@ def test_each_suggested_command_and_flag_exists():
     wrong = []
     with lenient():
         for file, hint in list_hints():
-            problem = refusal(shlex.split(re.sub(r"<.*?>", " X ", hint))) or ""
+            # A flag whose name ends in a value cannot be checked here.
+            words = shlex.split(re.sub(r"<.*?>", " X ", re.sub(r"--[\w-]*-<.*?>", "", hint)))
+            problem = refusal(words) or ""
             if re.search(r"No such (option|command)", problem) and not re.search("'[A-Z]+'", problem):
                 wrong.append(f"{file}: {hint}: {problem}")
     assert not wrong, "\n".join(wrong)

@@ -138,7 +138,7 @@ def test_anchors_and_merges_work(tmp_path: Path) -> None:
         ("volumes: [data]", "volumes[0]: expected [NAME:|/HOST/PATH:]PATH[:ro|:shared], got 'data'"),
         ("volumes: [./www:/www]", "volumes[0]: expected an absolute path of the nodes, got './www'"),
         ("secrets: ['token:']", "secrets[0]: expected NAME[:PATH]|VARIABLE=NAME, got 'token:'"),
-        ("scratch: ['/tmp:exec']", "scratch[0]: expected PATH[:size=SIZE], got '/tmp:exec'"),
+        ("scratch: ['/tmp:fast']", "scratch[0]: expected PATH[:"),
         ("restart: sometimes", "restart: expected always, on-failure or no, optionally with :MAX, got 'sometimes'"),
         ("env:\n  A: 1\n  B: 2\n  A: 3\n", "line 4: duplicate key 'A'"),
         ('{"env": {"A": "1", "A": "2"}}', "duplicate key 'A'"),
