@@ -346,6 +346,12 @@ def app_item(state: State, app: App) -> AppItem:
     )
 
 
+def _name_failed_dependency(state: State, app: App) -> str | None:
+    may_wait = app.spec.depends_on and app.spec.replicas
+    failed = find_failed_dependency(state, app.name, app.revision) if may_wait else None
+    return None if failed is None else make_reference(map_homes(state, "apps"), app.spec.namespace, failed.app)
+
+
 def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> AppDetail:
     tasks = state.list_app_tasks(app.name)
     wanted = [task for task in tasks if task.wanted and not state.is_on_standby(task)]
@@ -361,12 +367,11 @@ def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> A
         "autoscale": _autoscale_view(app),
     }
     loss = describe_loss(state, app.name, spec) if app.name in state.app_volumes else None
-    failed = find_failed_dependency(state, app.name, app.revision) if spec.depends_on and spec.replicas else None
     return AppDetail(
         **{**settings, **same_fields(AppItem, item), **views},
         containers=[_container(state, task) for task in tasks],
         outdated_replicas=len(wanted) if awaits_restart(state, app) else sum(map(state.is_outdated, wanted)),
-        failed_dependency=failed and make_reference(map_homes(state, "apps"), spec.namespace, failed.app),
+        failed_dependency=_name_failed_dependency(state, app),
         deployment_id=app.rollout or None,
         deployment_message=None if deployment is None else deployment_message(state, app, deployment, now_s),
         deploy_watch_s=choose_watch_s(app, deploy_watch_s),

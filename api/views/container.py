@@ -14,7 +14,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.quantity import Memory
 from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
-from consensus.model.task import Task, TaskState, TaskStatus
+from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
 from consensus.queries.stranded import describe_stranded
 from consensus.store.state import State
 
@@ -93,6 +93,7 @@ class ContainerItem(Struct, frozen=True, kw_only=True):
         revision: the revision of the app's history that it runs; null for jobs, and until the history has that
             revision.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
+        retired: whether it is being removed.
     """
 
     id: str
@@ -103,6 +104,7 @@ class ContainerItem(Struct, frozen=True, kw_only=True):
     image_digest: str | None
     revision: int | None
     standby: bool
+    retired: bool
     status: str
     message: str
     node_id: str | None
@@ -214,6 +216,7 @@ def container_item(state: State, task: Task) -> ContainerItem:
         image_digest=known_digest(spec.image, spec.image_digest),
         revision=revision_number(state, task),
         standby=state.is_on_standby(task),
+        retired=task.desired_state is DesiredState.REMOVED,
         status=status_word(state, task),
         message=why(state, task),
         node_id=task.node_id,

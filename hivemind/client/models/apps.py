@@ -440,6 +440,7 @@ class Container(Struct, frozen=True, kw_only=True):
         revision: the revision of the app's history that it runs; null for jobs, and until the history has that
             revision.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
+        retired: whether it is being removed.
     """
 
     id: str
@@ -462,6 +463,7 @@ class Container(Struct, frozen=True, kw_only=True):
     restart_count: int = 0
     exit_code: int | None = None
     standby: bool = False
+    retired: bool = False
     finished_at: datetime | None = None
 
 

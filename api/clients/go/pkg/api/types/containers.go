@@ -15,7 +15,9 @@ type Container struct {
 	// Revision: the revision of the app's history that it runs; null for jobs, and until the history has that revision.
 	Revision *int `json:"revision"`
 	// Standby: whether it belongs to the set of a blue-green deployment that gets no requests.
-	Standby      bool            `json:"standby"`
+	Standby bool `json:"standby"`
+	// Retired: whether it is being removed.
+	Retired      bool            `json:"retired"`
 	Status       string          `json:"status"`
 	Message      string          `json:"message"`
 	NodeID       string          `json:"node_id"`
