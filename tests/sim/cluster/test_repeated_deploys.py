@@ -208,20 +208,27 @@ def test_a_failed_change_of_a_file_fails_again(stack, kind):
     assert "-  conf: 1\n+  conf: 3\n" in stack.run("app", "diff", "web", "-n", stack.name)
 
 
-def test_a_failed_change_of_a_config_map_fails_again(stack):
-    container = {"name": "web", "image": "busybox:local", "command": ["sh", "-c", "test $WORD != broken && sleep 9999"]}
-    pod = {"containers": [{**container, "envFrom": [{"configMapRef": {"name": "words"}}]}]}
-    web = {
-        "apiVersion": "apps/v1",
-        "kind": "Deployment",
-        "metadata": {"name": "web"},
-        "spec": {"template": {"spec": pod}},
-    }
+@pytest.mark.parametrize("tool", ["apply", "helm"])
+def test_a_failed_change_of_a_kubernetes_secret_fails_again(stack, tool):
+    command = ["sh", "-c", "check-files && sleep 9999"]
+    container = {"name": "web", "image": "x", "command": command, "volumeMounts": [{"name": "v", "mountPath": "/v"}]}
+    volumes = [{"name": "v", "secret": {"secretName": "words"}}]
+    spec = {"template": {"spec": {"containers": [container], "volumes": volumes}}}
+    web = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec}
+    (stack.folder / "Chart.yaml").write_text("{apiVersion: v2, name: web, version: 1.0.0}")
+    file = stack.folder / "templates/all.yaml"
+    file.parent.mkdir()
+    deploy, delete = {
+        "apply": (("apply", "-f", str(file)), ("delete", "-f", str(file))),
+        "helm": (("helm", "upgrade", "--install", "web", str(stack.folder)), ("helm", "uninstall", "web")),
+    }[tool]
     for word, code in ("good", 0), ("broken", 1), ("broken", 1):
-        words = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "words"}, "data": {"WORD": word}}
-        Path(stack.file).write_text(yaml.safe_dump_all([web, words]))
-        stack.run("apply", "-f", stack.file, "-n", stack.name, code=code)
-    stack.run("delete", "-f", stack.file, "-n", stack.name)
+        words = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "words"}, "stringData": {"WORD": word}}
+        file.write_text(yaml.safe_dump_all([web, words]))
+        stack.run(*deploy, "-n", stack.name, code=code)
+    plan = stack.run(*deploy, "-n", stack.name, "--dry-run")
+    assert "]: version 2" in plan
+    stack.run(*delete, "-n", stack.name)
 
 
 @pytest.mark.parametrize("action", ["rollback", "pause"])

@@ -114,7 +114,7 @@ function Plan({ objects, warnings }) {
   return html`<${Panel} title="Plan" kind="plan">
     <ul class="rows">
       ${changes.map((one) => html`<li key=${`${one.kind}/${one.name}`}><${Status} of=${one.change} tone=${TONES[one.change] ?? "busy"} /><span class="grow">${one.name} <span class="faint">${words(one.kind)}</span></span>
-        ${one.fields && html`<${Changes} rows=${one.fields.map((/** @type {any} */ { field, old: before, new: after }) => ({ field, before, after }))} />`}</li>`)}
+        ${one.fields?.length > 0 && html`<${Changes} rows=${one.fields.map((/** @type {any} */ { field, old: before, new: after }) => ({ field, before, after }))} />`}</li>`)}
     </ul>
     ${same > 0 && html`<p class="faint">${changes.length ? `${same} unchanged.` : "No changes."}</p>`}
     ${warnings.map((warning) => html`<p key=${warning} class="warning">${prose(warning)}</p>`)}
