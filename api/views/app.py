@@ -316,7 +316,8 @@ def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
         return "running"
     failed = [task for task in replicas if _has_failed(task) or out_of_sight(state, task)]
     failed += [task for task in replicas if task.lacks_place and list_stranded_volumes(state, task)]
-    if failed and working:
+    # A replica of an earlier version keeps its requests although a port is closed.
+    if failed and (working or any(task.serving and task.status.has_wrong_port for task in failed)):
         return "degraded"
     if failed:
         return UNKNOWN if all(is_node_restarting(state, task) for task in failed) else "failed"

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from api.views.app import app_item
 from api.views.container import container_item
 from consensus import commands as c
 from consensus.model.node import NodeStatus
-from consensus.model.task import TaskState, TaskStatus
+from consensus.model.task import Health, TaskState, TaskStatus
 from tests.consensus.making import Feed, running, spec
 
 FAILED = TaskStatus(state=TaskState.FAILED, message="exited with code 3; given up after 2 restarts", final=True)
 COMPLETED = TaskStatus(state=TaskState.COMPLETED, exit_code=0, final=True)
+WRONG_PORT = "nothing listens on 8080 in web-1; it listens on 80"
 STARTING = TaskStatus(state=TaskState.STARTING)
 
 
@@ -23,6 +25,8 @@ STARTING = TaskStatus(state=TaskState.STARTING)
         ((running(), STARTING), "deploying"),
         ((running(), FAILED), "degraded"),
         ((STARTING, FAILED), "failed"),
+        ((replace(running(health=Health.UNREADY), message=WRONG_PORT),), "failed"),
+        ((replace(running(health=Health.DEGRADED), message=WRONG_PORT),), "degraded"),
         ((COMPLETED, STARTING), "deploying"),
         ((COMPLETED, COMPLETED), "completed"),
         ((), "scaled_down"),
