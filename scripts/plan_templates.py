@@ -95,6 +95,7 @@ def generalise(message: str) -> str:
         (r"(?<=keep): .*", ""),
         (r"the variable \S+", "the variable *"),
         (r"(?<!\w)'[^']*'|(?<![\w.])\.{0,2}/[\w./-]+", "*"),
+        (r"(?<=routers\.)[\w-]+|\S+(?= will wait)|(?<=writes to ).*(?= stay)|(?<=memory limit: ).*", "*"),
         (r"\d+", "N"),
     ):
         message = re.sub(pattern, general, message)
