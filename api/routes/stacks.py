@@ -82,8 +82,10 @@ STACK = Noun(
     access=Access.SELF,
     has=lambda state, key: key in apps_by_stack(state),
     order=lambda state: sorted(apps_by_stack(state)),
-    item=lambda context, key: stack_item(context.state, key, context.stacks[key]),
-    detail=lambda context, key: stack_detail(context.state, key, context.stacks[key]),
+    item=lambda context, key: stack_item(context.state, key, context.stacks[key], context.now_s),
+    detail=lambda context, key: stack_detail(
+        context.state, key, context.stacks[key], context.now_s, context.deploy_watch_s
+    ),
     visible=_visible,
     listing=Listing("stacks", StackItem),
     type=StackDetail,
@@ -92,7 +94,8 @@ STACK = Noun(
 
 async def get_stack(call: Call) -> Response:
     """Get a stack with its apps."""
-    return Response(stack_detail(call.state, call.path["stack_name"], _apps(call)))
+    context, name = call.read_context, call.path["stack_name"]
+    return Response(stack_detail(context.state, name, _apps(call), context.now_s, context.deploy_watch_s))
 
 
 def _apps(call: Call) -> Sequence[App]:

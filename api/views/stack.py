@@ -12,6 +12,7 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
+from consensus.queries.first_start import find_proven_at_s
 from consensus.queries.namespaces import map_homes
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -46,11 +47,13 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     Attributes:
         deployed_at: when the last deploy began that changed its files, or created or updated an app.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
+        watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
     """
 
     services: list[AppItem]
     deployed_at: str | None = None
     deployment_ids: list[str] = field(default_factory=list)
+    watched_apps: list[str] = field(default_factory=list)
 
 
 _WELL = ("running", "completed", "scaled_down")
@@ -98,12 +101,13 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
     return [each for _, each in sorted(newest.items()) if is_current(each)]
 
 
-def stack_detail(state: State, name: str, apps: Sequence[App]) -> StackDetail:
+def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
     files = find_files_secret(state, name)
     stored_at_s = 0.0 if files is None else files.updated_at_s
     deployments = _list_last_deployments(state, apps, stored_at_s)
     ids = [each.id for each in deployments]
     deployed_at_s = max(stored_at_s, *(each.created_at_s for each in deployments), *(app.created_at_s for app in apps))
+    new = [app for app in apps if app.created_at_s >= deployed_at_s]
     services = [app_item(state, app) for app in apps]
     statuses = [service.status for service in services]
     is_stopped = "scaled_down" in statuses and "running" not in statuses
@@ -117,9 +121,10 @@ def stack_detail(state: State, name: str, apps: Sequence[App]) -> StackDetail:
         failed_updates=[short(app.name) for app in apps if app.failed_rollout in ids],
         deployed_at=format_utc(deployed_at_s),
         deployment_ids=ids,
+        watched_apps=[short(app.name) for app in new if now_s < find_proven_at_s(state, app, now_s, deploy_watch_s)],
     )
 
 
-def stack_item(state: State, name: str, apps: Sequence[App]) -> StackItem:
-    detail = stack_detail(state, name, apps)
+def stack_item(state: State, name: str, apps: Sequence[App], now_s: float) -> StackItem:
+    detail = stack_detail(state, name, apps, now_s, deploy_watch_s=0.0)
     return StackItem(**{each: getattr(detail, each) for each in StackItem.__struct_fields__})

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from api.views.stack import apps_by_stack, stack_detail
 from consensus.commands import AdvanceDeployment
 from consensus.log.features import LEVEL
 from consensus.model.deployment import Move
@@ -77,6 +78,16 @@ async def test_a_failed_one_shot_that_is_started_again_has_not_failed_yet(admin:
     assert await read_result(admin) == ([attempt], ["cache"])
     await deploy(admin, world, "migrate:2", restart="no")
     assert await read_result(admin) == ([], [])
+
+
+async def test_new_apps_are_watched_until_they_have_run_for_a_while(admin: Any, world: Any) -> None:
+    await deploy(admin, world, "redis")
+    key = "shop/cache" if "shop/cache" in world.fsm.state.apps else "cache"
+    await world.run([task.id for task in world.fsm.state.list_app_tasks(key)])
+    state, now_s = world.fsm.state, world.clock.now_s
+    apps = apps_by_stack(state)["shop"]
+    watched = [stack_detail(state, "shop", apps, now_s + later_s, 10.0).watched_apps for later_s in (1, 11)]
+    assert watched == [["cache"], []]
 
 
 async def test_a_new_stack_of_the_same_name_has_no_deployments(admin: Any, world: Any) -> None:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Browser, Page, expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load
+from tests.support.browser import faults, load, logged_in
+from tests.support.cluster import Cluster
+from tests.support.images import BUSYBOX_IMAGE
+from tests.support.registry import Registry
 
 pytestmark = pytest.mark.browser
 
@@ -182,6 +186,36 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: A
     with cluster.client(1) as client:
         client.delete("/api/jobs/dump?namespace=wiki").raise_for_status()
         client.delete("/api/stacks/wiki?volumes=true").raise_for_status()
+
+
+@pytest.mark.soak
+@pytest.mark.docker
+def test_a_failed_deploy_names_the_missing_image(browser: Browser, docker_host: str, tmp_path: Path) -> None:
+    with (
+        Registry() as registry,
+        Cluster(nodes=1, data_dir=tmp_path, runtime="docker", docker_host=docker_host) as cluster,
+        logged_in(browser, cluster) as context,
+    ):
+        page = context.new_page()
+        load(page, f"{cluster.node(1).url}/deploy/compose")
+        page.get_by_role("textbox", name="Stack").fill("shop")
+        result = page.locator(".rollout")
+
+        def plan(image: str) -> None:
+            service = f"{{image: '{image}', command: [sleep, '600'], stop_grace_period: 0s}}"
+            page.get_by_label("File", exact=True).fill(f"services:\n  cache: {service}\n")
+            page.get_by_role("button", name="Show the plan").click()
+
+        plan(BUSYBOX_IMAGE)
+        page.get_by_role("button", name="Deploy", exact=True).click()
+        expect(result).to_contain_text("Deploy succeeded")
+        page.get_by_role("link", name="Compose file").click()
+        plan(f"{registry.host}/redsi:1")
+        expect(page.locator(".plan")).to_contain_text("image not found")
+        expect(page.locator(".plan del").first).to_contain_text(f"- image: {BUSYBOX_IMAGE}")
+        page.get_by_role("button", name="Deploy", exact=True).click()
+        for text in ("Deploy failed", f"previous version is running: {BUSYBOX_IMAGE}", "Correct the image's name"):
+            expect(result).to_contain_text(text)
 
 
 def test_a_node_is_drained_and_another_one_can_join(open_page: Any, cluster: Any) -> None:

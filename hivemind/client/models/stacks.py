@@ -68,6 +68,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     Attributes:
         deployed_at: when the last deploy began that changed its files, or created or updated an app.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
+        watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
     """
 
     name: str
@@ -79,6 +80,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     services: list[App]
     deployed_at: datetime | None = None
     deployment_ids: list[str] = field(default_factory=list)
+    watched_apps: list[str] = field(default_factory=list)
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

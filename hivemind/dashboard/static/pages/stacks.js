@@ -46,7 +46,7 @@ function List() {
 
 /** @param {{name: string, tab: string}} props */
 function Stack({ name, tab }) {
-  const { data: stack, error } = useLive(`/stacks/${part(name)}`);
+  const { data: stack, error } = useLive(`/stacks/${part(name)}`, { every: 3 });
   const [volumes, setVolumes] = useState(false);
   const up = /** @type {[string, string][]} */ ([["Stacks", "stacks"]]);
   if (!stack) return html`<${Waiting} title=${name} up=${up} error=${error} />`;

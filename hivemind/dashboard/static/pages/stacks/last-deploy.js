@@ -34,6 +34,7 @@ function judgeStep(stack, service, deployment) {
   if (stack.failed_updates.includes(service.name)) return "failed";
   if (ABANDONED.includes(deployment?.status)) return "rolled_back";
   if (deployment && deployment.status !== "completed") return "deploying";
+  if (service.status === "running" && stack.watched_apps.includes(service.name)) return "deploying";
   return SETTLED.includes(service.status) ? "done" : service.status === "deploying" ? "deploying" : "failing";
 }
 
@@ -97,8 +98,8 @@ function Outcome({ step: { service, deployment, state } }) {
   const app = useLive(`/apps/${part(name)}?namespace=${part(namespace)}`).data;
   const failedReplicas = useLive(deployment && state === "failed" ? `/deployments/${part(deployment.id)}` : null).data?.failed_replicas ?? [];
   const isUpdate = Boolean(deployment) && deployment.status !== "completed";
-  const hindered = app?.containers.find((/** @type {any} */ one) => one.message && one.status !== "stopped");
-  const reason = isUpdate ? deployment.message : hindered ? `${replicaName(hindered.id)}: ${hindered.message}` : "";
+  const hindered = app?.containers.find((/** @type {any} */ one) => one.message && !one.retired);
+  const reason = isUpdate ? deployment.message : hindered ? `${replicaName(hindered.id)}: ${hindered.message}` : service.status === "running" ? "Checking that it keeps running." : "";
   const failing = app && state !== "failed" && findFailingReplica(app);
   const reasons = [reason, ...failedReplicas.map((/** @type {any} */ one) => one.message)].join("\n");
   const advice = NEXT_STEPS.find(([pattern]) => pattern.test(reasons))?.[1] ?? "Find the cause in the service's logs.";

@@ -45,6 +45,8 @@ type StackDetail struct {
 	DeployedAt *time.Time `json:"deployed_at"`
 	// DeploymentIDs: the newest deployment of each app since the files of the stack were last changed.
 	DeploymentIDs []string `json:"deployment_ids"`
+	// WatchedApps: the apps that the last deploy created, until they have run long enough to count as working.
+	WatchedApps []string `json:"watched_apps"`
 }
 
 // ComposeFiles is a compose file as it is written.
