@@ -51,7 +51,7 @@ def add(session: Session, route: str, app: str, detach: bool, timeout: float) ->
     Example: hivemind domain add www.example.com=80 web -n shop
     """
     # Imported here, because the flags of `app update` take long.
-    from consensus.model.anonymous_volume import STACK_LABEL
+    from consensus.model.app_spec import STACK_LABEL
     from hivemind.cli.commands.apps.update import roll_out
     from hivemind.cli.specs.route_forms import add_domains
 
