@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.results import ArrivedData, StoredBackup, VolumeContents, VolumeNotHere
 
 
@@ -50,6 +51,13 @@ class FakeVolumes:
             raise self.fault
         self.held[node_id, name] = data
         return ArrivedData(len(data), 1, self.engine_name)
+
+    async def sync(self, node_id: str, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
+        async for _ in pieces:
+            await trio.lowlevel.checkpoint()
+        if self.fault is not None:
+            raise self.fault
+        return SyncReport(copied=[], removed=[], conflicts=[], left=[], complete=True, up_to_date=True)
 
     async def copy(self, node_id: str, source: str, name: str) -> ArrivedData:
         self.held[node_id, name] = self._get(node_id, source)

@@ -65,6 +65,7 @@ _BASES: dict[str, dict[str, Any]] = {
 }
 _AROUND: dict[str, dict[str, Any]] = {
     "routes": {"domain": "d.test", "tls": "off"},
+    "data_directories": {"mount_path": "/d"},
     "expressions": {"key": "k", "operator": "In"},
     "pre": {"command": ["true"], "image": "i"},
     "init_containers": {"name": "c", "image": "i"},
