@@ -19,6 +19,7 @@ from immutables import Map
 
 from consensus.commands import TaskReport
 from consensus.log.features import MEASURED_STATES
+from consensus.model.devices import Holding
 from consensus.model.node import NodeFacts
 from consensus.model.service import Service, ServiceCheck
 from consensus.model.task import Task, TaskStatus
@@ -154,6 +155,7 @@ class Agent:
             kept_logs=kept_logs,
             data=data,
             images=images,
+            find_holding=self._find_holding,
         )
         self._data = data
         self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
@@ -171,6 +173,10 @@ class Agent:
         state = self._fsm.state
         task = state.tasks.get(labels.replica_of(task_id))
         return [] if task is None else [mount.name for mount in state.resolve_spec(task).all_volumes]
+
+    def _find_holding(self, task_id: str) -> Holding | None:
+        node = self._fsm.state.nodes.get(self._node_id)
+        return None if node is None else node.holdings.get(task_id)
 
     def _containers(self) -> list[ContainerState]:
         return [lifecycle.container for lifecycle in self._tasks or () if lifecycle.container is not None]

@@ -55,6 +55,7 @@ _BY_NAME: dict[str, Any] = {
     "cpu": 0.5,
     "cpu_limit": 1.0,
     "cpuset": "0-1",
+    "gpu_vendor": "nvidia.com",
     "memory": "256M",
     "memory_limit": "512M",
     "storage_limit": "100G",

@@ -32,6 +32,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode, VirtualService
 from consensus.model.container_settings import LogRotation, ReplicaFact, Ulimit
+from consensus.model.devices import GpuCount
 from consensus.model.findings import is_about_ports
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.http_route import HttpRoute
@@ -245,6 +246,8 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     privileged: bool = False
     security_opt: list[str] = field(default_factory=list)
     devices: list[str] = field(default_factory=list)
+    gpus: GpuCount | None = None
+    gpu_vendor: str | None = None
     ulimits: dict[str, int | Ulimit] = field(default_factory=dict)
     pids_limit: int | None = None
     shm_size: Memory | None = None

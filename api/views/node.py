@@ -12,8 +12,10 @@ from api.deps import ClusterView, MemberView
 from api.views.container import status_word
 from api.views.fields import same_fields
 from consensus.encoding.timestamp import format_utc
+from consensus.model.devices import list_units
 from consensus.model.network import OverlayMode, OverlayStatus
 from consensus.model.node import Node, NodeStatus
+from consensus.queries.devices import map_device_holders
 from consensus.queries.drain import measure_drain_progress
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -130,12 +132,27 @@ class ConditionView(Struct, frozen=True):
     since: str
 
 
+class NodeDevice(Struct, frozen=True):
+    """A GPU or another device of a node.
+
+    Attributes:
+        name: its CDI name, such as ``nvidia.com/gpu=0``.
+        reserved: whether a replica has it for itself.
+        container_id: that replica, if the user may see it.
+    """
+
+    name: str
+    reserved: bool
+    container_id: str | None
+
+
 class NodeDetail(_Node, frozen=True, kw_only=True):
     """A node with its containers, taints and network.
 
     Attributes:
         taken_ports: published ports that another program uses.
         missing_paths: paths that containers mount and that do not exist on the node.
+        devices: those in the node's CDI files.
         conditions: the problems of the node.
     """
 
@@ -144,6 +161,7 @@ class NodeDetail(_Node, frozen=True, kw_only=True):
     network: NodeNetwork
     taken_ports: list[HostPortView]
     missing_paths: list[str]
+    devices: list[NodeDevice]
     conditions: list[ConditionView]
     drain: DrainView | None
     rtt_ms: float | None
@@ -266,11 +284,20 @@ def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: Reach)
         taints=[TaintView(taint.key, taint.value, taint.effect) for taint in node.taints],
         network=node_network(node, member),
         taken_ports=[HostPortView(port.port, port.protocol) for port in node.taken_ports],
+        devices=_list_devices(state, node, reach),
         missing_paths=_missing_paths(state, node, reach),
         conditions=[ConditionView(each.kind.value, each.message, format_utc(each.since_s)) for each in node.conditions],
         drain=drain_view(state, node, reach),
         rtt_ms=None if member is None or member.rtt_s is None else round(member.rtt_s * 1000, 3),
     )
+
+
+def _list_devices(state: State, node: Node, reach: Reach) -> list[NodeDevice]:
+    holders = map_device_holders(state, node)
+    shown = {
+        unit: each for unit, each in holders.items() if reach.holds(state.resolve_spec(state.tasks[each]).namespace)
+    }
+    return [NodeDevice(unit, unit in holders, shown.get(unit)) for unit in list_units(node.devices)]
 
 
 def _missing_paths(state: State, node: Node, reach: Reach) -> list[str]:

@@ -112,6 +112,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.EncryptOverlay: encryption.encrypt,
     commands.ReportPorts: node.report_ports,
     commands.ReportPaths: node.report_paths,
+    commands.ReportDevices: node.report_devices,
     commands.ReportFacts: node.report_facts,
     commands.ReportConditions: node.report_conditions,
     commands.EvacuateNode: node.evacuate,

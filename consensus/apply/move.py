@@ -22,7 +22,7 @@ def begin(draft: Draft, command: MoveTask) -> AnyOutcome:
     app = state.apps.get(task.app)
     if app is None or app.spec.is_global or app.name in state.changing_apps or state.is_outdated(task):
         return Done()
-    if list_anonymous_mounts(state, task):
+    if list_anonymous_mounts(state, task) or state.resolve_spec(task).device_needs:
         return Done()
     if any(
         other.slot == task.slot and other.id != task.id and other.wanted for other in state.list_app_tasks(app.name)

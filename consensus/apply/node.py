@@ -14,6 +14,7 @@ from consensus.commands import (
     LabelNode,
     RemoveNode,
     ReportConditions,
+    ReportDevices,
     ReportFacts,
     ReportPaths,
     ReportPorts,
@@ -196,6 +197,16 @@ def report_paths(draft: Draft, command: ReportPaths) -> AnyOutcome:
     if command.boot_id != node.boot_id:
         return conflict(f"node {node.id!r} was started again meanwhile")
     draft.put_node(replace(node, host_paths=command.found))
+    return Done()
+
+
+def report_devices(draft: Draft, command: ReportDevices) -> AnyOutcome:
+    node = draft.state.nodes.get(command.node_id)
+    if node is None:
+        return not_found("node", command.node_id)
+    if command.boot_id != node.boot_id:
+        return conflict(f"node {node.id!r} was started again meanwhile")
+    draft.put_node(replace(node, devices=command.devices))
     return Done()
 
 

@@ -12,11 +12,13 @@ from consensus.apply.volume import bind_first
 from consensus.commands import CreateTasks, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
 from consensus.log.features import NAMES_PER_NAMESPACE
 from consensus.model.app import App
+from consensus.model.devices import choose_devices
 from consensus.model.event import EventType
 from consensus.model.namespace import short
-from consensus.model.node import NodeStatus
+from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
+from consensus.queries.devices import map_device_holders
 from consensus.queries.writers import waits_for_node
 
 
@@ -46,11 +48,28 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
             continue
         node = draft.state.nodes.get(placement.node_id)
         if node is not None and (node.schedulable or (task.bound_to == node.id and node.may_have_bound)):
+            if not _hold_devices(draft, node, task):
+                continue
             status = replace(task.status, state=TaskState.ASSIGNED)
             task = replace(task, node_id=node.id, placement_message="", waits_for=None, status=status)
             draft.put_task(task)
             bind_first(draft, task)
     return Done()
+
+
+def _hold_devices(draft: Draft, node: Node, task: Task) -> bool:
+    """Give the task the devices that it needs on the node, and return whether there are enough."""
+    state = draft.state
+    needs = state.resolve_spec(task).device_needs
+    if not needs:
+        return True
+    holding = choose_devices(needs, node.devices, map_device_holders(state, node).keys())
+    if holding is None:
+        return False
+    present = state.task_ids_by_node.get(node.id, ())
+    kept = {task_id: each for task_id, each in node.holdings.items() if task_id in present}
+    draft.put_node(replace(node, holdings={**kept, task.id: holding}))
+    return True
 
 
 def create(draft: Draft, command: CreateTasks) -> AnyOutcome:

@@ -129,6 +129,7 @@ from consensus.commands.node import (
     LabelNode,
     RemoveNode,
     ReportConditions,
+    ReportDevices,
     ReportFacts,
     ReportPaths,
     ReportPorts,
@@ -217,6 +218,7 @@ AnyCommand = (
     | ReportPaths
     | ReportPorts
     | ReportFacts
+    | ReportDevices
     | ReportConditions
     | EvacuateNode
     | ExtendOverlay

@@ -85,6 +85,14 @@ class ReportPaths(Command, frozen=True):
     found: dict[str, bool]
 
 
+class ReportDevices(Command, frozen=True):
+    """All devices of a node, as in `Node.devices`."""
+
+    node_id: str
+    boot_id: str
+    devices: dict[str, tuple[str, ...]]
+
+
 class ReportFacts(Command, frozen=True):
     """The node's facts, reported when they change while its daemon runs, such as after an upgrade of its engine."""
 

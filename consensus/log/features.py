@@ -18,7 +18,7 @@ effect in every version: if the effect of an old command changes, `apply` must c
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from types import UnionType
 from typing import Any, Union, get_args, get_origin
@@ -55,7 +55,7 @@ from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, U
 from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, DismissDeployment
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.join_token import UseJoinToken
-from consensus.commands.node import EvacuateNode, ReportConditions, ReportFacts, ReportPaths, ReportPorts
+from consensus.commands.node import EvacuateNode, ReportConditions, ReportDevices, ReportFacts, ReportPaths, ReportPorts
 from consensus.commands.node_pool import ReportNodePool
 from consensus.commands.overlay import EncryptOverlay, ExtendOverlay
 from consensus.commands.pipeline import (
@@ -106,6 +106,7 @@ from consensus.model.cluster import Cluster
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
+from consensus.model.devices import is_cdi_name
 from consensus.model.health_check import HealthCheck, HttpProbe, TcpProbe
 from consensus.model.hook import Hook
 from consensus.model.job import JobSpec
@@ -122,6 +123,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
+from consensus.model.wait import AwaitsDevice
 from consensus.store.tables import TABLES, find_command_table
 
 LEVEL = 4
@@ -236,6 +238,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     StopApp: 4,
     StartApp: 4,
     DismissDeployment: 4,
+    ReportDevices: 4,
 }
 """Commands that were added after level 1. Those that only write a row have the level of its table instead."""
 ROWS_SINCE: Mapping[type[Struct], int] = {table.row: table.level for table in TABLES.values() if table.level > 1}
@@ -316,6 +319,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (AppSpec, "endpoint_mode"): 4,
     (AppSpec, "virtual_services"): 4,
     **{(kind, "service_links"): 4 for kind in (AppSpec, JobSpec)},
+    **{(kind, name): 4 for kind in (AppSpec, JobSpec, SideContainer) for name in ("gpus", "gpu_vendor")},
     (CreateVolume, "engine_name"): 4,
     (BindVolume, "engine_name"): 4,
     (BindVolume, "moved"): 4,
@@ -343,6 +347,7 @@ TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {
     (TcpProbe, "port"): (str, 3),
     (ServiceCheck, "port"): (str, 3),
     (ServicePort, "target_port"): (str, 3),
+    (Placement, "waits_for"): (AwaitsDevice, 4),
 }
 """Fields, by struct and name, that may have values of another type since a later level than that of the field."""
 ALERT_KINDS_SINCE: Mapping[str, int] = {
@@ -361,6 +366,10 @@ VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (NodeCondition, "kind"): {"domains_closed": 3, "no_isolation": 4},
 }
 """Values of fields that older versions do not know."""
+ITEMS_SINCE: Mapping[tuple[type[Struct], str], tuple[Callable[[Any], bool], int]] = {
+    (kind, "devices"): (is_cdi_name, 4) for kind in (AppSpec, JobSpec, SideContainer)
+}
+"""Lists that may have items of a form that older versions refuse, each with the test for this form."""
 _Newer = frozenset[type[Struct] | tuple[type[Struct], str]]
 
 
@@ -371,7 +380,7 @@ def compute_level(command: Struct, origin: Origin | None = None) -> int:
     """
     if isinstance(command, FoundCluster):
         return 1
-    newer = _intern(frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE)))
+    newer = _intern(frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE, *ITEMS_SINCE)))
     return max(level for value in (command, origin) for level in _list_levels(value, newer))
 
 
@@ -401,6 +410,9 @@ def _list_levels(value: Any, newer: _Newer) -> Iterator[int]:
                         yield level
                     if (type(value), name) in VALUES_SINCE:
                         yield VALUES_SINCE[type(value), name].get(inner, 1)
+                    if (type(value), name) in ITEMS_SINCE:
+                        is_newer, level = ITEMS_SINCE[type(value), name]
+                        yield level if any(map(is_newer, inner)) else 1
                     if is_reference and "/" in inner:
                         yield NAMES_PER_NAMESPACE
                     yield from _list_levels(inner, newer)

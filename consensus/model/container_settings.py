@@ -19,6 +19,7 @@ from consensus.model.container_values import (
     unreadable_items,
     user,
 )
+from consensus.model.devices import GpuCount, Vendor, is_cdi_name
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.mounts import AbsolutePath, BindMount, DataDirectory, DataMount, Id, ScratchMount
 from consensus.model.quantity import Memory, memory_bytes, unreadable
@@ -67,7 +68,10 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
         cap_add, cap_drop: capabilities beyond the engine's defaults, and without them: ``NET_ADMIN``, ``ALL``.
         privileged: whether the container has full access to its node.
         security_opt: ``no-new-privileges``, ``seccomp=unconfined``, ``apparmor=PROFILE`` or ``label=…``.
-        devices: devices of the node, such as ``/dev/fuse`` or ``/dev/ttyUSB0:/dev/modem:rw``.
+        devices: devices of the node, such as ``/dev/fuse`` or ``/dev/ttyUSB0:/dev/modem:rw``, or by their CDI names,
+            such as ``nvidia.com/gpu=0``. No two replicas get the same named device, unless one names ``=all``.
+        gpus: how many GPUs the container gets for itself, or ``all`` to share all GPUs of its node.
+        gpu_vendor: whose `gpus` these must be, such as ``nvidia.com``; by default any vendor's.
         ulimits: resource limits of the processes by name, such as ``nofile``. A number is both soft and hard limit; -1
             is unlimited.
         pids_limit: the most processes that the container may have.
@@ -128,6 +132,8 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
     pre_stop: LifecycleAction | None = None
     anonymous_volumes: list[AbsolutePath] = field(default_factory=list)
     data_directories: list[DataDirectory] = field(default_factory=list)
+    gpus: GpuCount | None = None
+    gpu_vendor: Vendor | None = None
 
     @property
     def has_data_mounts(self) -> bool:
@@ -141,9 +147,11 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
             ("cap_add", capability),
             ("cap_drop", capability),
             ("security_opt", security_option),
-            ("devices", device),
+            ("devices", _check_device),
         ):
             yield from unreadable_items(name, parse, getattr(self, name))
+        if self.gpu_vendor is not None and self.gpus is None:
+            yield "gpu_vendor", "expected none without `gpus`"
         if self.user is not None:
             yield from unreadable("user", user, self.user)
         if "\0" in (self.working_dir or ""):
@@ -190,6 +198,15 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
                 if isinstance(port, str) and port not in port_names:
                     names = f" or one of {', '.join(port_names)}" if port_names else ""
                     yield f"{name}.{kind}.port", f"expected a number{names}, got {port!r}"
+
+
+def _check_device(text: str) -> None:
+    """Raises ValueError."""
+    if is_cdi_name(text):
+        return
+    if "=" in text and not text.startswith("/"):
+        raise ValueError(f"expected a CDI name such as nvidia.com/gpu=0, got {text!r}")
+    device(text)
 
 
 def _exceeds(soft: int, hard: int) -> bool:

@@ -15,7 +15,7 @@ PROCESS = "process"
 """The engine's name in `NodeFacts`."""
 WHOAMI_IMAGE = "hivemind/whoami"
 """The only image of the process engine."""
-_OF_CONTAINER = ("read_only", "cap_add", "cap_drop", "privileged", "security_opt", "devices", "shm_size")
+_OF_CONTAINER = ("read_only", "cap_add", "cap_drop", "privileged", "security_opt", "devices", "gpus", "shm_size")
 _OF_REPLICA = ("extra_hosts", "dns", "dns_search", "dns_opt", "sysctls")
 _WITHOUT_EFFECT = ("memswap_limit", "cpuset", "oom_score_adj", "stdin_open")
 _possibly_lacking = attrgetter(*_OF_CONTAINER, *_OF_REPLICA, "network_mode", "scratch", "init_containers", "sidecars")

@@ -45,6 +45,7 @@ def _of_container(container: ContainerSettings) -> Iterator[tuple[str, Any]]:
     yield "binds", container.binds
     yield "privileged", container.privileged
     yield "devices", container.devices
+    yield "gpus", container.gpus
     yield "cap_add", added_capabilities(container.cap_add)
     yield "security_opt", loosening_options(container.security_opt)
 

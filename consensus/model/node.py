@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from msgspec import Struct, field
 
 from consensus.model.architecture import runs
+from consensus.model.devices import Holding
 from consensus.model.network import OverlayMode, OverlayReport
 
 MOST_HOST_PATHS = 200
@@ -112,6 +113,8 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         taken_ports: published ports that another program occupies on this node.
         host_paths: paths that containers mount → whether they exist on this node. If there are MOST_HOST_PATHS, further
             ones are unknown.
+        devices: the CDI names of its devices, each with the units that it stands for; see `consensus.model.devices`.
+        holdings: the devices that tasks have got here, by task id. Those of tasks that are gone count for nothing.
         conditions: the problems that the daemon reported last, at most one of each kind.
         evacuated: whether replicas that can run elsewhere leave, because a condition has lasted too long.
     """
@@ -135,6 +138,8 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     conditions: tuple[NodeCondition, ...] = ()
     evacuated: bool = False
     host_paths: dict[str, bool] = field(default_factory=dict)
+    devices: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    holdings: dict[str, Holding] = field(default_factory=dict)
 
     def has_path(self, path: str, *, unless_known: bool) -> bool:
         """Whether the path exists; `unless_known` while the node has not looked for it."""

@@ -56,7 +56,13 @@ class AwaitsPort(Struct, frozen=True, tag="port"):
     port: str
 
 
-Wait = AwaitsApps | AwaitsRoom | AwaitsWriter | AwaitsPort
+class AwaitsDevice(Struct, frozen=True, tag="device"):
+    """Task `task_id`, which this task replaces, still holds a device that this task needs."""
+
+    task_id: str
+
+
+Wait = AwaitsApps | AwaitsRoom | AwaitsWriter | AwaitsPort | AwaitsDevice
 
 
 def sentence(wait: Wait) -> str:
@@ -70,6 +76,8 @@ def sentence(wait: Wait) -> str:
             return f"{_END}{task_id}, which writes to {f'volume {volume}' if volume else 'the same volume'}"
         case AwaitsPort(task_id, port):
             return f"{_END}{task_id}, which has port {port} of the node"
+        case AwaitsDevice(task_id):
+            return f"{_END}{task_id}, which has the device"
         case _:
             assert_never(wait)
 

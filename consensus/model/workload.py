@@ -22,6 +22,7 @@ from consensus.model.container_values import (
     unreadable_items,
 )
 from consensus.model.data_mounts import data_problems
+from consensus.model.devices import DeviceNeed, is_cdi_name
 from consensus.model.image import Architectures, Digest, digest_problems, pinned
 from consensus.model.isolation import Isolation, NetworkName, isolation
 from consensus.model.mounts import BindMount, Id, VolumeMount, mount_paths, mount_problems, sharing_problems
@@ -174,6 +175,23 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
         if not (self.binds or self.init_containers or self.sidecars):
             return _NO_PATHS
         return frozenset(bind.host_path for _, container in self.containers for bind in container.binds)
+
+    @property
+    def device_needs(self) -> tuple[DeviceNeed, ...]:
+        """The GPUs and CDI devices that the containers of a replica ask for."""
+        if not (self.gpus or self.devices or self.init_containers or self.sidecars):
+            return ()
+        needs = (
+            DeviceNeed(
+                container=container.name if prefix else "",
+                names=tuple(filter(is_cdi_name, container.devices)),
+                gpus=container.gpus or 0,
+                vendor=container.gpu_vendor,
+                is_init=prefix.startswith("init_containers"),
+            )
+            for prefix, container in self.containers
+        )
+        return tuple(need for need in needs if need.names or need.gpus)
 
     @property
     def all_volumes(self) -> list[VolumeMount]:

@@ -17,6 +17,7 @@ isolation_needs.py  which workloads depend on the packet rules of their node
 machine_order.py    makes the command that creates a cloud machine
 namespaces.py       the namespaces of rows
 node_addresses.py   which addresses lead to a node of the cluster or to its link
+devices.py          which devices of a node are in use
 pipeline_turns.py   which runs of pipelines have to wait for others of their tenant
 progress.py         the progress of a deployment
 replica_volumes.py  the volumes that belong to one replica of an app each: `data-2` to the second one

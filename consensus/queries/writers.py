@@ -18,7 +18,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.strategy import RollingUpdate, Strategy, amount
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.model.wait import AwaitsPort, AwaitsWriter
+from consensus.model.wait import AwaitsDevice, AwaitsPort, AwaitsWriter
 from consensus.store.state import State
 
 
@@ -96,7 +96,7 @@ def _find_volume(state: State, name: str) -> Volume | None:
 def awaits_end_of(task: Task, other: Task) -> bool:
     """Return whether `task` only waits for the end of `other` before it starts or gets a node."""
     wait = task.wait
-    return isinstance(wait, AwaitsWriter | AwaitsPort) and wait.task_id == other.id
+    return isinstance(wait, AwaitsWriter | AwaitsPort | AwaitsDevice) and wait.task_id == other.id
 
 
 def follows_when_ready(state: State) -> bool:

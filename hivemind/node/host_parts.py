@@ -5,6 +5,7 @@ from __future__ import annotations
 from hivemind.node.core import NodeCore
 from hivemind.node.fact_keeper import FactKeeper
 from runtime.node.conditions import NodeConditions, condition_reporter
+from runtime.node.devices import DeviceWatch
 from runtime.node.disks import DiskWatch
 from runtime.supervision.supervisor import Part
 from runtime.volumes.host_paths import FIND_PATHS, HostPaths, path_reporter
@@ -29,6 +30,9 @@ class HostParts:
             conditions=self.conditions,
             data_dir=config.data_dir,
         )
+        self.device_watch = DeviceWatch(
+            node_id, core.boot_id, fsm, core.proposer, core.engine, local=core.engine_is_local
+        )
         self.disk_watch = DiskWatch(config.data_dir, core.engine, self.conditions, local=core.engine_is_local)
 
     def list_parts(self) -> list[Part]:
@@ -37,5 +41,6 @@ class HostParts:
             Part("disk-watch", self.disk_watch.run),
             Part("condition-reports", self.condition_reporter.run),
             Part("path-reports", self.path_reporter.run),
+            Part("device-reports", self.device_watch.run),
             Part("fact-reports", self.fact_keeper.run),
         ]

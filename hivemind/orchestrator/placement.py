@@ -3,7 +3,7 @@
 The reasons, in the order of the checks:
 
 1. Its app waits for other apps (`dependencies`).
-2. Another task must stop writing to a volume first (`consensus.queries.writers`), or give up a port of its node.
+2. Another task must stop writing to a volume first (`consensus.queries.writers`), or give up a port or device.
 3. Its data is on a node that is down or drained (`consensus.queries.stranded`).
 4. No node fits. Each filter in `scheduler.filters` rejects nodes, and words its reason.
 5. No node fits yet: less important tasks are being stopped to make room (`scheduler.preempt`).
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from consensus.commands import Placement, PlaceTasks, RemoveTasks
 from consensus.log.features import FIELDS_SINCE
 from consensus.model.task import Task
-from consensus.model.wait import AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
+from consensus.model.wait import AwaitsDevice, AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
 from consensus.queries.stranded import describe_stranded
 from consensus.queries.writers import find_contested_volume, follows_when_ready, map_blockers
 from consensus.store.state import State
@@ -94,6 +94,8 @@ def _place_or_make_room(
             decision = awaited_rooms.get(task.id) or _name_stranded_data(state, task, wish, decision)
             if (wish.demand.bound_ports or wish.demand.host_ports) and decision.waits_for is None:
                 decision = _await_port(state, snapshot, task, wish) or decision
+            if wish.demand.devices and decision.waits_for is None:
+                decision = _await_device(state, snapshot, task, wish) or decision
             if not _is_news(state, decision) or (not settled and awaits_room(task)):
                 continue
         news.append(decision)
@@ -154,11 +156,14 @@ def _follow_writers(
     for writer in {writer.id: writer for writer in writers.values()}.values():
         if writer.node_id in reserved:
             reserved[writer.node_id] = reserved[writer.node_id].without(state.resolve_spec(writer).all_resources)
-    decisions = place(replace(snapshot, reserved=reserved), [wish for _, wish in pending])
+    held = _release_devices(state, snapshot, writers.values())
+    decisions = place(replace(snapshot, reserved=reserved, held_devices=held), [wish for _, wish in pending])
     news = []
     for (task, wish), decision in zip(pending, decisions, strict=True):
         writer, decision = writers[task.id], _name_stranded_data(state, task, wish, decision)
-        if decision.node_id is not None and (decision.node_id != writer.node_id or not follows_when_ready(state)):
+        # Its container cannot be prepared before it is known which devices are free.
+        follows = decision.node_id == writer.node_id and follows_when_ready(state) and not wish.demand.devices
+        if decision.node_id is not None and not follows:
             decision = _waiting(task, AwaitsWriter(writer.id, find_contested_volume(state, task, writer)))
         if decision.node_id is not None or _is_news(state, decision):
             news.append(decision)
@@ -182,6 +187,32 @@ def _await_port(state: State, snapshot: Snapshot, task: Task, wish: PendingTask)
         if place(without, [replace(wish, node_id=node_id)])[0].node_id is not None:
             return _waiting(task, AwaitsPort(other.id, str(min(taken))))
     return None
+
+
+def _await_device(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
+    """The decision for a task that only lacks what its predecessor holds, with a device among it; else None."""
+    for other in state.list_app_tasks(task.app):
+        node_id, spec = other.node_id or "", state.resolve_spec(other)
+        if other.slot != task.slot or task.run or node_id not in snapshot.reserved or not spec.device_needs:
+            continue
+        without = replace(
+            snapshot,
+            reserved={**snapshot.reserved, node_id: snapshot.reserved[node_id].without(spec.all_resources)},
+            bound_ports={node_id: snapshot.bound_ports.get(node_id, frozenset()) - spec.bound_ports},
+            held_devices=_release_devices(state, snapshot, [other]),
+        )
+        if place(replace(without, nodes=(state.nodes[node_id],)), [wish])[0].node_id is not None:
+            return _waiting(task, AwaitsDevice(other.id))
+    return None
+
+
+def _release_devices(state: State, snapshot: Snapshot, tasks: Iterable[Task]) -> dict[str, frozenset[str]]:
+    """`Snapshot.held_devices` after the end of `tasks`."""
+    held = dict(snapshot.held_devices)
+    for task in tasks:
+        if task.node_id in held and (holding := state.nodes[task.node_id].holdings.get(task.id)):
+            held[task.node_id] = held[task.node_id].difference(holding.units)
+    return held
 
 
 def awaits_room(task: Task) -> bool:

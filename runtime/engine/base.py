@@ -88,6 +88,7 @@ class ContainerSpec(Struct, frozen=True, kw_only=True):
         pid, ipc: `host` or ``container:ID``; None means a namespace of the container's own.
         group_add: names or numbers of groups.
         cap_add, cap_drop: names without the prefix ``CAP_``, or ALL.
+        cdi_devices: names such as ``nvidia.com/gpu=0``.
         ulimits: limits of setrlimit(2) by their names in lower case; -1 is unlimited.
         stop_signal: None means the image's stop signal, or SIGTERM if the image sets none.
         env_file: a file in memory with more variables, as a JSON object. Their values are secret: the embedded engine
@@ -127,6 +128,7 @@ class ContainerSpec(Struct, frozen=True, kw_only=True):
     privileged: bool = False
     security_opt: tuple[str, ...] = ()
     devices: tuple[Device, ...] = ()
+    cdi_devices: tuple[str, ...] = ()
     ulimits: Mapping[str, Ulimit] = {}
     shm_size_bytes: int | None = None
     memswap_bytes: int | None = None
@@ -315,6 +317,7 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
         name: as `Engine.name`, or podman, which is used through Docker's API.
         cpu_cores, memory_bytes: those of the engine's machine.
         data_root: the engine's directory of images and containers on its machine; "" if unknown.
+        cdi_folders: where it looks for the files of devices; empty if it has no CDI, or that is turned off.
     """
 
     name: str
@@ -324,6 +327,7 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
     memory_bytes: int
     containers_running: int
     data_root: str = ""
+    cdi_folders: tuple[str, ...] = ()
 
 
 class VolumeState(Struct, frozen=True, kw_only=True):

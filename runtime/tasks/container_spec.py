@@ -12,6 +12,7 @@ from msgspec import Struct
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings, ReplicaFact, Ulimit
 from consensus.model.container_values import capability, device, security_option, sysctl_scope
+from consensus.model.devices import Holding, is_cdi_name
 from consensus.model.image import pinned
 from consensus.model.namespace import short
 from consensus.model.quantity import memory_bytes
@@ -47,6 +48,7 @@ class Replica(Struct, frozen=True, kw_only=True):
         find_volume: returns a volume of the cluster by name.
         engine_names: the engine's names of the volumes that the container mounts.
         service_links: the variables of `service_links`. Those of the spec replace them.
+        holding: the GPUs and CDI devices that the replica has got.
     """
 
     task: Task
@@ -59,6 +61,7 @@ class Replica(Struct, frozen=True, kw_only=True):
     find_volume: Callable[[str], Volume | None] = lambda name: None
     engine_names: Mapping[str, str] = {}
     service_links: Mapping[str, str] = {}
+    holding: Holding | None = None
 
 
 def container_spec(
@@ -120,7 +123,8 @@ def container_spec(
         cap_drop=tuple(map(capability, container.cap_drop)),
         privileged=container.privileged,
         security_opt=tuple("=".join(security_option(text)) for text in container.security_opt),
-        devices=tuple(map(device, container.devices)),
+        devices=tuple(device(text) for text in container.devices if not is_cdi_name(text)),
+        cdi_devices=_find_cdi_devices(replica, container),
         ulimits={
             name: value if isinstance(value, Ulimit) else Ulimit(value, value)
             for name, value in container.ulimits.items()
@@ -140,6 +144,15 @@ def container_spec(
     if container is spec:
         own = msgspec.structs.replace(own, ports=_ports(spec))
     return msgspec.structs.replace(own, network=f"{OF_CONTAINER}{joins}") if joins else _connected(own, replica)
+
+
+def _find_cdi_devices(replica: Replica, container: AppSpec | SideContainer) -> tuple[str, ...]:
+    """Raises InvalidSpec."""
+    if not (container.gpus or any(map(is_cdi_name, container.devices))):
+        return ()
+    if replica.holding is None:
+        raise InvalidSpec(f"the replica has got no devices on node {replica.node_id}")
+    return replica.holding.names["" if container is replica.spec else container.name]
 
 
 def command_line(container: AppSpec | SideContainer) -> tuple[tuple[str, ...] | None, tuple[str, ...] | None]:

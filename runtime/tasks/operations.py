@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from consensus.model.anonymous_volume import mounted
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
+from consensus.model.devices import Holding
 from consensus.model.node import NodeFacts
 from runtime import labels
 from runtime.agent_config import AgentConfig
@@ -56,6 +57,7 @@ class Operations:
         kept_logs: receives the logs of containers before they are removed.
         data: delivers secrets and configs; without it, containers that mount any are refused.
         images: pulls images; by default without logins.
+        find_holding: returns the devices that a task has got on this node.
     """
 
     def __init__(
@@ -78,7 +80,9 @@ class Operations:
         kept_logs: KeptLogs | None = None,
         data: DataDelivery | None = None,
         images: ImagePulls | None = None,
+        find_holding: Callable[[str], Holding | None] = lambda task_id: None,
     ) -> None:
+        self._find_holding = find_holding
         self._container = container
         self._doubt = doubt
         self._make_service_links = make_service_links
@@ -254,6 +258,7 @@ class Operations:
             engine_names=await self._volumes.provide(container.volumes),
             address=operation.address or None,
             service_links=self._make_service_links(spec.namespace) if spec.service_links else {},
+            holding=self._find_holding(task_id),
         )
         self._files.require_safe_mounts(container, task.app, spec.namespace)
         image = self._images.resolved(spec.pinned_image, spec.namespace)

@@ -14,6 +14,8 @@ POWERS = [
     {"binds": [BIND]},
     {"privileged": True},
     {"devices": ["/dev/sda"]},
+    {"devices": ["nvidia.com/gpu=0"]},
+    {"gpus": "all"},
     {"cap_add": ["cap_sys_admin"]},
     {"security_opt": ["seccomp=unconfined"]},
     {"pid": "host"},

@@ -42,6 +42,7 @@ SIDE = {"name": "side", "image": "busybox"}
 RESTRICTED = {
     "privileged": True,
     "devices": ["/dev/sda"],
+    "gpus": 1,
     "binds": [{"host_path": "/etc", "mount_path": "/host"}],
     "cap_add": ["SYS_ADMIN"],
     "security_opt": ["no-new-privileges=false"],
@@ -61,6 +62,7 @@ RESTRICTED_PODS: list[tuple[str, dict[str, Any]]] = [
     ("privileged", {"initContainers": [{**PRIVILEGED, "name": "first"}]}),
     ("cap_add", {"containers": [{**SIDE, "securityContext": {"capabilities": {"add": ["SYS_ADMIN"]}}}]}),
     ("network_mode", {"hostNetwork": True}),
+    ("gpus", {"containers": [{**SIDE, "resources": {"limits": {"nvidia.com/gpu": 1}}}]}),
     ("pid", {"hostPID": True}),
     ("ipc", {"hostIPC": True}),
     (

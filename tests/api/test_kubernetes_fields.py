@@ -30,6 +30,13 @@ def notes(text: str) -> list[str]:
     return [f"{'refused ' if note.refused else ''}{note}" for note in wanted(text).notes]
 
 
+def test_gpus_are_counted() -> None:
+    pod = f"{{containers: [{{{CONTAINER}, resources: {{limits: {{nvidia.com/gpu: %s}}}}}}]}}"
+    assert (app(pod % '"2"').gpus, app(pod % 2).gpu_vendor, app(pod % 0).gpus) == (2, "nvidia.com", None)
+    (refusal,) = notes(DEPLOYMENT % (pod % 0.5))
+    assert refusal.startswith("refused Deployment web.containers[web].resources: expected a whole number")
+
+
 def test_unknown_fields_are_named() -> None:
     pod = f"{{dnsConfig: {{options: [{{name: ndots}}]}}, containers: [{{{CONTAINER}, livenesProbe: {{a: 1}}}}]}}"
     assert notes(DEPLOYMENT % pod) == [

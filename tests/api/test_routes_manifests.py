@@ -310,8 +310,8 @@ async def test_an_object_without_a_name_stops_a_deletion(admin: Any, nameless: A
         ),
         (
             "{kind: Deployment, metadata: {name: a}, spec: {template: {spec: {containers: [{name: a, image: x, "
-            "resources: {limits: {nvidia.com/gpu: 1}}}]}}}}",
-            "not supported: nvidia.com/gpu",
+            "resources: {limits: {example.com/fpga: 1}}}]}}}}",
+            "not supported: example.com/fpga",
         ),
         ("{kind: Secret, metadata: {name: a}, data: {b: '%'}}", "Secret a: expected base64 in `data`"),
         ("{kind: Secret, metadata: {name: a}, data: [b]}", "Secret a.data: expected `object"),

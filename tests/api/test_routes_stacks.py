@@ -129,10 +129,10 @@ async def test_the_number_of_replicas_stays_unless_the_file_sets_it(admin: Any, 
     [
         ({"build": {"context": "."}}, "services.new.build: expected `image` beside it"),
         ({"labels": {}}, "services.new.image: required, but missing"),
-        ({"image": "x", "gpus": "all"}, "services.new.gpus: not supported"),
+        ({"image": "x", "gpus": "many"}, "services.new.gpus: expected all or a number of GPUs"),
         (
-            {"image": "x", "deploy": {"resources": {"reservations": {"devices": [{"capabilities": ["gpu"]}]}}}},
-            "services.new.deploy.resources.reservations.devices: not supported",
+            {"image": "x", "deploy": {"resources": {"reservations": {"devices": [{"capabilities": ["tpu"]}]}}}},
+            "services.new.deploy.resources.reservations.devices[0]: expected the capabilities of a GPU",
         ),
         ({"image": "x", "post_start": [{"command": ["a"], "user": "root"}]}, "services.new.post_start: expected"),
         ({"image": "x", "imagee": 1}, "services.new.imagee: unknown key"),

@@ -24,6 +24,7 @@ NOT_COMPARED = {
     "deploy.resources.limits.generic_resources": "the specification has it only as a reservation",
     "deploy.resources.reservations.generic_resources": "docker compose ignores it",
     "deploy.resources.reservations.devices": "the lab's Docker has no driver for devices",
+    "gpus": "the lab's Docker has no driver for devices",
     "volumes.volume.subpath": "the lab's Docker is older than 26",
     "volumes.volume.labels": "containers do not see them",
     "healthcheck.start_interval": "the lab's Docker is older than 25",

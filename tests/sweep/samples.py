@@ -58,6 +58,7 @@ class Samples:
             "entrypoint": "env",
             "expires_at": "2099-01-01T00:00:00Z",
             "extra_hosts": {"db.test": "127.0.0.1"},
+            "gpu_vendor": "nvidia.com",
             "image_digest": "sha256:" + "0" * 64,
             "mode": "0440",
             "image_architectures": "amd64",

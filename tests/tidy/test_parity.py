@@ -81,11 +81,11 @@ def test_the_details_of_an_app_have_every_field_of_its_spec() -> None:
 
 
 def test_a_field_that_only_a_spec_has_is_found() -> None:
-    extended = msgspec.defstruct("JobSpec", [("gpus", int, 0)], bases=(JobSpec,), frozen=True, kw_only=True)
+    extended = msgspec.defstruct("JobSpec", [("lasers", int, 0)], bases=(JobSpec,), frozen=True, kw_only=True)
     routes = [
         msgspec.structs.replace(route, body=extended) if route.body is JobSpec else route for route in all_routes()
     ]
-    assert "Go: JobSpec.gpus" in list(go_gaps(routes))
+    assert "Go: JobSpec.lasers" in list(go_gaps(routes))
 
 
 def go_gaps(routes: Routes) -> Iterator[str]:

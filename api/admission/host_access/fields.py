@@ -66,7 +66,8 @@ def _all(rule: Rule, names: str) -> dict[str, Rule]:
 
 
 _CONTAINER = {
-    **_all(Rule(power=values.any_value), "privileged devices binds"),
+    **_all(Rule(power=values.any_value), "privileged devices gpus binds"),
+    "gpu_vendor": FREE,
     "cap_add": Rule(power=values.capabilities),
     "security_opt": Rule(power=values.security_options, reserved=values.new_privileges),
     "ulimits": Rule(reserved=values.ulimits),

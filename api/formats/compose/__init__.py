@@ -4,6 +4,7 @@ A stack has no row. Its apps carry the label ``hivemind.stack``, so everything t
 
 loader/              loads compose projects as ``docker compose config`` does
 aliases.py           the other names under which the services of a project find each other
+devices.py           reads the devices and GPUs of a service
 files.py             a compose file as text, with the files beside it
 model.py             the project as ``docker compose config --format json`` prints it
 networks.py          the networks of a compose project, and who is in them

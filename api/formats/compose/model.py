@@ -188,6 +188,7 @@ class ComposeService(Struct, frozen=True, kw_only=True):
     cap_drop: list[str] = []
     security_opt: list[str] = []
     devices: list[ComposeDevice] = []
+    gpus: str | int | list[Any] = []
     sysctls: Texts = field(default_factory=dict)
     ulimits: dict[str, int | ComposeUlimit] = field(default_factory=dict)
     shm_size: str | int | None = None

@@ -9,8 +9,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
+from api.formats.compose.devices import map_devices
 from api.formats.compose.model import ComposeDeploy, ComposeFileMount, ComposeHook, ComposeRestartPolicy, ComposeService
-from api.formats.compose.other_keys import REFUSED
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.container_settings import LogRotation, Ulimit
 from consensus.model.dependency import Dependency
@@ -101,9 +101,7 @@ class ServiceMapping:
                 name: limit if isinstance(limit, int) else Ulimit(limit.soft, limit.hard)
                 for name, limit in service.ulimits.items()
             },
-            "devices": [
-                f"{device.source}:{device.target or device.source}:{device.permissions}" for device in service.devices
-            ],
+            **map_devices(f"services.{self._name}", service, self.notes),
             "sysctls": {name: value or "" for name, value in service.sysctls.items()},
             "extra_hosts": dict(self._map_extra_hosts()),
             "logging": self._map_logging(),
@@ -144,9 +142,8 @@ class ServiceMapping:
     def _map_resources(self) -> Resources:
         service = self._service
         limits, reservations = service.deploy.resources.limits, service.deploy.resources.reservations
-        for name in ("devices", "generic_resources"):
-            if getattr(reservations, name):
-                self._note(f"deploy.resources.reservations.{name}", REFUSED["gpus"], refused=True)
+        if reservations.generic_resources:
+            self._note("deploy.resources.reservations.generic_resources", "not supported: use `gpus`", refused=True)
         memory = self._read("mem_reservation", reservations.memory or service.mem_reservation, memory_bytes)
         memory_limit = self._read("mem_limit", limits.memory or service.mem_limit, memory_bytes)
         return Resources(

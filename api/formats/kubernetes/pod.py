@@ -180,6 +180,7 @@ class PodMapping:
             "env": env,
             "env_fields": env_fields,
             "resources": self._map_resources(place, container.resources),
+            **self._map_gpus(f"{place}.resources", container.resources or Limits()),
             **mounts,
             **self._map_security(f"{place}.securityContext", container.security_context or SecurityContext()),
             **_drop_unset(
@@ -450,7 +451,7 @@ class PodMapping:
             for name, kind in convert:
                 if name in amounts:
                     fields[name + suffix] = kind(self._parse_quantity(f"{place}.resources", amounts[name]))
-            devices = [name for name in amounts if "/" in name]
+            devices = [name for name in amounts if "/" in name and not name.endswith("/gpu")]
             if devices:
                 self._note(f"{place}.resources", f"not supported: {', '.join(devices)}", refused=True)
         # Kubernetes takes the limit where a request is missing.
@@ -458,6 +459,24 @@ class PodMapping:
             if name not in fields and f"{name}_limit" in fields:
                 fields[name] = fields[f"{name}_limit"]
         return fields
+
+    def _map_gpus(self, place: str, resources: Limits) -> dict[str, Any]:
+        """Map ``nvidia.com/gpu`` and its kin, whose names are also their kinds in CDI."""
+        counts = [
+            (name.removesuffix("/gpu"), self._parse_quantity(place, amount))
+            for amounts in (resources.requests, resources.limits)
+            for name, amount in (amounts or {}).items()
+            if name.endswith("/gpu")
+        ]
+        wanted = {(vendor, count) for vendor, count in counts if count}
+        if not wanted:
+            return {}
+        vendor, count = wanted.pop()
+        if wanted or count != int(count):
+            message = "expected a whole number of one vendor's GPUs, the same in requests and limits"
+            self._note(place, message, refused=True)
+            return {}
+        return {"gpus": int(count), "gpu_vendor": vendor}
 
     def _read_resource(self, place: str, resources: Limits, reference: ResourceReference) -> str | None:
         """Return ``limits.cpu`` in whole cores, ``limits.memory`` in bytes, or either in the unit `divisor`, rounded

@@ -56,7 +56,13 @@ CONTAINER_OPTIONS = (
     click.option("--cap-drop", multiple=True, metavar="CAPABILITY", help="Drop a capability, or ALL (repeatable)."),
     click.option("--privileged/--no-privileged", default=None, help="Give the container full access to its node."),
     click.option("--security-opt", multiple=True, metavar="OPTION", help="Such as no-new-privileges (repeatable)."),
-    click.option("--device", multiple=True, metavar="PATH[:PATH][:rwm]", help="Add a device of the node (repeatable)."),
+    click.option(
+        "--device",
+        multiple=True,
+        metavar="PATH[:PATH][:rwm]",
+        help="Add a device of the node, also by a CDI name such as nvidia.com/gpu=0 (repeatable).",
+    ),
+    click.option("--gpus", metavar="N|all|device=ID,…", help="Reserve GPUs, or share all of the node; 0 for none."),
     click.option(
         "--ulimit", multiple=True, metavar="NAME=SOFT[:HARD]", help="Limit such as nofile=1024:2048 (repeatable)."
     ),
@@ -97,9 +103,28 @@ def make_plain_settings(options: Mapping[str, Any]) -> dict[str, Any]:
     fields = {field: options[flag] for flag, field in _PLAIN.items() if options[flag] is not None}
     fields |= {field: list(options[flag]) for flag, field in _LISTS.items() if options[flag]}
     fields |= _parse_networks(options["network"])
+    if options["gpus"] is not None:
+        gpus = _parse_gpus(options["gpus"])
+        if "devices" in gpus:
+            gpus["devices"] = [*fields.get("devices", ()), *gpus["devices"]]
+        fields |= gpus
     if options["entrypoint"] is not None:
         fields["entrypoint"] = _split_words("--entrypoint", options["entrypoint"])
     return fields
+
+
+def _parse_gpus(text: str) -> dict[str, Any]:
+    """Parse the forms of ``docker run --gpus``, which needs quotes around several devices."""
+    bare = text.strip('"')
+    ids = bare.removeprefix("device=").split(",")
+    if bare.startswith("device=") and all(each and "=" not in each for each in ids):
+        return {"devices": [f"nvidia.com/gpu={each}" for each in ids]}
+    count = bare.removeprefix("count=")
+    if count == "0":
+        return {"gpus": None, "gpu_vendor": None}
+    if count != "all" and not (count.isdecimal() and len(count) < 10):
+        raise click.UsageError(f"--gpus: expected a number, all, or device=0,1, got {text!r}")
+    return {"gpus": count if count == "all" else int(count)}
 
 
 def _parse_networks(names: Sequence[str]) -> dict[str, Any]:

@@ -262,6 +262,8 @@ class AppDetail(App, frozen=True, kw_only=True):
     privileged: bool = False
     security_opt: list[str] = field(default_factory=list)
     devices: list[str] = field(default_factory=list)
+    gpus: int | Any | None = None
+    gpu_vendor: str | None = None
     ulimits: dict[str, int | dict[str, Any]] = field(default_factory=dict)
     pids_limit: int | None = None
     shm_size: str | int | None = None

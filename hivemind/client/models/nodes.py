@@ -240,6 +240,20 @@ class NodeContainer(Struct, frozen=True, kw_only=True):
     status: str
 
 
+class NodeDevice(Struct, frozen=True, kw_only=True):
+    """A GPU or another device of a node.
+
+    Attributes:
+        name: its CDI name, such as ``nvidia.com/gpu=0``.
+        reserved: whether a replica has it for itself.
+        container_id: that replica, if the user may see it.
+    """
+
+    name: str
+    reserved: bool
+    container_id: str | None
+
+
 class Capability(Struct, frozen=True, kw_only=True):
     """A capability that the machine has or lacks.
 
@@ -282,6 +296,7 @@ class NodeDetail(_NodeFacts, frozen=True, kw_only=True):
     Attributes:
         taken_ports: published ports that another program uses.
         missing_paths: paths that containers mount and that do not exist on the node.
+        devices: those in the node's CDI files.
         conditions: the problems of the node.
     """
 
@@ -293,6 +308,7 @@ class NodeDetail(_NodeFacts, frozen=True, kw_only=True):
     drain: Drain | None = None
     rtt_ms: float | None = None
     missing_paths: list[str] = field(default_factory=list)
+    devices: list[NodeDevice] = field(default_factory=list)
 
 
 class OverlayNode(NodeNetwork, frozen=True, kw_only=True):

@@ -234,7 +234,7 @@ class Balancer:
     def _is_movable(self, app: App) -> bool:
         """Whether all replicas serve, nothing changes the app, and a replica and its successor may run together."""
         state, spec = self._state, app.spec
-        fixed = spec.is_global or spec.keep_lost or bool(spec.bound_ports)
+        fixed = spec.is_global or spec.keep_lost or bool(spec.bound_ports or spec.device_needs)
         if not spec.rebalance or fixed or app.name in state.changing_apps:
             return False
         if any(mount.name in self._local for mount in spec.all_volumes) or list_single_writer_volumes(state, app, spec):

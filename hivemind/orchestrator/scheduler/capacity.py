@@ -109,6 +109,7 @@ class Candidate:
         booked: the reserved share of its scarcest resource; only grows while a batch is placed.
         busy: the used share of its scarcest resource, by gossip.
         bound_ports: the ports that tasks with the node's network have there.
+        held_devices: the units of its devices that tasks hold.
         rank: the sort key of nodes, lowest first: cost (from `booked` and `busy`), number of tasks, id.
     """
 
@@ -119,6 +120,7 @@ class Candidate:
         "busy",
         "cpu_millis",
         "cpu_millis_max",
+        "held_devices",
         "memory_bytes",
         "memory_bytes_max",
         "node",
@@ -136,9 +138,11 @@ class Candidate:
         busy: float = 0.0,
         cost: Callable[[Candidate], float] = _no_cost,
         bound_ports: frozenset[HostPort] = _NO_PORTS,
+        held_devices: frozenset[str] = frozenset(),
     ) -> None:
         self.node = node
         self.bound_ports = bound_ports
+        self.held_devices = held_devices
         self.cpu_millis_max = int(node.facts.cpu_cores * settings.cpu_overcommit_ratio * 1000)
         self.memory_bytes_max = int(node.facts.memory_bytes * settings.memory_overcommit_ratio)
         self.cpu_millis = reserved.cpu_millis

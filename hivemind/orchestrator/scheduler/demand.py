@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from consensus.log.features import GUARDED_PLACEMENT
 from consensus.model.app_spec import AppSpec
+from consensus.model.devices import DeviceNeed
 from consensus.model.engine_support import process_lacks
 from consensus.model.node import HostPort
 from consensus.model.workload import Toleration
@@ -49,6 +50,7 @@ class Demand(Struct, frozen=True):
         host_paths: the paths of the node that the task mounts; `volume_paths`: those of its volumes.
         foreign_volume: a volume that has the name of the replica's own one, but was not made for the app.
         bound_ports: the ports that the task itself takes on its node.
+        devices: the GPUs and CDI devices that its containers ask for.
         process_lacks: the settings that the process engine does not have.
         tenant: the tenant that the node belongs to, as of `State.find_node_tenant`.
         guard: the guard that a node without the overlay would not enforce; None if the task may run there.
@@ -76,6 +78,7 @@ class Demand(Struct, frozen=True):
     guard: Guard | None = None
     restricted: bool = False
     confined_to: str = ""
+    devices: tuple[DeviceNeed, ...] = ()
 
     def hopeful(self) -> Demand:
         """The same, but nodes that have not looked for a path yet are taken to have it: they only look for the paths of
@@ -118,6 +121,7 @@ class Demand(Struct, frozen=True):
             host_paths=spec.host_paths,
             host_ports=spec.host_ports & taken_ports if taken_ports else taken_ports,
             bound_ports=spec.bound_ports,
+            devices=spec.device_needs,
             process_lacks=process_lacks(spec),
             tenant=tenant,
             guard=guard,

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from consensus.model.affinity import Term, affinity_labels
+from consensus.model.devices import DeviceNeed, choose_devices, describe_needs
 from consensus.model.engine_support import PROCESS
 from consensus.model.host_access import TRUST_LABEL, is_open_to_roles
 from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus, name_nodes
@@ -199,6 +200,29 @@ class HasFreePorts:
         return f"{count} where another replica has port {', '.join(str(port) for port in sorted(self._ports))}"
 
 
+class HasDevices:
+    """Rejects nodes that would lack a GPU or a CDI device even if no other replica held any."""
+
+    def __init__(self, needs: Sequence[DeviceNeed]) -> None:
+        self._needs = needs
+
+    def check(self, candidate: Candidate) -> bool:
+        return choose_devices(self._needs, candidate.node.devices, frozenset()) is not None
+
+    def explain(self, count: int) -> str:
+        return f"{count} without {describe_needs(self._needs)} (`hivemind help gpus`)"
+
+
+class HasFreeDevices(HasDevices):
+    """Rejects nodes where other replicas hold the devices."""
+
+    def check(self, candidate: Candidate) -> bool:
+        return choose_devices(self._needs, candidate.node.devices, candidate.held_devices) is not None
+
+    def explain(self, count: int) -> str:
+        return f"{count} where other replicas have the devices (need {describe_needs(self._needs)})"
+
+
 class HonoursSettings:
     """Rejects nodes with the process engine. `lacking`: the task's settings that this engine does not have."""
 
@@ -325,6 +349,8 @@ def lasting_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]
         filters.append(HasHostPorts(demand.host_ports))
     if demand.process_lacks:
         filters.append(HonoursSettings(demand.process_lacks))
+    if demand.devices:
+        filters.append(HasDevices(demand.devices))
     if demand.confined_to:
         filters.append(TrustsNamespace(demand.confined_to))
     if demand.architectures:

@@ -12,6 +12,7 @@ from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.filters import (
     Filter,
     HasCpu,
+    HasDevices,
     HasMemory,
     HonoursSettings,
     LargeEnough,
@@ -27,6 +28,7 @@ def why_impossible(state: State, app: App, revision: int) -> str:
         LargeEnough(demand.cpu_limit, demand.memory_limit_bytes),
         *([RunsImage(demand.architectures)] if demand.architectures else []),
         *([HonoursSettings(demand.process_lacks)] if demand.process_lacks else []),
+        *([HasDevices(demand.devices)] if demand.devices else []),
         HasCpu(demand.cpu),
         HasMemory(demand.memory_bytes),
     ]

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from consensus.commands import Placement
 from consensus.model.affinity import Term, affinity_labels, parse_affinity
+from consensus.model.devices import choose_devices
 from consensus.model.workload import intolerable
 from hivemind.orchestrator.scheduler.affinity import NO_AFFINITY, AffinityMatch
 from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved, millis
@@ -22,6 +23,7 @@ from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.filters import (
     Filter,
     HasCpu,
+    HasFreeDevices,
     HasFreePorts,
     HasHostPorts,
     HasMemory,
@@ -96,6 +98,9 @@ class _DemandGroup:
         self.resource_filters: list[Filter] = [HasCpu(demand.cpu), HasMemory(demand.memory_bytes)]
         if demand.bound_ports:
             self.resource_filters.append(HasFreePorts(demand.bound_ports))
+        self.devices = demand.devices
+        if demand.devices:
+            self.resource_filters.append(HasFreeDevices(demand.devices))
         self.cpu_millis = millis(demand.cpu)
         self.memory_bytes = demand.memory_bytes
         candidates = [candidate for candidate in candidates if all(rule.check(candidate) for rule in self.filters)]
@@ -122,6 +127,9 @@ class _DemandGroup:
                 not memory_bytes or candidate.memory_bytes + memory_bytes <= candidate.memory_bytes_max
             )
 
+        if self.devices:
+            filters = self.resource_filters
+            return lambda candidate: all(rule.check(candidate) for rule in filters)
         if ports := self.bound_ports:
             return lambda candidate: fits(candidate) and ports.isdisjoint(candidate.bound_ports)
         return fits
@@ -143,6 +151,7 @@ class _Batch:
                 busy=snapshot.busy.get(node.id, 0.0),
                 cost=cost,
                 bound_ports=snapshot.bound_ports.get(node.id, frozenset()),
+                held_devices=snapshot.held_devices.get(node.id, frozenset()),
             )
             for node in snapshot.nodes
         }
@@ -239,6 +248,8 @@ class _Batch:
         candidate.take(group.cpu_millis, group.memory_bytes)
         if group.bound_ports:
             candidate.bound_ports |= group.bound_ports
+        if group.devices and (holding := choose_devices(group.devices, candidate.node.devices, candidate.held_devices)):
+            candidate.held_devices |= frozenset(holding.units)
         self._changes.took(candidate)
         spread[node_id] = spread.get(node_id, 0) + 1
         for label, in_zone in self._in_zone.get(task.spread_key, {}).items():

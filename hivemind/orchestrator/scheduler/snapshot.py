@@ -13,6 +13,7 @@ from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
 from consensus.model.task import Task
 from consensus.queries.confinement import is_confined
+from consensus.queries.devices import map_device_holders
 from consensus.queries.isolation_needs import needs_isolation
 from consensus.queries.replica_volumes import find_foreign_volume
 from consensus.store.state import State
@@ -58,6 +59,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
         busy: the used share of each node by gossip, by node id.
         bound_ports: the ports that tasks with the node's network have, by node id. Only nodes with any are listed, and
             only if a pending task asks for such ports.
+        held_devices: the units of devices that tasks hold, by node id.
     """
 
     nodes: tuple[Node, ...]
@@ -68,6 +70,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     affinities: Mapping[str, AffinityMatch] = {}
     busy: Mapping[str, float] = {}
     bound_ports: Mapping[str, frozenset[HostPort]] = {}
+    held_devices: Mapping[str, frozenset[str]] = {}
     settings: SchedulerSettings = SchedulerSettings()
 
 
@@ -146,6 +149,9 @@ def take_snapshot(
         affinities={text: match_affinity(state, text, node_metrics.coordinates) for text in affinities if text},
         busy=node_metrics.busy,
         bound_ports=_bound_ports(state) if any(task.demand.bound_ports for task in pending) else {},
+        held_devices={
+            each.id: frozenset(map_device_holders(state, each)) for each in state.nodes.values() if each.holdings
+        },
         settings=section_of(state.settings, SchedulerSettings),
     )
 

@@ -62,6 +62,7 @@ from runtime.engine.docker.values import (
     engine_info,
     is_unchanged,
     log_driver,
+    make_device_request,
     network_created_s,
     stop_timeout_s,
     system_time_s,
@@ -180,6 +181,9 @@ class DockerEngine:
             config = container_config(
                 with_env_file(spec), self._log_driver, podman=self._docker.is_podman, address=address
             )
+            if spec.cdi_devices:
+                has_cdi = bool((await self.info()).cdi_folders)
+                config["HostConfig"]["DeviceRequests"] = [make_device_request(spec.cdi_devices, has_cdi=has_cdi)]
             return (await self._placer.create(config, spec.name)).id
 
     async def start(self, engine_id: str) -> None:

@@ -6,13 +6,14 @@ Source: Engine API, ContainerCreate, ContainerInspect, ContainerStats, SystemEve
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
 from msgspec.structs import replace
 
 from consensus.model.container_values import HOST_GATEWAY
+from consensus.model.devices import NVIDIA
 from consensus.model.mounts import normal
 from runtime.container_access import ContainerStats
 from runtime.engine.base import (
@@ -43,6 +44,7 @@ from runtime.engine.docker_api.answers import (
     Volume,
     decoded,
 )
+from runtime.engine.errors import InvalidSpec
 
 _STATUSES: Mapping[str, ContainerStatus] = {
     "created": "created",
@@ -174,6 +176,25 @@ def _isolation(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
     return _given(settings) | paths
 
 
+def make_device_request(names: Sequence[str], *, has_cdi: bool) -> dict[str, Any]:
+    """Return the item of `DeviceRequests` for CDI names. Raises InvalidSpec.
+
+    Without CDI, Docker's own driver takes NVIDIA's GPUs by the same indexes and UUIDs.
+    """
+    if has_cdi:
+        return {"Driver": "cdi", "DeviceIDs": list(names)}
+    prefix = f"{NVIDIA}/gpu="
+    if other := next((name for name in names if not name.startswith(prefix)), None):
+        raise InvalidSpec(f"device {other} needs CDI, which this node's Docker lacks or has turned off")
+    # The libraries that a CDI file would add.
+    capabilities = ["gpu", "compute", "graphics", "utility", "video"]
+    return {
+        "Driver": "nvidia",
+        "DeviceIDs": [name.removeprefix(prefix) for name in names],
+        "Capabilities": [capabilities],
+    }
+
+
 def _given(settings: dict[str, Any]) -> dict[str, Any]:
     """Those that are set. For the others, the engine may have defaults of its own."""
     return {name: value for name, value in settings.items() if value}
@@ -243,6 +264,7 @@ def engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
         memory_bytes=info.mem_total,
         containers_running=info.containers_running,
         data_root=info.docker_root_dir or "",
+        cdi_folders=tuple(info.cdi_spec_dirs or ()),
     )
 
 

@@ -44,6 +44,7 @@ class Info(Struct, rename="pascal"):
     cores: int = field(name="NCPU")
     mem_total: int
     containers_running: int = 0
+    cdi_spec_dirs: list[str] | None = field(name="CDISpecDirs", default=None)
     docker_root_dir: str | None = None
 
 

@@ -19,7 +19,7 @@ _WHOAMI_PROGRAM = str(Path(__file__).with_name("whoami.py"))
 _WAIT = ("sleep", "2147483647")
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _UNSUPPORTED = (
-    "read_only", "cap_add", "cap_drop", "privileged", "security_opt", "devices", "shm_size_bytes",
+    "read_only", "cap_add", "cap_drop", "privileged", "security_opt", "devices", "cdi_devices", "shm_size_bytes",
     "extra_hosts", "dns", "dns_search", "dns_opt", "sysctls",
 )  # fmt: skip
 

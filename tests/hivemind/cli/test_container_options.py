@@ -33,6 +33,19 @@ def body_of(flags: str, **before: Any) -> dict[str, Any]:
     return {name: value for name, value in body.items() if name not in ("name", "image")}
 
 
+@pytest.mark.parametrize(
+    ("flags", "fields"),
+    [
+        ("--gpus all", {"gpus": "all"}),
+        ("--gpus count=2", {"gpus": 2}),
+        ("--gpus 0", {"gpus": None, "gpu_vendor": None}),
+        ("--device /dev/a --gpus '\"device=0,2\"'", {"devices": ["/dev/a", "nvidia.com/gpu=0", "nvidia.com/gpu=2"]}),
+    ],
+)
+def test_gpus_have_the_forms_of_docker(flags: str, fields: dict[str, Any]) -> None:
+    assert body_of(flags) == fields
+
+
 def test_flags_become_fields() -> None:
     flags = """
     --entrypoint "sh -c" -w /srv -u 33:33 --group-add 44 --group-add video --read-only --cap-add NET_ADMIN

@@ -16,7 +16,6 @@ from hivemind.cli.specs.app_spec import deploy_body
 _ANSWERS = {
     "--annotation": "--label KEY=VALUE sets a label",
     "--cpuset-cpus": "--cpu-limit limits the cores that a container may use, and not which",
-    "--gpus": "containers get devices by --device",
     "--ip": "containers find each other by name; their addresses change",
     "--link": "containers find each other by name, without it",
     "--mac-address": "containers have addresses of their engine",

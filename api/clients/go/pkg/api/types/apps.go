@@ -37,6 +37,8 @@ type Deployment struct {
 	PreStop            *LifecycleAction  `json:"pre_stop,omitempty"`
 	AnonymousVolumes   []string          `json:"anonymous_volumes,omitempty"`
 	DataDirectories    []DataDirectory   `json:"data_directories,omitempty"`
+	Gpus               any               `json:"gpus,omitempty"`
+	GpuVendor          string            `json:"gpu_vendor,omitempty"`
 	Name               string            `json:"name"`
 	Namespace          string            `json:"namespace,omitempty"`
 	Image              string            `json:"image"`
@@ -378,6 +380,8 @@ type SideContainer struct {
 	PreStop          *LifecycleAction  `json:"pre_stop,omitempty"`
 	AnonymousVolumes []string          `json:"anonymous_volumes,omitempty"`
 	DataDirectories  []DataDirectory   `json:"data_directories,omitempty"`
+	Gpus             any               `json:"gpus,omitempty"`
+	GpuVendor        string            `json:"gpu_vendor,omitempty"`
 	// Name: for logs -c NAME, and exec.
 	Name string `json:"name"`
 	// Image: of this container.
@@ -779,6 +783,8 @@ type AppDetail struct {
 	Privileged         bool              `json:"privileged"`
 	SecurityOpt        []string          `json:"security_opt"`
 	Devices            []string          `json:"devices"`
+	Gpus               any               `json:"gpus"`
+	GpuVendor          string            `json:"gpu_vendor"`
 	Ulimits            map[string]any    `json:"ulimits"`
 	PidsLimit          *int              `json:"pids_limit"`
 	ShmSize            Quantity          `json:"shm_size"`

@@ -61,6 +61,8 @@ type JobSpec struct {
 	PreStop            *LifecycleAction  `json:"pre_stop,omitempty"`
 	AnonymousVolumes   []string          `json:"anonymous_volumes,omitempty"`
 	DataDirectories    []DataDirectory   `json:"data_directories,omitempty"`
+	Gpus               any               `json:"gpus,omitempty"`
+	GpuVendor          string            `json:"gpu_vendor,omitempty"`
 	Name               string            `json:"name"`
 	Namespace          string            `json:"namespace,omitempty"`
 	Image              string            `json:"image"`

@@ -53,6 +53,8 @@ type NodeDetail struct {
 	TakenPorts []HostPort `json:"taken_ports"`
 	// MissingPaths: paths that containers mount and that do not exist on the node.
 	MissingPaths []string `json:"missing_paths"`
+	// Devices: those in the node's CDI files.
+	Devices []NodeDevice `json:"devices"`
 	// Conditions: the problems of the node.
 	Conditions []NodeCondition `json:"conditions"`
 	Drain      *Drain          `json:"drain"`
@@ -99,6 +101,16 @@ type Capability struct {
 type HostPort struct {
 	Port     int    `json:"port"`
 	Protocol string `json:"protocol"`
+}
+
+// NodeDevice is a GPU or another device of a node.
+type NodeDevice struct {
+	// Name: its CDI name, such as nvidia.com/gpu=0.
+	Name string `json:"name"`
+	// Reserved: whether a replica has it for itself.
+	Reserved bool `json:"reserved"`
+	// ContainerID: that replica, if the user may see it.
+	ContainerID string `json:"container_id"`
 }
 
 // NodeCondition is a problem of a node that answers.

@@ -1,0 +1,99 @@
+"""Reads `devices`, `gpus` and the reserved devices of a compose service. Pure.
+
+Source: the compose specification, "Deploy", `devices`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from msgspec import Struct
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import convert_or_note
+from api.formats.compose.model import ComposeDevice, ComposeService
+from consensus.model.devices import ALL, MOST_DEVICES, NVIDIA, is_cdi_name
+from consensus.model.quantity import is_count
+
+_VENDORS = {"": None, "nvidia": NVIDIA, "amd": "amd.com"}
+"""By the name of Docker's driver."""
+_OF_NVIDIA = frozenset(("nvidia", "compat32", "compute", "display", "graphics", "utility", "video"))
+"""Capabilities. A container gets all that the GPU's CDI file has."""
+
+
+class _Request(Struct, frozen=True, forbid_unknown_fields=True):
+    driver: str = ""
+    count: int | str | None = None
+    device_ids: list[str | int] = []
+    capabilities: list[str] = []
+    options: dict[str, Any] | list[str] = []
+
+
+def map_devices(place: str, service: ComposeService, notes: list[Note]) -> dict[str, Any]:
+    """Return the fields `devices`, `gpus` and `gpu_vendor` of the service at `place`."""
+    fields: dict[str, Any] = {"devices": list(map(_join, service.devices))}
+    for where, given in _list_requests(place, service):
+        request = convert_or_note(given, _Request, where, notes)
+        if request is None:
+            continue
+        try:
+            _add_request(fields, request)
+        except ValueError as error:
+            notes.append(Note(where, str(error), refused=True))
+    named = [name for name in fields["devices"] if is_cdi_name(name) and not name.endswith(f"={ALL}")]
+    if named or isinstance(fields.get("gpus"), int):
+        notes.append(Note(place, "each replica has its devices for itself, unlike under compose; `all` shares them"))
+    return fields
+
+
+def _join(device: ComposeDevice) -> str:
+    if not is_cdi_name(device.source):
+        return f"{device.source}:{device.target or device.source}:{device.permissions}"
+    # The short form is split at the colon in names such as nvidia.com/gpu=0:1.
+    return device.source if device.target in (None, "", device.source) else f"{device.source}:{device.target}"
+
+
+def _list_requests(place: str, service: ComposeService) -> Iterator[tuple[str, Any]]:
+    if isinstance(service.gpus, list):
+        yield from ((f"{place}.gpus[{i}]", each) for i, each in enumerate(service.gpus))
+    else:
+        yield f"{place}.gpus", {"count": service.gpus}
+    for i, each in enumerate(service.deploy.resources.reservations.devices):
+        yield f"{place}.deploy.resources.reservations.devices[{i}]", each
+
+
+def _add_request(fields: dict[str, Any], request: _Request) -> None:
+    """Raises ValueError."""
+    if request.options:
+        raise ValueError("`options` are not supported")
+    if request.device_ids and request.count not in (None, 0, "0"):
+        raise ValueError("expected `count` or `device_ids`, not both")
+    ids = list(map(str, request.device_ids))
+    if request.driver == "cdi":
+        if not ids or not all(map(is_cdi_name, ids)):
+            raise ValueError(f"expected `device_ids` such as nvidia.com/gpu=0 with the driver cdi, got {ids}")
+        fields["devices"] += ids
+        return
+    if request.driver not in _VENDORS:
+        raise ValueError(f"expected the driver nvidia, amd or cdi, got {request.driver!r}")
+    if others := sorted(set(request.capabilities) - {"gpu", "amd", *_OF_NVIDIA}):
+        raise ValueError(f"expected the capabilities of a GPU, got {others[0]!r}; `devices` takes any CDI name")
+    implied = NVIDIA if _OF_NVIDIA.intersection(request.capabilities) else None
+    vendor = _VENDORS[request.driver or "amd" * ("amd" in request.capabilities)] or implied
+    if ids:
+        fields["devices"] += (f"{vendor or NVIDIA}/gpu={each.strip()}" for text in ids for each in text.split(","))
+    elif count := _read_count(request.count):
+        vendors = {vendor, fields.get("gpu_vendor")} - {None}
+        if fields.get("gpus", count) != count or len(vendors) > 1:
+            raise ValueError("expected one `count` of one vendor's GPUs for the service")
+        fields |= {"gpus": count, "gpu_vendor": next(iter(vendors), None)}
+
+
+def _read_count(count: int | str | None) -> int | str:
+    """Without a count, a request is for all GPUs. Raises ValueError."""
+    if count in (None, ALL, -1, "-1"):
+        return ALL
+    if not is_count(str(count)) or int(str(count)) > MOST_DEVICES:
+        raise ValueError(f"expected all or a number of GPUs, got {count!r}")
+    return int(str(count))

@@ -1,0 +1,145 @@
+"""Finds this node's GPUs and other devices in the files of the Container Device Interface, and reports them.
+
+Source: the specification of CDI, version 0.8. Only the names and the device files are read; the engine does the rest.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+import msgspec
+import structlog
+import trio
+import yaml
+from msgspec import Struct
+
+from consensus.commands import ReportDevices
+from consensus.encoding import bounded_yaml
+from consensus.log.features import COMMANDS_SINCE
+from consensus.model.devices import ALL, MOST_DEVICES, NVIDIA, is_cdi_name
+from consensus.model.node import Node
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime.engine.base import Engine
+from runtime.engine.errors import EngineError
+from runtime.node.reporter import NodeReporter
+
+log = structlog.get_logger()
+
+LOOK_S = 15.0
+DEFAULT_FOLDERS = ("/etc/cdi", "/var/run/cdi")
+
+
+class _DeviceNode(Struct, rename="camel"):
+    path: str
+    host_path: str = ""
+
+
+class _Edits(Struct, rename="camel"):
+    device_nodes: list[_DeviceNode] | None = None
+
+
+class _Device(Struct, rename="camel"):
+    name: str | int
+    container_edits: _Edits | None = None
+
+
+class _Spec(Struct, rename="camel"):
+    cdi_version: str
+    kind: str
+    devices: list[_Device]
+
+
+def read_devices(folders: Iterable[str]) -> tuple[dict[str, frozenset[str]], list[str]]:
+    """Return the device files of each name, and why some files were left out. Later folders win, as in the engine."""
+    found, problems = dict[str, frozenset[str]](), list[str]()
+    for folder in folders:
+        for path in sorted((*Path(folder).glob("*.json"), *Path(folder).glob("*.yaml"))):
+            try:
+                found |= _parse(path)
+            except (OSError, ValueError, msgspec.MsgspecError, yaml.YAMLError) as error:
+                problems.append(f"{path}: {error}")
+    return found, problems
+
+
+def _parse(path: Path) -> dict[str, frozenset[str]]:
+    data = path.read_bytes()
+    is_json = path.suffix == ".json"
+    spec = msgspec.convert(
+        msgspec.json.decode(data) if is_json else bounded_yaml.load(data, bounded_yaml.FastLoader), _Spec
+    )
+    found = {}
+    for device in spec.devices:
+        name = f"{spec.kind}={device.name}"
+        if not is_cdi_name(name):
+            raise ValueError(f"expected a name such as nvidia.com/gpu=0, got {name[:100]!r}")
+        nodes = (device.container_edits or _Edits()).device_nodes or ()
+        found[name] = frozenset(node.host_path or node.path for node in nodes)
+    return found
+
+
+def make_offer(files: Mapping[str, frozenset[str]]) -> dict[str, tuple[str, ...]]:
+    """Return the units of each name. A name stands for the devices of its kind whose device files it includes."""
+    offer = {}
+    names = sorted(files, key=lambda name: (name.endswith(f"={ALL}"), len(files[name]), len(name), name))
+    units_by_kind: dict[str, list[str]] = {}
+    for name in names[:MOST_DEVICES]:
+        kind, _, own = name.partition("=")
+        units = units_by_kind.setdefault(kind, [])
+        included = tuple(unit for unit in units if own == ALL or (files[unit] and files[unit] <= files[name]))
+        if not included:
+            units.append(name)
+        offer[name] = included or (name,)
+    return offer
+
+
+class DeviceWatch:
+    """Keeps the cluster's record of this node's devices up to date.
+
+    Args:
+        local: whether the engine runs on this machine. The files of another one cannot be read.
+    """
+
+    def __init__(
+        self, node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, engine: Engine, *, local: bool
+    ) -> None:
+        self._engine = engine
+        self._may_have_devices = local and engine.name == "docker"
+        self._offer: dict[str, tuple[str, ...]] | None = None
+        self._problems: list[str] = []
+
+        def due(node: Node) -> ReportDevices | None:
+            is_known = fsm.state.feature_level >= COMMANDS_SINCE[ReportDevices]
+            if self._offer is None or self._offer == node.devices or not is_known:
+                return None
+            return ReportDevices(node_id, boot_id=boot_id, devices=self._offer)
+
+        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, what="device", due=due, changed=self._look_again)
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await self._look()
+        await self._reporter.run()
+
+    async def _look_again(self) -> None:
+        await trio.sleep(LOOK_S if self._may_have_devices else math.inf)
+        await self._look()
+
+    async def _look(self) -> None:
+        try:
+            info = await self._engine.info() if self._may_have_devices else None
+        except EngineError as error:
+            log.info("engine_not_asked", reason=str(error))
+            return
+        if info is None or info.name != "docker":
+            self._offer = {}
+            return
+        files, problems = await trio.to_thread.run_sync(read_devices, info.cdi_folders or DEFAULT_FOLDERS)
+        if not info.cdi_folders:
+            # Docker has a driver of its own for these.
+            files = {name: each for name, each in files.items() if name.startswith(f"{NVIDIA}/gpu=")}
+        for problem in set(problems).difference(self._problems):
+            log.warning("cdi_file_unreadable", reason=problem)
+        self._offer, self._problems = await trio.to_thread.run_sync(make_offer, files), problems
