@@ -42,7 +42,7 @@ from consensus.model.namespace import short
 from consensus.model.quantity import Duration, Memory
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Amount, Strategy
-from consensus.model.task import Task, TaskState
+from consensus.model.task import Health, Task, TaskState
 from consensus.model.workload import Toleration
 from consensus.queries.endings import find_failed_dependency
 from consensus.queries.first_start import choose_watch_s
@@ -130,6 +130,8 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
     """A container of an app.
 
     Attributes:
+        health: as in the list of containers, but ``healthy`` in place of ``none``, since released clients wait for it.
+        unchecked: whether it serves without a check, so that its health was not observed; left out if not.
         message: why it does not run.
         revision: the revision of the app's history that it runs; null for the one that a rollout brings.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
@@ -146,14 +148,17 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
     revision: int | None
     standby: bool
     retired: bool = False
+    unchecked: bool = False
 
 
 def _container(state: State, task: Task) -> AppContainer:
+    health = health_word(state, task)
     return AppContainer(
         id=task.id,
         node_id=task.node_id,
         status=status_word(state, task),
-        health=health_word(state, task),
+        health=Health.HEALTHY.value if health == Health.NONE else health,
+        unchecked=health == Health.NONE,
         message=why(state, task),
         restart_count=task.status.restart_count,
         started_at=time_or_none(task.status.started_at_s),

@@ -46,7 +46,8 @@ NOT_COMPARED = {
 def _list_keys(kind: types.Type, prefix: str = "") -> Iterator[str]:
     if isinstance(kind, types.StructType):
         for field in kind.fields:
-            if prefix + field.name not in NOT_COMPARED:
+            # The loader makes the keys that start with x-.
+            if prefix + field.name not in NOT_COMPARED and not field.encode_name.startswith("x-"):
                 yield prefix + field.name
                 yield from _list_keys(field.type, f"{prefix}{field.name}.")
     for name in ("item_type", "value_type"):

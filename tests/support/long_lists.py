@@ -53,6 +53,8 @@ ITEMS: dict[str, Callable[[int], Any]] = {
     "to": lambda i: {"ip_block": f"{_address(i)}/32"},
     "tolerations": lambda i: {"key": f"k{i}", "operator": "Exists"},
     "ulimits": lambda i: 1,
+    "virtual_services": lambda i: {"name": f"s{i}"},
+    "app.virtual_services.ports": lambda i: {"port": i + 1},
     "volumes": lambda i: {"name": f"v{i}", "mount_path": f"/v{i}"},
     "weights": lambda i: 1,
 }
@@ -67,6 +69,7 @@ _AROUND: dict[str, dict[str, Any]] = {
     "routes": {"domain": "d.test", "tls": "off"},
     "data_directories": {"mount_path": "/d"},
     "expressions": {"key": "k", "operator": "In"},
+    "virtual_services": {"name": "web"},
     "pre": {"command": ["true"], "image": "i"},
     "init_containers": {"name": "c", "image": "i"},
 }
@@ -116,7 +119,7 @@ def make_body(field: str, count: int) -> dict[str, Any]:
     *parents, (_, kind, tag) = FIELDS[field]
     inner = kind.value_type if isinstance(kind, inspect.DictType) else kind.item_type  # type: ignore[attr-defined]
     is_text = any(isinstance(each, inspect.StrType) for each in getattr(inner, "types", (inner,)))
-    item = ITEMS.get(f"{noun}.{name}") or ITEMS.get(name) or (lambda i: f"t{i}")
+    item = ITEMS.get(field) or ITEMS.get(f"{noun}.{name}") or ITEMS.get(name) or (lambda i: f"t{i}")
     if not is_text and name not in ITEMS and f"{noun}.{name}" not in ITEMS:
         raise KeyError(field)
     items = [item(i) for i in range(count)]

@@ -158,6 +158,8 @@ class AppContainer(Struct, frozen=True, kw_only=True):
     """A container of an app.
 
     Attributes:
+        health: as in the list of containers, but ``healthy`` in place of ``none``, since released clients wait for it.
+        unchecked: whether it serves without a check, so that its health was not observed; left out if not.
         message: why it does not run.
         revision: the revision of the app's history that it runs; null for the one that a rollout brings.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
@@ -174,6 +176,7 @@ class AppContainer(Struct, frozen=True, kw_only=True):
     revision: int | None = None
     standby: bool = False
     retired: bool = False
+    unchecked: bool = False
 
 
 class Severities(Struct, frozen=True, kw_only=True):

@@ -155,6 +155,10 @@ def test_a_program_that_needs_a_minute_is_awaited_while_the_old_version_serves(o
     assert wait_ended(one, 1, started["deployment_id"]) == "completed"
     (replica,) = containers(one, 1, "web")
     assert (fetch_tag(one), replica["restart_count"], replica["health"]["status"]) == ("new", 0, "none")
+    with one.client(1) as client:
+        (listed,) = client.get("/api/apps/web").json()["data"]["containers"]
+    assert (listed["health"], listed["unchecked"]) == ("healthy", True), "released clients wait for this word"
+    assert "healthy" not in one.cli(1, "app", "info", "web").stdout
     counted = call(one, "GET", "/health")["components"]["containers"]
     assert counted == {"status": "healthy", "total": 1, "healthy": 0, "unhealthy": 0, "unchecked": 1}
 

@@ -71,6 +71,9 @@ def info(session: Session, name: Sequence[str]) -> None:
         answer = await client.get(f"/apps/{path_part(name)}")
         if session.output != "table":
             return answer
+        for container in answer["containers"]:
+            if container.pop("unchecked", False):
+                container["health"] = "none"
         # People look for what is set.
         shown = {key: value for key, value in answer.items() if value not in (None, "", [], {})}
         problems = await explain_containers(client, name)

@@ -127,7 +127,7 @@ async def test_the_resolver_gives_the_own_address_of_a_replica_to_no_other_clien
 
 
 async def test_a_container_that_is_reported_late_is_not_denied_its_name(autojump_clock):
-    """A report may take more than 2 s, as during an election. Names outside of the cluster do not wait for the report."""
+    """A report may take more than 2 s, as during an election. Names outside of the cluster do not wait."""
     cluster, dead, answers = NamedCluster(), frozenset(), {}
     resolver = Resolver(cluster.fsm, dead=lambda: dead, upstream=Upstream(lambda: ResolvConf((), ())))
     (task_id,) = cluster.accepted(c.DeployApp(spec("db", 1, namespace="shop", **STACK))).task_ids

@@ -28,7 +28,7 @@ export function AppOverview({ app }) {
   const columns = [
     { title: "Replica", value: (one) => replicaName(one.id), show: (one) => html`${replicaName(one.id)}${mixed && html` <span class="faint">${one.revision === null ? "new" : `revision ${one.revision}`}</span>`}`, width: "16%" },
     { ...status("Status", "status", "message"), width: "34%" },
-    { title: "Health", value: (one) => one.health, show: (one) => (one.status === "running" ? html`<${Status} of=${one.health === "none" ? "no check" : one.health} tone=${one.health === "none" ? "quiet" : undefined} />` : "–") },
+    { title: "Health", value: (one) => (one.unchecked ? "none" : one.health), show: (one) => (one.status === "running" ? html`<${Status} of=${one.unchecked ? "no check" : one.health} tone=${one.unchecked ? "quiet" : undefined} />` : "–") },
     NODE,
     { title: "Restarts", value: (one) => one.restart_count, number: true },
     since("Started", "started_at"),

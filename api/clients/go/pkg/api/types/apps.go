@@ -836,6 +836,7 @@ type AppContainer struct {
 	ID     string `json:"id"`
 	NodeID string `json:"node_id"`
 	Status string `json:"status"`
+	// Health: as in the list of containers, but healthy in place of none, since released clients wait for it.
 	Health string `json:"health"`
 	// Message: why it does not run.
 	Message      string     `json:"message"`
@@ -847,6 +848,8 @@ type AppContainer struct {
 	Standby bool `json:"standby"`
 	// Retired: whether it is being removed; left out if not.
 	Retired bool `json:"retired"`
+	// Unchecked: whether it serves without a check, so that its health was not observed; left out if not.
+	Unchecked bool `json:"unchecked"`
 }
 
 // Autoscaled is a change of the number of replicas by autoscaling.
