@@ -129,6 +129,8 @@ def make_body(field: str, count: int) -> dict[str, Any]:
         if isinstance(kind, inspect.DictType)
         else items,
     }
+    if field == "app.virtual_services":
+        body["ports"] = [{"container_port": i + 1, "service": each["name"]} for i, each in enumerate(items)]
     for name, kind, tag in reversed(parents):
         body = {**_AROUND.get(name, {}), **body}
         body = {**tag, name: [body] if isinstance(kind, inspect.CollectionType) else body}
