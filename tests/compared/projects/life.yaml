@@ -45,7 +45,13 @@ steps:
   - do: restart
     see:
       - {what: "A restart starts each service once more.", service: always, run: cat /log/always, expect: start start start}
-      - {what: "A restart keeps the container's own files.", service: store, run: "ls /tmp | grep -c mark", expect: "1"}
+      - what: "A restart keeps the container's own files."
+        service: store
+        run: ls /tmp | grep -c mark
+        expect: "1"
+        instead: "0"
+        announced: "a restart makes new containers"
+        difference: A restart, or a stop and a start, makes new containers. Files in volumes stay.
   - do: stop and start
     before: {store: touch /tmp/mark}
     see:
@@ -55,7 +61,13 @@ steps:
     see:
       - {what: "`restart: always` returns after a power cut, with the container's own files.", service: store, run: ls /tmp/mark, expect: /tmp/mark}
       - {what: "`restart: unless-stopped` returns after a power cut.", service: app, run: echo up, expect: up}
-      - {what: "A service without `restart` after a power cut.", service: default, run: echo up, expect: not running}
+      - what: "A service without `restart` stays down after a power cut."
+        service: default
+        run: echo up
+        expect: not running
+        instead: up
+        announced: "services return after a power cut even without `restart`"
+        difference: It returns, if it was running.
       - {what: "A finished one-shot does not run again after a power cut.", service: store, run: wc -l < /log/once, expect: "0"}
   - files: {.env: "RELEASE=3\nRESULT=1\n"}
     see:

@@ -40,19 +40,19 @@ steps:
   - files: {.env: "RELEASE=1\n"}
     see:
       - {what: "A health check reaches its service by name, and `network_mode: host` drops `ports`.", expect: succeeds}
-      - {what: "A service is reached by its name, at a port that it does not expose.", service: front, run: "wget -T 3 -qO- http://api:3000/", expect: api 1}
-      - {what: "A port in `expose` is reached.", service: front, run: "wget -T 3 -qO- http://api:3001/", expect: api 1}
-      - {what: "`container_name` is a name.", service: front, run: "wget -T 3 -qO- http://shop_api:3000/", expect: api 1}
-      - {what: "`hostname` is a name.", service: front, run: "wget -T 3 -qO- http://apihost:3000/", expect: api 1}
-      - {what: "An alias in a network is a name.", service: front, run: "wget -T 3 -qO- http://backend:3000/", expect: api 1}
-      - {what: "An alias in `links` is a name.", service: front, run: "wget -T 3 -qO- http://linked/", expect: bound}
+      - {what: "A service is reached by its name, at a port that it does not expose.", service: front, run: "timeout 3 wget -qO- http://api:3000/", expect: api 1}
+      - {what: "A port in `expose` is reached.", service: front, run: "timeout 3 wget -qO- http://api:3001/", expect: api 1}
+      - {what: "`container_name` is a name.", service: front, run: "timeout 3 wget -qO- http://shop_api:3000/", expect: api 1}
+      - {what: "`hostname` is a name.", service: front, run: "timeout 3 wget -qO- http://apihost:3000/", expect: api 1}
+      - {what: "An alias in a network is a name.", service: front, run: "timeout 3 wget -qO- http://backend:3000/", expect: api 1}
+      - {what: "An alias in `links` is a name.", service: front, run: "timeout 3 wget -qO- http://linked/", expect: bound}
       - {what: "A service's name answers ping.", service: front, run: "ping -c 1 -W 3 api > /dev/null; echo $?", expect: "0"}
-      - {what: "A closed port refuses connections.", service: front, run: "wget -T 3 -qO- http://api:9/ 2>&1 | grep -o refused", expect: refused}
-      - {what: "A program can bind to its service's name.", service: front, run: "wget -T 3 -qO- http://bound/", expect: bound}
-      - {what: "A service with `endpoint_mode: dnsrr` is reached.", service: front, run: "wget -T 3 -qO- http://starting/", expect: starting}
-      - {what: "A service in another network is not reached.", service: front, run: "wget -T 2 -qO- http://db:5432/ 2> /dev/null || echo no", expect: "no"}
-      - {what: "A service in two networks reaches both.", service: api, run: "wget -T 3 -qO- http://db:5432/ http://bound/", expect: db bound}
-      - {what: "A container reaches itself by its service's name.", service: api, run: "wget -T 3 -qO- http://api:3000/", expect: api 1}
+      - {what: "A closed port refuses connections.", service: front, run: "timeout 3 wget -qO- http://api:9/ 2>&1 | grep -o refused", expect: refused}
+      - {what: "A program can bind to its service's name.", service: front, run: "timeout 3 wget -qO- http://bound/", expect: bound}
+      - {what: "A service with `endpoint_mode: dnsrr` is reached.", service: front, run: "timeout 3 wget -qO- http://starting/", expect: starting}
+      - {what: "A service in another network is not reached.", service: front, run: "timeout 2 wget -qO- http://db:5432/ 2> /dev/null || echo no", expect: "no"}
+      - {what: "A service in two networks reaches both.", service: api, run: "timeout 3 wget -qO- http://db:5432/ http://bound/", expect: db bound}
+      - {what: "A container reaches itself by its service's name.", service: api, run: "timeout 3 wget -qO- http://api:3000/", expect: api 1}
       - {what: "`extra_hosts`.", service: front, run: grep fixed /etc/hosts, expect: 192.0.2.7 fixed}
       - what: "`extra_hosts` with two addresses for a name."
         service: front
@@ -63,12 +63,12 @@ steps:
         difference: The name gets the last one.
       - {what: "`host-gateway` in `extra_hosts` leads to the machine.", service: front, run: "ping -c 1 -W 3 machine > /dev/null; echo $?", expect: "0"}
       - {what: "`dns_search` and `dns_opt`.", service: resolving, run: "grep -o -e corp.test -e timeout:1 /etc/resolv.conf", expect: "corp.test timeout:1"}
-      - {what: "With `dns`, services keep their names.", service: resolving, run: "wget -T 3 -qO- http://api:3000/", expect: api 1}
+      - {what: "With `dns`, services keep their names.", service: resolving, run: "timeout 3 wget -qO- http://api:3000/", expect: api 1}
       - {what: "A published port answers on the machine.", host: "curl -sm 3 http://127.0.0.1:18201/", expect: api 1}
       - {what: "A port with `host_ip` answers only at that address.", host: "curl -sm 3 http://127.0.0.1:18202/; curl -sm 3 http://127.0.0.2:18202/ || echo no", expect: api 1 no}
       - {what: "`network_mode: host`.", service: onhost, inspect: "{{.HostConfig.NetworkMode}}", expect: host}
       - {what: "`network_mode: none`.", service: alone, run: "ip -o -4 address | awk '{print $2}'", expect: lo}
   - files: {.env: "RELEASE=2\n"}
     see:
-      - {what: "An address that a client has cached leads to the new version.", service: front, run: "wget -T 3 -qO- http://$(cat /tmp/address):3000/", expect: api 2}
+      - {what: "An address that a client has cached leads to the new version.", service: front, run: "timeout 3 wget -qO- http://$(cat /tmp/address):3000/", expect: api 2}
       - {what: "A published port leads to the new version.", host: "curl -sm 3 http://127.0.0.1:18201/", expect: api 2}

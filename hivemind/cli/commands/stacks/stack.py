@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from hivemind.cli.commands.stacks.run import run
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.exits import print_remark
 from hivemind.cli.inputs.compose_files import find_default_files, resolve_stack
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
@@ -134,6 +135,7 @@ def deploy(
     has_folders = project.folders or overwrite or keep
     copied, readers = _update_folders(own, project, overwrite, keep, dry_run=False) if has_folders else ({}, set())
     answer = _put(session, project, prune=prune, source=source)
+    _note_differences(answer)
     outdated = {each["name"] for each in answer["objects"]} if force_recreate else readers
     if restarted := _add_folder_changes(answer, copied, outdated):
         own.ask(lambda client: _restart(client, restarted))
@@ -198,6 +200,7 @@ def diff(
     builds = [] if build is False else list_builds(project)
     pending = list(find_outdated(replace(session, namespace=project.name), builds, again=bool(build)))
     answer = _put(session, add_images(project, pending), prune=prune, dry_run=True)
+    _note_differences(answer)
     if project.folders:
         _add_folder_changes(answer, *_update_folders(replace(session, namespace=project.name), project, dry_run=True))
     show_changes(session, answer)
@@ -416,6 +419,15 @@ def _put(
     for warning in () if quiet else answer["warnings"]:
         warn(warning)
     return dict(answer)
+
+
+def _note_differences(answer: dict[str, Any]) -> None:
+    """Print, for a new stack, the differences from docker compose that hold for every file."""
+    if {each["change"] for each in answer["objects"] if each["kind"] == "app"} == {"create"}:
+        print_remark(
+            "note: unlike under docker compose, services return after a power cut even without `restart`, and a"
+            " restart makes new containers, so only files in volumes outlive it"
+        )
 
 
 def show_changes(session: Session, answer: dict[str, Any]) -> None:
