@@ -130,7 +130,7 @@ def make_body(field: str, count: int) -> dict[str, Any]:
         else items,
     }
     if field == "app.virtual_services":
-        body["ports"] = [{"container_port": i + 1, "service": each["name"]} for i, each in enumerate(items)]
+        body["ports"] = [{"container_port": i + 1, "service": f"s{i}"} for i in range(count)]
     for name, kind, tag in reversed(parents):
         body = {**_AROUND.get(name, {}), **body}
         body = {**tag, name: [body] if isinstance(kind, inspect.CollectionType) else body}

@@ -117,6 +117,8 @@ class ServiceMapping:
         if service.stdin_open or service.tty:
             # Shells and other interpreters end at once if they have neither.
             fields["stdin_open"] = True
+        if service.dns and service.network_mode not in ("host", "none"):
+            self._note("dns", "these resolvers replace the cluster's, so the service finds no other service by name")
         if service.tty:
             self._note("tty", "standard input stays open, but is no terminal")
         if service.memswap_limit not in (None, 0, "0"):

@@ -29,7 +29,6 @@ steps:
       - {what: "An update with a quick one-shot succeeds.", expect: succeeds}
       - {what: "The one-shot runs once for each version.", service: store, run: cat /log/once, expect: made 1 made 2}
       - {what: "In an update, the migration runs before the new version.", service: store, run: tail -n 2 /log/order, expect: migrated 2 app 2}
-      - {what: "`pre_stop` runs before the stop signal.", service: store, run: cat /log/stops, expect: hook term}
       - {what: "`restart: true` in `depends_on` restarts a service after the update of another.", service: store, run: cat /log/follower, expect: start start}
       - {what: "An unchanged service keeps its container.", service: store, run: ls /tmp/mark, expect: /tmp/mark}
   - do: wait
@@ -55,6 +54,7 @@ steps:
   - do: stop and start
     before: {store: touch /tmp/mark}
     see:
+      - {what: "`pre_stop` runs before the signal of a stop.", service: store, run: tail -n 2 /log/stops, expect: hook term}
       - {what: "Stop and start run the services again.", service: always, run: cat /log/always, expect: start start start start}
   - do: power cut
     before: {store: "touch /tmp/mark; : > /log/once; sync"}

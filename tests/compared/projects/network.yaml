@@ -63,7 +63,13 @@ steps:
         difference: The name gets the last one.
       - {what: "`host-gateway` in `extra_hosts` leads to the machine.", service: front, run: "ping -c 1 -W 3 machine > /dev/null; echo $?", expect: "0"}
       - {what: "`dns_search` and `dns_opt`.", service: resolving, run: "grep -o -e corp.test -e timeout:1 /etc/resolv.conf", expect: "corp.test timeout:1"}
-      - {what: "With `dns`, services keep their names.", service: resolving, run: "timeout 3 wget -qO- http://api:3000/", expect: api 1}
+      - what: "With `dns`, services keep their names."
+        service: resolving
+        run: timeout 3 wget -qO- http://api:3000/ 2> /dev/null || echo no
+        expect: api 1
+        instead: "no"
+        announced: "services.resolving.dns: these resolvers replace the cluster's"
+        difference: The service asks only these resolvers, and finds no other service by name.
       - {what: "A published port answers on the machine.", host: "curl -sm 3 http://127.0.0.1:18201/", expect: api 1}
       - {what: "A port with `host_ip` answers only at that address.", host: "curl -sm 3 http://127.0.0.1:18202/; curl -sm 3 http://127.0.0.2:18202/ || echo no", expect: api 1 no}
       - {what: "`network_mode: host`.", service: onhost, inspect: "{{.HostConfig.NetworkMode}}", expect: host}
