@@ -78,7 +78,7 @@ def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> N
 
     def overview() -> None:
         navigation.get_by_role("link", name="Overview").click()
-        expect(page.get_by_text("of 1,002 healthy")).to_be_visible()
+        expect(page.get_by_text("of 1,002 running")).to_be_visible()
 
     def older_events() -> None:
         navigation.get_by_role("link", name="Events").click()

@@ -89,7 +89,7 @@ def test_a_user_of_one_namespace_has_working_pages(open_page: Any, cluster: Any)
         app = {"name": "till", "namespace": "shop", "image": "hivemind/whoami"}
         client.post("/api/deploy", json=app).raise_for_status()
     page = open_page(user=("nina", "nina-password"))
-    expect(page.get_by_text("1 of 1 healthy")).to_be_visible()
+    expect(page.get_by_text("1 of 1 running")).to_be_visible()
     navigation = page.get_by_role("navigation", name="Pages")
     expect(navigation.get_by_role("link", name="Nodes")).to_have_count(0)
     navigation.get_by_role("link", name="Apps").click()

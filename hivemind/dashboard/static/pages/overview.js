@@ -39,8 +39,8 @@ export function Overview() {
     <div class="tiles">
       ${nodes && html`<${NodeTiles} nodes=${nodes} />`}
       ${apps &&
-      html`<a class="tile" href="apps"><span>Apps</span><b>${(started.length - unhealthy.length).toLocaleString()}<small> of ${started.length.toLocaleString()} healthy</small></b>
-          <${Meter} part=${started.length - unhealthy.length} whole=${started.length} label="Healthy apps"
+      html`<a class="tile" href="apps"><span>Apps</span><b>${(started.length - unhealthy.length).toLocaleString()}<small> of ${started.length.toLocaleString()} running</small></b>
+          <${Meter} part=${started.length - unhealthy.length} whole=${started.length} label="Running apps"
             text=${apps.length > started.length ? `${apps.length - started.length} stopped` : plural(sum(apps, "running_replicas"), "replica")} /></a>`}
     </div>
     ${alerts && alerts.length > 0 && html`<${Panel} title=${plural(alerts.length, "alert")} kind="warns"><${Alerts} rows=${alerts} /><//>`}
