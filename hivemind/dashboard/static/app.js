@@ -70,17 +70,22 @@ function Guarded({ entry, path }) {
   <//>`;
 }
 
+/** Whether the user is logging out. The node then ends the connection, which must not ask for a new login. */
+let isLeaving = false;
+
 const logOut = async () => {
+  isLeaving = true;
   const limit = new Promise((resolve) => setTimeout(resolve, 2000));
   await Promise.race([post("/auth/logout").catch(() => {}), limit]);
   setToken(null);
+  isLeaving = false;
 };
 
 function Frame() {
   const here = useStore(place);
   const { path } = here;
   const user = useStore(greeting);
-  const ended = useStore(expired);
+  const ended = useStore(expired) && !isLeaving;
   const [open, setOpen] = useState(false);
   const [finding, setFinding] = useState(false);
   const [theme, setTheme] = useState(chosenTheme());
