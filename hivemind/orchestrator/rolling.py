@@ -25,6 +25,7 @@ from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.limits import Limits, limits_of
 from hivemind.orchestrator.replica_sets import ReplicaSet, fits, runs, sets_of
+from runtime.supervision.containment import collect
 
 
 def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
@@ -47,8 +48,12 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
 
 def list_dependent_rollouts(state: State) -> list[str]:
     """List the apps whose deployment may go on because another app has changed."""
-    deployments = (state.find_deployment(state.apps[name]) for name in state.changing_apps)
-    return [each.app for each in deployments if each and state.specs[each.app, each.new_revision].depends_on]
+
+    def select(name: str) -> list[str]:
+        deployment = state.find_deployment(state.apps[name])
+        return [name] if deployment is not None and state.specs[name, deployment.new_revision].depends_on else []
+
+    return collect("app", state.changing_apps, select)
 
 
 def _awaits_apps(state: State, app: App) -> bool:
