@@ -19,6 +19,8 @@ _FORMS = {
     r"^/": "an absolute path such as /data",
     r"^/[^\s]*$": "a path without spaces, such as /health",
     r"^0?[0-7]{3}$": "an octal mode such as 0444",
+    r"^0?[0-7]{1,4}$": "an octal mode such as 1777",
+    r"^[a-z]([a-z0-9._-]*[a-z0-9])?\.[a-z]+$": "a vendor such as nvidia.com",
     r"^(sha256:[0-9a-f]{64})?$": "sha256: and 64 hexadecimal digits",
     r"^\d+(-\d+)?(,\d+(-\d+)?)*$": "numbers of CPUs, such as 0-3 or 1,3",
     r"^[a-zA-Z0-9][a-zA-Z0-9_.-]*$": "a name of letters, digits, . _ and -",
