@@ -23,7 +23,7 @@ def test_a_range_of_ports_is_one_row(open_page: Any, cluster: Any) -> None:
             expect(page.get_by_role("row").filter(has_text="turn")).to_contain_text(["21000-21099/udp"])
             for path, text in (
                 ("apps/turn", "ports 20000-20099 of the container"),
-                ("apps/turn/settings", "published at 21000-21099"),
+                ("apps/turn/settings", "published on 21000-21099"),
                 ("network/services/turn", "20000-20099/udp"),
             ):
                 visit(page, path)

@@ -107,6 +107,8 @@ class Reader:
                 for row in next(iter(client.get(f"/api/{path}").json()["data"].values())):
                     query = {"cascade": True} if path == "tenants" else {"namespace": row["namespace"]}
                     client.delete(f"/api/{path}/{row.get('id', row['name'])}", params=query)
+            for row in client.get("/api/security/network-policies").json()["data"]["policies"]:
+                client.delete(f"/api/security/network-policies/{row['name']}").raise_for_status()
 
     def _save_files(self, page: Path) -> None:
         for name, text in files(page):

@@ -143,7 +143,7 @@ def test_a_drain_leaves_replicas_with_local_volumes() -> None:
     assert progress is not None
     (remaining,) = progress.remaining
     assert remaining.blocked
-    assert "data on n" in remaining.message
+    assert f"the data of volume data is on node {drained}" in remaining.message
     feed.accepted(c.SetMaintenance(drained, enable=False))
     assert rounds(feed) == 1
     assert only(feed) == task
