@@ -393,8 +393,9 @@ class World:
         wrong += self.duplicates
         wrong += [f"{run.id} goes on" for run in state.runs.values() if not run.status.finished]
         wrong += self._misplaced()
-        # The alert of a failed rollout remains until the next one has succeeded.
-        alerts = [alert for alert in state.alerts.values() if not alert.id.startswith("rollout-failed.")]
+        # The alert of a failed rollout or run remains until the next one has succeeded.
+        lasting = ("rollout-failed.", "job-failed.")
+        alerts = [alert for alert in state.alerts.values() if not alert.id.startswith(lasting)]
         wrong += [f"alert: {alert.message}" for alert in alerts]
         wrong += [f"{node.id} is {node.status}" for node in state.nodes.values() if node.status is not NodeStatus.READY]
         return wrong
