@@ -6,6 +6,7 @@ import inspect
 import os
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,7 @@ from tests.support.images import BUSYBOX_IMAGE, BusyboxMissing, busybox_archive,
 from tests.support.knot import why_no_lego
 from tests.support.orderly_end import OrderlyEnd
 from tests.support.pebble import why_no_pebble
+from tests.support.pools import PoolMaker, why_no_btrfs
 from tests.support.prometheus import why_no_prometheus
 from tests.support.recorded import recorded
 from tests.support.steady_clock import run_steadily
@@ -84,6 +86,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(StrayCancellation())
     config.pluginmanager.register(RareCollections())
     config.addinivalue_line("markers", "browser: needs Chromium (scripts/test installs it where it can)")
+    config.addinivalue_line("markers", "btrfs: needs root, btrfs and loop devices (scripts/test installs btrfs-progs)")
     config.addinivalue_line("markers", "go: needs Go and unshare (scripts/test installs golang-go where it can)")
     config.addinivalue_line("markers", "trivy: needs Trivy (scripts/test installs it where it can)")
     config.addinivalue_line("markers", "haproxy: needs HAProxy and root (scripts/test installs it where it can)")
@@ -96,11 +99,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     not_run = config.stash.setdefault(_NOT_RUN, {})
     by_marker = defaultdict[str, list[pytest.Item]](list)
     for item in items:
+        if "btrfs_pool" in getattr(item, "fixturenames", ()):
+            item.add_marker("btrfs")
         for name in {mark.name for mark in item.iter_markers()}:
             by_marker[name].append(item)
     for marker, why_not in (
         ("docker", why_no_docker),
         ("lab", why_no_lab),
+        ("btrfs", why_no_btrfs),
         ("go", why_no_go),
         ("browser", why_no_browser),
         ("trivy", why_no_trivy),
@@ -187,6 +193,13 @@ def docker_host() -> str:
     if not engine.has_image(BUSYBOX_IMAGE):
         engine.load_image(busybox_archive())
     return docker_host
+
+
+@pytest.fixture
+def btrfs_pool(tmp_path: Path) -> Iterator[PoolMaker]:
+    """Makes real, small storage pools, which end with the test. It marks the test `btrfs`."""
+    with ExitStack() as stack:
+        yield PoolMaker(tmp_path, stack)
 
 
 @pytest.fixture

@@ -19,5 +19,6 @@ directories  replaces a volume's directory atomically
 archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase
 attributes   extended attributes of files
 backups/     scheduled backups
+pool/        the storage pool: volumes with snapshots and size limits
 gateway      access to volumes on any node
 """

@@ -1,0 +1,176 @@
+"""Subvolumes and snapshots of btrfs, by the ioctls of ``linux/btrfs.h``.
+
+All functions block and raise OSError. They release the interpreter's lock, so calls from several threads overlap.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import stat
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from uuid import UUID
+
+from msgspec import Struct
+
+_WRITE, _READ = 1, 2
+_SUPER_MAGIC = 0x9123683E
+_SUBVOLUME_INODE = 256
+_CREATE_READ_ONLY = 1 << 1
+_ROOT_READ_ONLY = 1 << 0
+_NAME_ARGS = struct.Struct("=q4088s")
+_SNAPSHOT_ARGS = struct.Struct("=qQQ32x4040s")
+_INFO = struct.Struct("=Q256x16xQQ16s16s16sQQ16x64x64x")
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+class SubvolumeInfo(Struct, frozen=True, kw_only=True):
+    """A subvolume as of the last transaction. Call `sync` first to see recent writes; an fsync is not enough.
+
+    Attributes:
+        parent_uuid: the subvolume of which this is a snapshot; "" if there is none.
+        received_uuid: the sender's subvolume; "" unless `btrfs receive` has completed this one.
+        generation: the last transaction that touched the subvolume. Taking a snapshot of it counts.
+        ctransid: the last transaction that changed a file.
+        otransid: the transaction that created the subvolume.
+        id: the subvolume's number in its file system.
+    """
+
+    uuid: str
+    parent_uuid: str
+    received_uuid: str
+    generation: int
+    ctransid: int
+    otransid: int
+    read_only: bool
+    id: int = 0
+
+
+def create_subvolume(path: Path) -> None:
+    """Create an empty subvolume. It is durable after `sync`."""
+    call(path.parent, _WRITE, 14, _NAME_ARGS.pack(0, _encode_name(path)), about=path)
+
+
+def snapshot(source: Path, target: Path, *, read_only: bool) -> None:
+    """Create `target` as a snapshot of the subvolume `source`. It is durable on return."""
+    with _open_directory(source) as descriptor:
+        arguments = _SNAPSHOT_ARGS.pack(descriptor, 0, _CREATE_READ_ONLY if read_only else 0, _encode_name(target))
+        call(target.parent, _WRITE, 23, arguments, about=target)
+
+
+def delete_subvolume(path: Path) -> None:
+    """Delete a subvolume with its files, and with the subvolumes in it. The kernel frees the space later."""
+    arguments = _NAME_ARGS.pack(0, _encode_name(path))
+    try:
+        call(path.parent, _WRITE, 15, arguments, about=path)
+    except OSError as error:
+        if error.errno != errno.ENOTEMPTY:
+            raise
+        # Any program that may write to a directory can create a subvolume in it.
+        for nested in list(find_subvolumes(path)):
+            delete_subvolume(nested)
+        call(path.parent, _WRITE, 15, arguments, about=path)
+
+
+def find_subvolumes(directory: Path) -> Iterator[Path]:
+    """Yield the outermost subvolumes below `directory`. Links and mount points are not followed."""
+    folders = [directory]
+    while folders:
+        with os.scandir(folders.pop()) as entries:
+            found = [entry for entry in entries if entry.is_dir(follow_symlinks=False)]
+        for entry in found:
+            if entry.stat(follow_symlinks=False).st_ino == _SUBVOLUME_INODE:
+                yield Path(entry.path)
+            elif not os.path.ismount(entry.path):
+                folders.append(Path(entry.path))
+
+
+def read_info(path: Path) -> SubvolumeInfo:
+    """Describe the subvolume at `path`. The error is EINVAL if `path` is a plain directory."""
+    if os.lstat(path).st_ino != _SUBVOLUME_INODE:
+        raise OSError(errno.EINVAL, "expected a subvolume", str(path))
+    answer = call(path, _READ, 60, bytes(_INFO.size))
+    number, generation, flags, own, parent, received, ctransid, otransid = _INFO.unpack(answer)
+    return SubvolumeInfo(
+        uuid=_format_uuid(own),
+        parent_uuid=_format_uuid(parent),
+        received_uuid=_format_uuid(received),
+        generation=generation,
+        ctransid=ctransid,
+        otransid=otransid,
+        read_only=bool(flags & _ROOT_READ_ONLY),
+        id=number,
+    )
+
+
+def is_subvolume(path: Path) -> bool:
+    """Whether `path` is a subvolume; False if it does not exist."""
+    try:
+        found = os.lstat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return stat.S_ISDIR(found.st_mode) and found.st_ino == _SUBVOLUME_INODE and is_btrfs(path)
+
+
+def is_btrfs(path: Path) -> bool:
+    """Whether `path` is on a btrfs file system."""
+    answer = ctypes.create_string_buffer(256)
+    if _libc.statfs(os.fsencode(path), answer):
+        raise _last_error(path)
+    return ctypes.c_ulong.from_buffer(answer).value & 0xFFFFFFFF == _SUPER_MAGIC
+
+
+def sync(path: Path) -> None:
+    """Make all writes to the file system of the directory `path` durable, and end its transaction."""
+    with _open_directory(path) as descriptor:
+        if _libc.syncfs(descriptor):
+            raise _last_error(path)
+
+
+def fill_device(path: Path) -> None:
+    """Grow the file system of `path` to the size of its only device."""
+    call(path, _WRITE, 3, _NAME_ARGS.pack(0, b"max"))
+
+
+def call(directory: Path, direction: int, number: int, arguments: bytes, *, about: Path | None = None) -> bytes:
+    """Run an ioctl of btrfs on `directory`, and return its arguments as the kernel left them.
+
+    `direction` has the bit 1 if the kernel reads the arguments, and 2 if it writes them. Errors name `about`.
+    """
+    request = direction << 30 | len(arguments) << 16 | 0x94 << 8 | number
+    buffer = ctypes.create_string_buffer(arguments, len(arguments))
+    # fcntl.ioctl keeps the interpreter's lock for arguments of more than 1024 bytes, and a snapshot may take seconds.
+    with _open_directory(directory) as descriptor:
+        if _libc.ioctl(descriptor, ctypes.c_ulong(request), buffer) < 0:
+            raise _last_error(about or directory)
+    return buffer.raw
+
+
+@contextmanager
+def _open_directory(path: Path) -> Iterator[int]:
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _encode_name(path: Path) -> bytes:
+    name = os.fsencode(path.name)
+    if len(name) > 255:
+        raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG), str(path))
+    return name
+
+
+def _format_uuid(raw: bytes) -> str:
+    return str(UUID(bytes=raw)) if any(raw) else ""
+
+
+def _last_error(path: Path) -> OSError:
+    number = ctypes.get_errno()
+    return OSError(number, os.strerror(number), str(path))

@@ -1,0 +1,77 @@
+"""Creates, mounts and grows the file that holds the pool where the disk is not btrfs.
+
+The file never has holes: if a full disk refused a write to one, btrfs would make the whole pool read-only.
+All functions block and raise OSError.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import subprocess
+from pathlib import Path
+
+from consensus.durable import open_private_file
+from runtime.volumes.pool import btrfs, loop
+
+MOUNT_OPTIONS = "noatime,nodiscard"
+MKFS = "mkfs.btrfs"
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def create(file: Path, size_bytes: int) -> None:
+    """Create `file` with an empty file system. A crash leaves no file of that name."""
+    with open_private_file(file) as new:
+        _allocate(new.fileno(), size_bytes, file)
+        # A second copy of the metadata in the same file would double the cost of each fsync.
+        _run(MKFS, "--quiet", "--nodiscard", "--metadata", "single", "--label", "hivemind-pool", new.name)
+
+
+def mount(file: Path, target: Path) -> None:
+    """Mount `file` at the directory `target`."""
+    with loop.attach(file) as device:
+        _run("mount", "-t", "btrfs", "-o", f"{MOUNT_OPTIONS},X-fstrim.notrim", str(device), str(target))
+
+
+def unmount(target: Path) -> None:
+    """Unmount the file at `target`. Its loop device is released with its last mount."""
+    _run("umount", str(target))
+
+
+def grow(file: Path, target: Path, size_bytes: int) -> None:
+    """Grow the file, which is mounted at `target`, to at least `size_bytes`, and fill its holes.
+
+    It also completes a growth that a crash has interrupted.
+    """
+    descriptor = os.open(file, os.O_RDWR)
+    try:
+        _allocate(descriptor, max(size_bytes, os.fstat(descriptor).st_size), file)
+        # After a power cut, btrfs refuses a device that is smaller than it remembers.
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+    loop.follow_size(file)
+    btrfs.fill_device(target)
+
+
+def has_holes(file: Path) -> bool:
+    """Whether a part of the file has no space on the disk, as after a copy with `cp --sparse`."""
+    found = file.stat()
+    return found.st_blocks * 512 < found.st_size
+
+
+def _allocate(descriptor: int, size_bytes: int, file: Path) -> None:
+    # Where the file system cannot allocate, os.posix_fallocate writes zeros, which would race with the pool's writes.
+    allocate = getattr(_libc, "fallocate64", None) or _libc.fallocate
+    if allocate(descriptor, 0, ctypes.c_int64(0), ctypes.c_int64(size_bytes)):
+        number = ctypes.get_errno()
+        unsupported = "its file system cannot reserve space for a file"
+        raise OSError(number, unsupported if number == errno.EOPNOTSUPP else os.strerror(number), str(file))
+
+
+def _run(*command: str) -> None:
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise OSError(errno.EIO, f"{command[0]} failed: {' '.join(done.stderr.split())}")

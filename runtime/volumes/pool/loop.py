@@ -1,0 +1,146 @@
+"""Attaches a file to a loop device, and never to two: two mounts of one file through two devices destroy it.
+
+The device keeps the open file that it was given, and with it that file's lock. So the kernel itself tells a second
+process, in any mount namespace, that the file is attached. All functions block and raise OSError.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import itertools
+import os
+import stat
+import struct
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+CONTROL = Path("/dev/loop-control")
+_DEVICES = Path("/sys/block")
+_FIRST_NUMBER = 4483
+"""Far above the devices that other programs get, because a device keeps its ban of discards after its use."""
+_SET_FD, _CLR_FD, _SET_STATUS, _GET_STATUS = 0x4C00, 0x4C01, 0x4C04, 0x4C05
+_SET_CAPACITY, _SET_DIRECT_IO, _ADD = 0x4C07, 0x4C08, 0x4C80
+_AUTOCLEAR = 4
+_STATUS = struct.Struct("=QQ24x12xI64s112x")
+"""``loop_info64``: the file's device and inode, the flags, and the file's name."""
+_DETACH_S = 30.0
+
+
+@contextmanager
+def attach(file: Path) -> Iterator[Path]:
+    """Yield the file's loop device, which is a new one if it has none.
+
+    The device is released when the context has ended and its last mount is gone.
+    """
+    deadline_s = time.monotonic() + _DETACH_S
+    with ExitStack() as stack:
+        backing = _open(stack, file, os.O_RDWR)
+        while (device := _hold_device(stack, file)) is None:
+            try:
+                fcntl.flock(backing, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                # Another process is attaching the file, or the kernel is still releasing it.
+                if time.monotonic() > deadline_s:
+                    raise OSError(errno.EBUSY, "in use by a loop device that is not visible here", str(file)) from None
+                time.sleep(0.05)
+            else:
+                device = _attach_new(stack, file, backing)
+                break
+        _forbid_discards(device)
+        yield device
+
+
+def find_device(file: Path) -> Path | None:
+    """Return the loop device of `file`; None if it has none."""
+    with ExitStack() as stack:
+        return _hold_device(stack, file)
+
+
+def follow_size(file: Path) -> None:
+    """Tell the file's loop device that the file has a new size."""
+    with ExitStack() as stack:
+        device = _hold_device(stack, file)
+        if device is None:
+            raise OSError(errno.ENXIO, "not attached to a loop device", str(file))
+        fcntl.ioctl(_open(stack, device, os.O_RDONLY), _SET_CAPACITY)
+
+
+def _hold_device(stack: ExitStack, file: Path) -> Path | None:
+    """Find the file's device by the inode, since paths differ between mount namespaces. It stays until `stack` ends."""
+    wanted = file.stat()
+    for attached in _DEVICES.glob("loop*/loop"):
+        with ExitStack() as held:
+            try:
+                if os.fsencode(file.name) not in (attached / "backing_file").read_bytes():
+                    continue
+                device = _make_node(attached.parent.name)
+                descriptor = _open(held, device, os.O_RDONLY)
+                status = fcntl.ioctl(descriptor, _GET_STATUS, bytes(_STATUS.size))
+            except OSError as error:
+                if error.errno in (errno.ENXIO, errno.ENOENT, errno.ENODEV):  # It was released meanwhile.
+                    continue
+                raise
+            if _STATUS.unpack(status)[:2] == (wanted.st_dev, wanted.st_ino):
+                stack.push(held.pop_all())
+                return device
+    return None
+
+
+def _attach_new(stack: ExitStack, file: Path, backing: int) -> Path:
+    control = _open(stack, CONTROL, os.O_RDWR)
+    for number in itertools.count(_FIRST_NUMBER):
+        with suppress(FileExistsError):
+            fcntl.ioctl(control, _ADD, number)
+        with ExitStack() as held:
+            device = _make_node(f"loop{number}")
+            try:
+                descriptor = _open(held, device, os.O_RDWR)
+                fcntl.ioctl(descriptor, _SET_FD, backing)
+            except OSError as error:
+                if error.errno in (errno.EBUSY, errno.ENXIO) and number < _FIRST_NUMBER + 1000:
+                    continue
+                raise
+            stack.push(held.pop_all())
+            break
+    try:
+        fcntl.ioctl(descriptor, _SET_STATUS, _STATUS.pack(0, 0, _AUTOCLEAR, os.fsencode(file)[-63:]))
+    except OSError:
+        fcntl.ioctl(descriptor, _CLR_FD)
+        raise
+    try:
+        # Otherwise each page is cached twice.
+        fcntl.ioctl(descriptor, _SET_DIRECT_IO, 1)
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # The file's file system has no direct I/O, which only costs memory.
+            raise
+    return device
+
+
+def _forbid_discards(device: Path) -> None:
+    """Keep fstrim from punching holes into the file: a full disk would fail the writes to them."""
+    try:
+        with (_DEVICES / device.name / "queue/discard_max_bytes").open("a") as limit:
+            limit.write("0")
+    except OSError as error:
+        # Containers may have a read-only /sys. The pool also fills the holes of its file, only later.
+        if error.errno not in (errno.EROFS, errno.EACCES, errno.EINVAL):
+            raise
+
+
+def _make_node(name: str) -> Path:
+    """A container's /dev has only the devices that existed at its start."""
+    node = CONTROL.with_name(name)
+    if not node.exists():
+        major, minor = (_DEVICES / name / "dev").read_text().split(":")
+        with suppress(FileExistsError):
+            os.mknod(node, stat.S_IFBLK | 0o600, os.makedev(int(major), int(minor)))
+    return node
+
+
+def _open(stack: ExitStack, path: Path, flags: int) -> int:
+    descriptor = os.open(path, flags)
+    stack.callback(os.close, descriptor)
+    return descriptor

@@ -1,0 +1,51 @@
+"""The pool on a real loop device."""
+
+import errno
+import os
+import shutil
+
+import pytest
+import trio
+
+from runtime.volumes.pool import btrfs, image, loop
+from runtime.volumes.pool.pool import StoragePool
+from tests.support.pools import MIB, SMALL
+
+
+async def test_a_pool_is_mounted_again_with_its_data_and_without_its_temporary_files(btrfs_pool):
+    pool = await btrfs_pool()
+    (pool.root / "volumes/file").write_text("data")
+    btrfs.create_subvolume(pool.root / "tmp/half")
+    image.unmount(pool.root)
+
+    await StoragePool(pool.directory, growth=SMALL).open()
+
+    assert (pool.root / "volumes/file").read_text() == "data"
+    assert os.listdir(pool.root / "tmp") == []
+
+
+async def test_a_file_that_is_still_mounted_elsewhere_gets_no_second_device(btrfs_pool, tmp_path):
+    """A container keeps the file system alive after the pool's own mount is gone."""
+    pool = await btrfs_pool()
+    device = loop.find_device(pool.file)
+    with (pool.root / "volumes/file").open("w") as held:
+        await trio.run_process(["umount", "-l", pool.root])
+        await StoragePool(pool.directory, growth=SMALL).open()
+        held.write("still one file system")
+    assert (pool.root / "volumes/file").read_text() == "still one file system"
+    listed = await trio.run_process(["losetup", "-nO", "NAME", "-j", pool.file], capture_stdout=True)
+    assert listed.stdout.decode().split() == [str(device)]
+
+
+async def test_a_pool_grows_up_to_its_limit_and_trimming_leaves_no_holes(btrfs_pool):
+    pool = await btrfs_pool()
+    assert shutil.disk_usage(pool.root).free < 400 * MIB
+    await pool.make_room(400 * MIB)
+    assert shutil.disk_usage(pool.root).free > 400 * MIB
+    await trio.run_process(["fstrim", pool.root], check=False, capture_stderr=True)
+    assert not image.has_holes(pool.file)
+
+    with pytest.raises(OSError, match="cannot grow") as raised:
+        await pool.make_room(2000 * MIB)
+    assert raised.value.errno == errno.ENOSPC
+    assert pool.file.stat().st_size <= SMALL.max_bytes

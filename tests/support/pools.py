@@ -1,0 +1,69 @@
+"""Real, small storage pools. They need root, btrfs and loop devices, so mark the test `btrfs`."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from runtime.volumes.pool import image, loop
+from runtime.volumes.pool.growth import Growth
+from runtime.volumes.pool.pool import StoragePool
+from tests.support.reaper import reap_after_exit
+
+MIB = 1 << 20
+SMALL = Growth(headroom_bytes=64 * MIB, reserve_bytes=64 * MIB, max_bytes=1024 * MIB)
+"""A pool that starts with 256 MiB."""
+
+
+def why_no_btrfs() -> str | None:
+    """Why tests marked `btrfs` cannot run here; None if they can."""
+    if os.geteuid() != 0 or not loop.CONTROL.exists():
+        return "storage pools need root and loop devices"
+    if shutil.which(image.MKFS) is None:
+        return "btrfs-progs is not installed (scripts/test installs it where it can)"
+    has_module = shutil.which("modprobe") and subprocess.run(["modprobe", "-qn", "btrfs"]).returncode == 0
+    if "btrfs" not in Path("/proc/filesystems").read_text() and not has_module:
+        return "the kernel has no btrfs"
+    return None
+
+
+@contextmanager
+def small_pool(directory: Path, growth: Growth = SMALL) -> Iterator[StoragePool]:
+    """Yield a pool that is not open yet. At the end, it is unmounted and its file is deleted."""
+    pool = StoragePool(directory, growth=growth)
+    release = reap_after_exit(["umount", "-l", str(pool.root)])
+    try:
+        yield pool
+    finally:
+        remove_pool(directory)
+        release()
+
+
+def remove_pool(directory: Path) -> None:
+    """Unmount the pool in `directory`, if it has one, and delete its file."""
+    pool = StoragePool(directory)
+    if os.path.ismount(pool.root):
+        subprocess.run(["umount", "-l", pool.root], check=True)
+    pool.file.unlink(missing_ok=True)
+
+
+class PoolMaker:
+    """The fixture `btrfs_pool`: `await btrfs_pool()` is a new open pool, and `btrfs_pool.closed()` an unopened one."""
+
+    def __init__(self, folder: Path, stack: ExitStack) -> None:
+        self._folder = folder
+        self._stack = stack
+        self._count = 0
+
+    async def __call__(self, growth: Growth = SMALL) -> StoragePool:
+        pool = self.closed(growth)
+        await pool.open()
+        return pool
+
+    def closed(self, growth: Growth = SMALL) -> StoragePool:
+        self._count += 1
+        return self._stack.enter_context(small_pool(self._folder / f"pool-{self._count}", growth))
