@@ -40,6 +40,7 @@ tenant.py          tenants and their quotas
 user.py            users, API keys and revoked tokens
 volume.py          volumes; anonymous_volume.py: those that no spec names
 volume_data.py     other data for volumes; volume_copy.py: the records of their copies
+volume_group.py    volumes with copies on other nodes; volume_writer.py: their handovers and failovers
 wording.py         the words of refusals while nodes of the latest release may be in the cluster
 """
 
@@ -89,6 +90,8 @@ from consensus.apply import (
     volume,
     volume_copy,
     volume_data,
+    volume_group,
+    volume_writer,
 )
 from consensus.apply.draft import Draft
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
@@ -160,6 +163,22 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.RenewCopy: volume_copy.renew,
     commands.ReportCopies: volume_copy.report,
     commands.DeleteVolume: volume.delete,
+    commands.SetVolumePolicy: volume_group.set_policy,
+    commands.BeginHandover: volume_writer.begin_handover,
+    commands.CancelHandover: volume_writer.cancel_handover,
+    commands.PromoteCopy: volume_writer.promote,
+    commands.ArrangeGroups: volume_group.arrange,
+    commands.BeginFailover: volume_writer.begin_failover,
+    commands.CancelFailover: volume_writer.cancel_failover,
+    commands.DelayFailover: volume_writer.delay_failover,
+    commands.FinishFailover: volume_writer.finish_failover,
+    commands.ReportPool: volume_group.report_pool,
+    commands.ReportMirror: volume_group.report_mirror,
+    commands.ForgetMirrors: volume_group.forget_mirrors,
+    commands.ReportFence: volume_group.report_fence,
+    commands.ExtendLease: volume_group.extend_lease,
+    commands.StopForHandover: volume_writer.stop_for_handover,
+    commands.FinishHandover: volume_writer.finish_handover,
     commands.ClaimAnonymousVolumes: anonymous_volume.claim,
     commands.AdoptAnonymousVolumes: anonymous_volume.adopt,
     commands.EndVolumeAdoption: anonymous_volume.end_adoption,

@@ -30,6 +30,7 @@ from consensus.model.service import Service
 from consensus.model.task import Task
 from consensus.model.tenant import NOTHING, Tenant
 from consensus.model.user import RevokedToken
+from consensus.model.volume_group import VolumeGroup
 from consensus.steps import Steps
 from consensus.store.declaration import Table
 from consensus.store.indexes import list_awaited_completions
@@ -402,6 +403,19 @@ class Draft:
         for key in old.host_ports:
             by_port = by_port.delete(key)
         return by_port, by_address.delete(old.virtual_ip) if old.virtual_ip else by_address
+
+    def put_volume_group(self, group: VolumeGroup) -> None:
+        """Store `group`. To give a group other volumes, delete it first."""
+        by_volume = self.state.group_by_volume
+        if group.id not in self.state.volume_groups:
+            by_volume = by_volume.update(dict.fromkeys(group.keys, group.id))
+        self._put("volume_groups", group.id, group, group_by_volume=by_volume)
+
+    def delete_volume_group(self, group: VolumeGroup) -> None:
+        by_volume = self.state.group_by_volume
+        for name in group.keys:
+            by_volume = by_volume.delete(name)
+        self._delete("volume_groups", group.id, group_by_volume=by_volume)
 
     def put_tenant(self, tenant: Tenant) -> None:
         self._put(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import subnets
+from consensus.apply import subnets, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import release
 from consensus.commands import (
@@ -176,6 +176,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
         release(draft, task)
     _change_status(draft, node, NodeStatus.LEFT, "removed")
     draft.delete_node(node.id)
+    volume_group.forget_node(draft, node.id)
     subnets.settle(draft)
     return Done()
 

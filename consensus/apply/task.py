@@ -19,6 +19,7 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.devices import map_device_holders
+from consensus.queries.volume_groups import find_stopping_volume
 from consensus.queries.writers import waits_for_node
 
 
@@ -48,7 +49,7 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
             continue
         node = draft.state.nodes.get(placement.node_id)
         if node is not None and (node.schedulable or (task.bound_to == node.id and node.may_have_bound)):
-            if not _hold_devices(draft, node, task):
+            if find_stopping_volume(draft.state, task) or not _hold_devices(draft, node, task):
                 continue
             status = replace(task.status, state=TaskState.ASSIGNED)
             task = replace(task, node_id=node.id, placement_message="", waits_for=None, status=status)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import backup, volume_copy
+from consensus.apply import backup, volume_copy, volume_group
 from consensus.apply.draft import Draft
-from consensus.commands import CreateVolume, DeleteVolume, SealMountOptions
+from consensus.commands import CreateVolume, DeleteVolume, SealMountOptions, SetVolumePolicy
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.task import Task
@@ -40,10 +40,15 @@ def create(draft: Draft, command: CreateVolume) -> AnyOutcome:
     if volume.node_id is not None and volume.node_id not in draft.state.nodes:
         return invalid(f"node: there is no node {volume.node_id!r}")
     draft.put(volume)
+    if command.policy is not None:
+        outcome = volume_group.set_policy(draft, SetVolumePolicy(replace(command.policy, volume=volume.name)))
+        if isinstance(outcome, Refusal):
+            return outcome
     if volume.type == "local" and volume.node_id is not None:
         if command.engine_name:
             volume_copy.make_live(draft, volume.name, volume.node_id, command.engine_name, line=draft.mint())
         elif volume.cloned_from is None:
+            volume_group.set_default_policy(draft, volume.name)
             volume_copy.allow_new(draft, volume.name, volume.node_id)
     return Done()
 
@@ -77,6 +82,7 @@ def bind_first(draft: Draft, task: Task) -> None:
 
 def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
     """Bind a local volume without a node to the node of `task`, which may then create it."""
+    volume_group.set_default_policy(draft, volume.name)
     draft.put(replace(volume, node_id=task.node_id))
     if task.node_id is not None and find_live_copy(draft.state, volume.name, task.node_id) is None:
         volume_copy.allow_new(draft, volume.name, task.node_id)
@@ -96,6 +102,7 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
     refusal = None if command.force else used_by(volume.name, draft.state.list_volume_users(volume.name))
     if refusal is None:
         backup.forget_of(draft, volume.name)
+        volume_group.leave_group(draft, volume.name, deleted=True)
         volume_copy.delete_data(draft, volume)
         draft.delete(Volume, volume.name)
     return refusal or Done()

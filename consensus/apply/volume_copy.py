@@ -38,6 +38,7 @@ from consensus.queries.volume_copies import (
     list_live_copies,
     records_copies,
 )
+from consensus.queries.volume_groups import belongs_in_pool, can_have_pool
 
 # -- live copies
 
@@ -46,7 +47,9 @@ def allow_new(draft: Draft, volume: str, node_id: str) -> None:
     """Let the node create an empty copy of the volume, once."""
     if records_copies(draft.state):
         line = draft.mint()
-        _put_live(draft, volume, node_id, unique_name(_cluster_id(draft), node_id, volume, line), line, "new")
+        pooled = can_have_pool(draft.state, node_id) and belongs_in_pool(draft.state, volume)
+        engine_name = unique_name(_cluster_id(draft), node_id, volume, line, pooled=pooled)
+        _put_live(draft, volume, node_id, engine_name, line, "new")
 
 
 def make_live(draft: Draft, volume: str, node_id: str, engine_name: str, *, line: str) -> None:

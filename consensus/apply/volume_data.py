@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import volume_copy
+from consensus.apply import volume_copy, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import forget
 from consensus.apply.volume import bind_first, provide_volumes, used_by
@@ -41,6 +41,7 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
         return refusal
     if command.engine_name and copy_id(command.engine_name) in state.discarded_copies:
         return conflict(f"the new data of volume {volume.name!r} was deleted meanwhile")
+    volume_group.leave_group(draft, volume.name)
     source = find_live_copy(state, volume.name, volume.node_id)
     if command.moved and command.engine_name and source is not None and source.status == "present":
         volume_copy.discard(draft, volume, source, moved=True)
@@ -67,6 +68,7 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
     users = list_blocking_users(state, volume, copy.node_id)
     if users:
         return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}: stop its apps first")
+    volume_group.leave_group(draft, name)
     volume_copy.emit(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=command.volume)
     for _, other in sorted(state.live_copies.items()):
         # The machine's former node may still have a record of it.
@@ -85,6 +87,7 @@ def reset(draft: Draft, command: ResetVolume) -> AnyOutcome:
     if volume.type != "local" or volume.snapshot or home is None:
         return conflict(f"volume {volume.name!r} is a snapshot, is not local, or has had no data yet")
     missing = [copy.node_id for copy in list_live_copies(state, volume.name) if copy.status == "missing"]
+    volume_group.leave_group(draft, volume.name)
     if is_away(state, home):
         refusal = used_by(volume.name, [task for task in list_active_users(state, volume.name) if task.node_id == home])
         if refusal is not None:

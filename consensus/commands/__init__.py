@@ -31,7 +31,7 @@ setting.py         settings of the whole cluster
 task.py            tasks: the leader's decisions, and the reports of agents
 tenant.py          tenants
 user.py            users and their credentials
-volume.py          volumes; anonymous_volume.py: those that no spec names
+volume.py          volumes; anonymous_volume.py: those that no spec names; volume_group.py: their copies on other nodes
 """
 
 # AnyCommand lists what this package exports, so there is no `__all__`.
@@ -190,6 +190,25 @@ from consensus.commands.volume import (
     RestoreKeptCopy,
     SealMountOptions,
 )
+from consensus.commands.volume_group import (
+    ArrangeGroups,
+    BeginFailover,
+    BeginHandover,
+    CancelFailover,
+    CancelHandover,
+    DelayFailover,
+    ExtendLease,
+    FinishFailover,
+    FinishHandover,
+    ForgetMirrors,
+    GroupPlan,
+    PromoteCopy,
+    ReportFence,
+    ReportMirror,
+    ReportPool,
+    SetVolumePolicy,
+    StopForHandover,
+)
 
 
 class Batch(Command, frozen=True):
@@ -267,6 +286,22 @@ AnyCommand = (
     | DeleteKeptCopy
     | ClaimCopy
     | RenewCopy
+    | SetVolumePolicy
+    | BeginHandover
+    | CancelHandover
+    | PromoteCopy
+    | ArrangeGroups
+    | BeginFailover
+    | CancelFailover
+    | DelayFailover
+    | FinishFailover
+    | ReportPool
+    | ReportMirror
+    | ForgetMirrors
+    | ReportFence
+    | ExtendLease
+    | StopForHandover
+    | FinishHandover
     | ReportCopies
     | CreateBackupSchedule
     | UpdateBackupSchedule

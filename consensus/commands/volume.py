@@ -5,13 +5,18 @@ from __future__ import annotations
 from consensus.commands.base import Command
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, FoundCopy
+from consensus.model.volume_group import VolumePolicy
 
 
 class CreateVolume(Command, frozen=True):
-    """`engine_name`: the copy that a clone or a snapshot has on its node already."""
+    """`engine_name`: the copy that a clone or a snapshot has on its node already.
+
+    The `volume` of `policy` is ignored. Without a policy, the volume gets the cluster's defaults.
+    """
 
     volume: Volume
     engine_name: str = ""
+    policy: VolumePolicy | None = None
 
 
 class SealMountOptions(Command, frozen=True):

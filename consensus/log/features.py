@@ -97,6 +97,24 @@ from consensus.commands.volume import (
     RestoreKeptCopy,
     SealMountOptions,
 )
+from consensus.commands.volume_group import (
+    ArrangeGroups,
+    BeginFailover,
+    BeginHandover,
+    CancelFailover,
+    CancelHandover,
+    DelayFailover,
+    ExtendLease,
+    FinishFailover,
+    FinishHandover,
+    ForgetMirrors,
+    PromoteCopy,
+    ReportFence,
+    ReportMirror,
+    ReportPool,
+    SetVolumePolicy,
+    StopForHandover,
+)
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import EmailTarget, Silence
 from consensus.model.app_spec import AppSpec, Port
@@ -125,7 +143,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
-from consensus.model.wait import AwaitsDevice
+from consensus.model.wait import AwaitsDevice, AwaitsMove
 from consensus.store.tables import TABLES, find_command_table
 
 LEVEL = 4
@@ -245,6 +263,22 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     StartApp: 4,
     DismissDeployment: 4,
     ReportDevices: 4,
+    SetVolumePolicy: 4,
+    BeginHandover: 4,
+    CancelHandover: 4,
+    PromoteCopy: 4,
+    ArrangeGroups: 4,
+    BeginFailover: 4,
+    CancelFailover: 4,
+    DelayFailover: 4,
+    FinishFailover: 4,
+    ReportPool: 4,
+    ReportMirror: 4,
+    ForgetMirrors: 4,
+    ReportFence: 4,
+    ExtendLease: 4,
+    StopForHandover: 4,
+    FinishHandover: 4,
 }
 """Commands that were added after level 1. Those that only write a row have the level of its table instead."""
 ROWS_SINCE: Mapping[type[Struct], int] = {table.row: table.level for table in TABLES.values() if table.level > 1}
@@ -327,6 +361,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     **{(kind, "service_links"): 4 for kind in (AppSpec, JobSpec)},
     **{(kind, name): 4 for kind in (AppSpec, JobSpec, SideContainer) for name in ("gpus", "gpu_vendor")},
     (CreateVolume, "engine_name"): 4,
+    (CreateVolume, "policy"): 4,
     (BindVolume, "engine_name"): 4,
     (BindVolume, "moved"): 4,
     (Cluster, "earlier_ids"): 4,
@@ -352,13 +387,13 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (IssueCertificate, "directory"): 4,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
-TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type, int]] = {
+TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type | UnionType, int]] = {
     (HealthCheck, "command"): (list, 3),
     (HttpProbe, "port"): (str, 3),
     (TcpProbe, "port"): (str, 3),
     (ServiceCheck, "port"): (str, 3),
     (ServicePort, "target_port"): (str, 3),
-    (Placement, "waits_for"): (AwaitsDevice, 4),
+    (Placement, "waits_for"): (AwaitsDevice | AwaitsMove, 4),
 }
 """Fields, by struct and name, that may have values of another type since a later level than that of the field."""
 ALERT_KINDS_SINCE: Mapping[str, int] = {
@@ -369,6 +404,9 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.NO_ISOLATION: 4,
     AlertKind.JOB_FAILED: 4,
     AlertKind.VOLUME_FULL: 4,
+    AlertKind.COPY_LATE: 4,
+    AlertKind.COPY_MISSING: 4,
+    AlertKind.FAILOVER_WAITS: 4,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {

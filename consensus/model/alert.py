@@ -44,6 +44,9 @@ class AlertKind(enum.StrEnum):
     NO_ISOLATION = "no-isolation"
     JOB_FAILED = "job-failed"
     VOLUME_FULL = "volume-full"
+    COPY_LATE = "copy-late"
+    COPY_MISSING = "copy-missing"
+    FAILOVER_WAITS = "failover-waits"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

@@ -41,6 +41,8 @@ class EventType(enum.StrEnum):
     BACKUP_FAILED = "backup_failed"
     VOLUME_DATA_MISSING = "volume_data_missing"
     VOLUME_RESET = "volume_reset"
+    VOLUME_MOVED = "volume_moved"
+    VOLUME_FAILED_OVER = "volume_failed_over"
     KEPT_COPY_CREATED = "kept_copy_created"
     KEPT_COPY_RESTORED = "kept_copy_restored"
     KEPT_COPY_DELETED = "kept_copy_deleted"

@@ -20,6 +20,7 @@ from consensus.model.network import OverlaySettings
 from consensus.model.observability_settings import URL_PATTERN, LoggingSettings, MetricsSettings, TracingSettings
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.urls import url_problems
+from consensus.model.volume_settings import VolumeSettings
 
 Value = bool | int | float | str
 T = TypeVar("T", bound=Struct)
@@ -32,6 +33,7 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
         "tracing": TracingSettings,
         "logging": LoggingSettings,
         "domains": DomainSettings,
+        "volumes": VolumeSettings,
     }
 )
 _LEVELS = {
@@ -40,6 +42,7 @@ _LEVELS = {
     "tracing": 3,
     "logging": 3,
     "domains": 3,
+    "volumes": 4,
     "logging.tenant_id": 4,
     API_DOMAIN: 4,
     "domains.acme_profile": 4,

@@ -19,12 +19,15 @@ from consensus.model.namespace import word
 
 _LONGEST_STEM = 110
 """The process engine takes names of up to 128 characters."""
+_POOLED = "hivemind_pool-"
+"""All other names begin with ``hivemind-``."""
 
-KeptReason = Literal["replaced", "deleted", "moved", "unknown", "former_node", "former_cluster"]
+KeptReason = Literal["replaced", "deleted", "moved", "failed_over", "unknown", "former_node", "former_cluster"]
 REASONS: dict[KeptReason, str] = {
     "replaced": "the volume got other data",
     "deleted": "the volume was deleted while the node was away",
     "moved": "the volume was moved, but this copy may have changed since",
+    "failed_over": "the volume went on with a copy on another node, and this one may have newer data",
     "unknown": "the cluster has no record of it",
     "former_node": "the machine had it as another node",
     "former_cluster": "the machine had it before the cluster was restored from a backup",
@@ -36,10 +39,18 @@ def legacy_name(cluster_id: str, node_id: str, volume: str) -> str:
     return f"hivemind-{cluster_id[:12]}-{node_id}-{word(volume)}"
 
 
-def unique_name(cluster_id: str, node_id: str, volume: str, seed: str) -> str:
+def unique_name(cluster_id: str, node_id: str, volume: str, seed: str, *, pooled: bool = False) -> str:
     """The engine's name for a new copy. It differs if any argument differs, also where case is ignored."""
     digest = hashlib.sha256("\0".join((cluster_id, node_id, volume, seed)).encode()).hexdigest()[:16]
-    return f"{legacy_name(cluster_id, node_id, volume)[:_LONGEST_STEM]}-{digest}"
+    stem = legacy_name(cluster_id, node_id, volume)
+    if pooled:
+        stem = _POOLED + stem.removeprefix("hivemind-")
+    return f"{stem[:_LONGEST_STEM]}-{digest}"
+
+
+def is_pooled(engine_name: str) -> bool:
+    """Whether the copy with this name is in its node's storage pool."""
+    return engine_name.startswith(_POOLED)
 
 
 def live_id(volume: str, node_id: str) -> str:

@@ -62,7 +62,13 @@ class AwaitsDevice(Struct, frozen=True, tag="device"):
     task_id: str
 
 
-Wait = AwaitsApps | AwaitsRoom | AwaitsWriter | AwaitsPort | AwaitsDevice
+class AwaitsMove(Struct, frozen=True, tag="move"):
+    """The last changes of `volume` are on their way to its next place."""
+
+    volume: str
+
+
+Wait = AwaitsApps | AwaitsRoom | AwaitsWriter | AwaitsPort | AwaitsDevice | AwaitsMove
 
 
 def sentence(wait: Wait) -> str:
@@ -78,6 +84,8 @@ def sentence(wait: Wait) -> str:
             return f"{_END}{task_id}, which has port {port} of the node"
         case AwaitsDevice(task_id):
             return f"{_END}{task_id}, which has the device"
+        case AwaitsMove(volume):
+            return f"{_WAITS_FOR}the move of volume {volume}"
         case _:
             assert_never(wait)
 

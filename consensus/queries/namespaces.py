@@ -72,6 +72,8 @@ def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | N
         case commands.CreateVolume():
             yield command.volume.namespace
             yield from _list_key_namespaces(state, "volumes", command.volume.cloned_from or "")
+        case commands.SetVolumePolicy():
+            yield from _list_key_namespaces(state, "volumes", command.policy.volume)
         case commands.CreateBackupSchedule():
             yield from _list_key_namespaces(state, "volumes", command.spec.volume)
         case commands.UpdateBackupSchedule():
@@ -111,6 +113,9 @@ _ROWS: dict[type[commands.Command], tuple[str, str]] = {
     commands.BindVolume: ("volumes", "name"),
     commands.DeleteVolume: ("volumes", "name"),
     commands.ResetVolume: ("volumes", "name"),
+    commands.BeginHandover: ("volumes", "volume"),
+    commands.CancelHandover: ("volumes", "volume"),
+    commands.PromoteCopy: ("volumes", "volume"),
     commands.RestoreKeptCopy: ("kept_copies", "copy_id"),
     commands.DeleteKeptCopy: ("kept_copies", "copy_id"),
     commands.DeleteBackupSchedule: ("backup_schedules", "name"),

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from consensus.apply import node as nodes
 from consensus.apply import user as users
-from consensus.apply import volume_copy
+from consensus.apply import volume_copy, volume_group
 from consensus.apply.draft import Draft
 from consensus.commands import RemoveNode
 from consensus.log.entry import CommandId
@@ -64,6 +64,7 @@ def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s:
     for volume in image.state.volume_adoptions:
         draft.delete(VolumeAdoption, volume)
     volume_copy.forget_cluster(draft, before.id)
+    volume_group.forget_cluster(draft)
     if admin is not None:
         known = draft.state.users.get(admin.id)
         if known is not None:

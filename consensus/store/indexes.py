@@ -69,6 +69,7 @@ def rebuild_indexes(state: State) -> State:
         service_by_address=Map((service.virtual_ip, service.name) for service in services if service.virtual_ip),
         next_audit_number=max(state.audit, default=0) + 1,
         changing_apps=Map((app.name, None) for app in state.apps.values() if app.rollout or app.standby),
+        group_by_volume=Map((name, group.id) for group in state.volume_groups.values() for name in group.keys),
         tenant_by_namespace=Map((name, tenant.id) for tenant in state.tenants.values() for name in tenant.namespaces),
     )
     return replace(indexed, use_by_namespace=use_by_namespace(indexed))

@@ -54,6 +54,7 @@ from consensus.model.upgrade import Upgrade
 from consensus.model.user import ApiKey, RevokedToken, User
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import DiscardedCopy, KeptCopy, LiveCopy
+from consensus.model.volume_group import DiscardedMirror, PoolReport, VolumeGroup, VolumePolicy
 from consensus.model.workload import intolerable
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.declaration import Table
@@ -175,6 +176,10 @@ class State(Struct, frozen=True, kw_only=True):
         Map[str, KeptCopy], Table(key="id", kind="kept-copy", namespace=_get_own_namespace, level=4)
     ] = Map()
     discarded_copies: Annotated[Map[str, DiscardedCopy], Table(key="id", level=4)] = Map()
+    volume_policies: Annotated[Map[str, VolumePolicy], Table(key="volume", level=4)] = Map()
+    volume_groups: Annotated[Map[str, VolumeGroup], Table(key="id", indexed=True, level=4)] = Map()
+    discarded_mirrors: Annotated[Map[str, DiscardedMirror], Table(key="id", level=4)] = Map()
+    storage_pools: Annotated[Map[str, PoolReport], Table(key="node_id", level=4)] = Map()
     upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
@@ -193,6 +198,7 @@ class State(Struct, frozen=True, kw_only=True):
     changing_apps: Keys = Map()
     run_ids_by_owner: Map[str, Keys] = Map()
     tenant_by_namespace: Map[str, str] = Map()
+    group_by_volume: Map[str, str] = Map()
     use_by_namespace: Map[str, Use] = Map()
 
     @property

@@ -2,7 +2,7 @@
 
 The reasons, in the order of the checks:
 
-1. Its app waits for other apps (`dependencies`).
+1. Its app waits for other apps (`dependencies`), or its volumes are being moved.
 2. Another task must stop writing to a volume first (`consensus.queries.writers`), or give up a port or device.
 3. Its data is on a node that is down or drained (`consensus.queries.stranded`).
 4. No node fits. Each filter in `scheduler.filters` rejects nodes, and words its reason.
@@ -19,9 +19,11 @@ from msgspec.structs import replace
 
 from consensus.commands import Placement, PlaceTasks, RemoveTasks
 from consensus.log.features import FIELDS_SINCE
+from consensus.model.namespace import short
 from consensus.model.task import Task
-from consensus.model.wait import AwaitsDevice, AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
+from consensus.model.wait import AwaitsDevice, AwaitsMove, AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
 from consensus.queries.stranded import describe_stranded
+from consensus.queries.volume_groups import find_stopping_volume
 from consensus.queries.writers import find_contested_volume, follows_when_ready, map_blockers
 from consensus.store.state import State
 from hivemind.orchestrator import dependencies
@@ -39,7 +41,7 @@ Request = tuple[Task, PendingTask]
 def basis(state: State) -> tuple[Any, ...]:
     """The parts of the state that placement depends on. While they are the same objects, its decisions are the same."""
     anonymous = state.app_volumes, state.task_volumes
-    data = state.volumes, state.backup_schedules
+    data = state.volumes, state.backup_schedules, state.volume_groups
     rules = state.settings, state.network_policies, state.tenants
     return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, *data, *rules, *anonymous)
 
@@ -56,6 +58,10 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
         held = [_waiting(task, wait) for task, _ in pending if (wait := awaited_apps.get((task.app, task.revision)))]
         commands += _place_tasks(state, [decision for decision in held if _is_news(state, decision)])
         pending = [(task, wish) for task, wish in pending if (task.app, task.revision) not in awaited_apps]
+    if moving := {task.id: volume for task, _ in pending if (volume := find_stopping_volume(state, task))}:
+        held = [_waiting(task, AwaitsMove(short(moving[task.id]))) for task, _ in pending if task.id in moving]
+        commands += _place_tasks(state, [decision for decision in held if _is_news(state, decision)])
+        pending = [(task, wish) for task, wish in pending if task.id not in moving]
     if not pending:
         return commands
     snapshot = take_snapshot(state, [wish for _, wish in pending], node_metrics, cache)

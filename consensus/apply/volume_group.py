@@ -1,0 +1,256 @@
+"""Groups of volumes with copies: their members, mirrors and fences. `volume_writer` changes their writer.
+
+Only `_discard` lets a node remove a mirror, and only while the writer has the data or a user has deleted the volume.
+A mirror that loses its record in another way is kept by its node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from consensus.apply.draft import Draft
+from consensus.commands import (
+    ArrangeGroups,
+    ExtendLease,
+    ForgetMirrors,
+    GroupPlan,
+    ReportFence,
+    ReportMirror,
+    ReportPool,
+    SetVolumePolicy,
+)
+from consensus.model.volume_group import (
+    LONGEST_LEASE_S,
+    DiscardedMirror,
+    Mirror,
+    PoolReport,
+    VolumeGroup,
+    VolumePolicy,
+    mirror_id,
+)
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.volume_copies import is_away, is_member
+from consensus.queries.volume_groups import find_group, has_lost_writer, list_with_data, make_default_policy
+
+
+def require_group(draft: Draft, group_id: str, epoch: int) -> VolumeGroup | Refusal:
+    group = draft.state.volume_groups.get(group_id)
+    if group is None or group.epoch != epoch:
+        return conflict("the volumes have got another writer or another group meanwhile")
+    return group
+
+
+def set_policy(draft: Draft, command: SetVolumePolicy) -> AnyOutcome:
+    policy = command.policy
+    volume = draft.state.volumes.get(policy.volume)
+    if volume is None:
+        return not_found("volume", policy.volume)
+    for field, message in policy.problems():
+        return invalid(f"{field}: {message}")
+    if policy.needs_pool and (volume.type != "local" or volume.snapshot):
+        field = "copies" if policy.copies > 1 else "pooled"
+        kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
+        return invalid(f"{field}: only local volumes have it, and this one is {kind}")
+    if volume.type == "local":
+        draft.put(policy)
+    return Done()
+
+
+def set_default_policy(draft: Draft, volume: str) -> None:
+    """Give a volume that is about to get its first data the cluster's defaults, unless it has a policy."""
+    policy = make_default_policy(draft.state, volume)
+    if volume not in draft.state.volume_policies and policy != VolumePolicy(volume=volume):
+        draft.put(policy)
+
+
+def report_pool(draft: Draft, command: ReportPool) -> AnyOutcome:
+    if not is_member(draft.state, command.report.node_id):
+        return not_found("node", command.report.node_id)
+    draft.put(command.report)
+    return Done()
+
+
+# -- members and mirrors
+
+
+def arrange(draft: Draft, command: ArrangeGroups) -> AnyOutcome:
+    before: list[VolumeGroup] = []
+    for group_id, epoch in sorted(command.replaced.items()):
+        group = require_group(draft, group_id, epoch)
+        if isinstance(group, Refusal):
+            return group
+        before.append(group)
+    if refusal := _check_arrangement(draft, command, before):
+        return refusal
+    keys = {name: key for group in before for name, key in group.keys.items()}
+    alike = {tuple(group.volumes): group for group in before}
+    for group in before:
+        draft.delete_volume_group(group)
+    after = [
+        apply_plan(alike.get(plan.volumes) or make_group(draft, plan.volumes, command.writer, keys, before), plan)
+        for plan in command.plans
+    ]
+    for group in after:
+        put_group(draft, group)
+    for key, node_id in sorted(_list_places(before) - _list_places(after)):
+        _discard(draft, key, node_id)
+    return Done()
+
+
+def _check_arrangement(draft: Draft, command: ArrangeGroups, before: Sequence[VolumeGroup]) -> Refusal | None:
+    """The leader has planned on an older state. No mirror may go while it could be the only data."""
+    state, names = draft.state, [name for plan in command.plans for name in plan.volumes]
+    if any(group.writer != command.writer or group.failover or has_lost_writer(state, group) for group in before):
+        return conflict(f"node {command.writer!r} no longer has the data of the volumes")
+    if len(set(names)) != len(names) or any(name not in state.volumes for name in names):
+        return conflict("a volume was deleted meanwhile")
+    for plan in command.plans:
+        if not plan.volumes or list_with_data(state, plan.volumes, command.writer) != list(plan.volumes):
+            return conflict(f"a volume has left node {command.writer!r} meanwhile")
+        if command.writer in plan.mirrors or not all(is_member(state, node_id) for node_id in plan.mirrors):
+            return conflict("a node for a copy has left the cluster meanwhile")
+    if any(state.group_by_volume.get(name, "") not in ("", *command.replaced) for name in names):
+        return conflict("a volume has got a group meanwhile")
+    for group in before:
+        if group.handover is not None:
+            same = next((plan for plan in command.plans if list(plan.volumes) == group.volumes), None)
+            if same is None or group.handover.to not in (group.writer, *same.mirrors):
+                return conflict("the volumes are being moved")
+    return None
+
+
+def make_group(
+    draft: Draft, volumes: Sequence[str], writer: str, keys: Mapping[str, str], before: Sequence[VolumeGroup] = ()
+) -> VolumeGroup:
+    """Return a group without mirrors. It has the `keys`, the lease and the history of the groups `before` it."""
+    promotions = [group.promotion for group in before if group.promotion and not group.keys.keys().isdisjoint(volumes)]
+    return VolumeGroup(
+        id=draft.mint(),
+        namespace=draft.state.volumes[volumes[0]].namespace,
+        keys={name: keys.get(name) or draft.mint() + draft.mint() for name in volumes},
+        writer=writer,
+        epoch=draft.index,
+        long_lease_s=max((group.long_lease_s for group in before), default=0.0),
+        extended_at=max((group.extended_at for group in before), default=0),
+        promotion=max(promotions, key=lambda promotion: promotion.at_s, default=None),
+    )
+
+
+def apply_plan(group: VolumeGroup, plan: GroupPlan) -> VolumeGroup:
+    """Return the group with the mirrors and the fence of the plan."""
+    known = {mirror.node_id: mirror for mirror in group.mirrors}
+    group = replace(group, mirrors=tuple(known.get(node_id, Mirror(node_id)) for node_id in plan.mirrors))
+    if plan.unfenced:
+        return replace(group, fence="off", unfenced=plan.unfenced)
+    return replace(group, fence="wanted", unfenced="") if group.fence == "off" else group
+
+
+def put_group(draft: Draft, group: VolumeGroup) -> None:
+    """Store the group, and withdraw the orders to remove snapshots that it needs again."""
+    draft.put_volume_group(group)
+    for key, node_id in sorted(_list_places([group])):
+        if mirror_id(key, node_id) in draft.state.discarded_mirrors:
+            draft.delete(DiscardedMirror, mirror_id(key, node_id))
+
+
+def _list_places(groups: Iterable[VolumeGroup]) -> set[tuple[str, str]]:
+    """Return the key and the node of all snapshots, with those that writers keep for their next increments."""
+    return {(key, node) for each in groups for key in each.keys.values() for node in (each.writer, *each.mirror_ids)}
+
+
+def _discard(draft: Draft, key: str, node_id: str) -> None:
+    if is_member(draft.state, node_id):
+        draft.put(DiscardedMirror(id=mirror_id(key, node_id), key=key, node_id=node_id))
+
+
+def leave_group(draft: Draft, volume: str, *, deleted: bool = False) -> None:
+    """Take a volume out of its group, before it is deleted or gets other data.
+
+    Its mirrors are discarded only if the writer has the data. Otherwise they may be all that is left of it.
+    """
+    if deleted and volume in draft.state.volume_policies:
+        draft.delete(VolumePolicy, volume)
+    group = find_group(draft.state, volume)
+    if group is None:
+        return
+    if not has_lost_writer(draft.state, group):
+        for node_id in (group.writer, *group.mirror_ids):
+            _discard(draft, group.keys[volume], node_id)
+    draft.delete_volume_group(group)
+    keys = {name: key for name, key in group.keys.items() if name != volume}
+    if keys:
+        # The epoch stays, because the rounds of the others are still of one instant.
+        draft.put_volume_group(replace(group, keys=keys))
+
+
+def report_mirror(draft: Draft, command: ReportMirror) -> AnyOutcome:
+    group = require_group(draft, command.group, command.epoch)
+    if isinstance(group, Refusal):
+        return group
+    if command.node_id not in group.mirror_ids:
+        return conflict(f"node {command.node_id!r} is no longer to have a copy")
+    reported = Mirror(command.node_id, command.current)
+    mirrors = tuple(reported if mirror.node_id == command.node_id else mirror for mirror in group.mirrors)
+    draft.put_volume_group(replace(group, mirrors=mirrors))
+    return Done()
+
+
+def forget_mirrors(draft: Draft, command: ForgetMirrors) -> AnyOutcome:
+    for key in command.keys:
+        if mirror_id(key, command.node_id) in draft.state.discarded_mirrors:
+            draft.delete(DiscardedMirror, mirror_id(key, command.node_id))
+    return Done()
+
+
+def forget_node(draft: Draft, node_id: str) -> None:
+    """Delete the records of a removed node. A machine that joins under its name starts without any."""
+    if node_id in draft.state.storage_pools:
+        draft.delete(PoolReport, node_id)
+    for order_id in sorted(key for key, order in draft.state.discarded_mirrors.items() if order.node_id == node_id):
+        draft.delete(DiscardedMirror, order_id)
+    for _, group in sorted(draft.state.volume_groups.items()):
+        if node_id in group.mirror_ids:
+            mirrors = tuple(mirror for mirror in group.mirrors if mirror.node_id != node_id)
+            draft.put_volume_group(replace(group, mirrors=mirrors))
+
+
+def forget_cluster(draft: Draft) -> None:
+    """Prepare the state of a backup for a new cluster, whose nodes keep the mirrors that they find."""
+    for _, group in sorted(draft.state.volume_groups.items()):
+        draft.delete_volume_group(group)
+    for order_id in sorted(draft.state.discarded_mirrors):
+        draft.delete(DiscardedMirror, order_id)
+    for node_id in sorted(draft.state.storage_pools):
+        draft.delete(PoolReport, node_id)
+
+
+# -- fences
+
+
+def report_fence(draft: Draft, command: ReportFence) -> AnyOutcome:
+    group = require_group(draft, command.group, command.epoch)
+    if isinstance(group, Refusal):
+        return group
+    if group.failover is not None:
+        # The leader counts on the fence and the length of the lease as they were when the writer was lost.
+        return conflict(f"node {group.writer!r} counts as lost")
+    if group.fence != "off":
+        group = replace(group, fence="wanted" if command.problem else "armed", unfenced=command.problem)
+    if command.extended_at == group.extended_at:
+        group = replace(group, long_lease_s=0.0)
+    draft.put_volume_group(group)
+    return Done()
+
+
+def extend_lease(draft: Draft, command: ExtendLease) -> AnyOutcome:
+    if not 0 < command.seconds <= LONGEST_LEASE_S:
+        return invalid(f"seconds: expected a number above 0 and up to {LONGEST_LEASE_S:g}, got {command.seconds:g}")
+    if is_away(draft.state, command.node_id):
+        return conflict(f"node {command.node_id!r} counts as lost")
+    for _, group in sorted(draft.state.volume_groups.items()):
+        if group.writer == command.node_id and group.fence != "off" and group.failover is None:
+            seconds = max(group.long_lease_s, command.seconds)
+            draft.put_volume_group(replace(group, long_lease_s=seconds, extended_at=draft.index))
+    return Done()

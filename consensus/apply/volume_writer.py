@@ -1,0 +1,303 @@
+"""Gives a group of volumes another writer: by a handover, which loses nothing, or by a failover."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from consensus.apply import task, volume_copy
+from consensus.apply.draft import Draft
+from consensus.apply.volume_group import make_group, put_group, require_group
+from consensus.commands import (
+    BeginFailover,
+    BeginHandover,
+    CancelFailover,
+    CancelHandover,
+    DelayFailover,
+    FinishFailover,
+    FinishHandover,
+    PromoteCopy,
+    StopForHandover,
+)
+from consensus.encoding.timestamp import format_utc
+from consensus.model.event import EventType
+from consensus.model.namespace import short
+from consensus.model.task import Task
+from consensus.model.volume_copy import copy_id, is_pooled
+from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.volume_copies import find_live_copy, is_away, is_member
+from consensus.queries.volume_groups import (
+    can_have_pool,
+    find_companions,
+    find_group,
+    has_lost_writer,
+    is_in_pool,
+    list_group_tasks,
+    list_with_data,
+)
+
+# -- handovers
+
+
+def begin_handover(draft: Draft, command: BeginHandover) -> AnyOutcome:
+    state, to = draft.state, command.to
+    group = _find_or_make_group(draft, command.volume)
+    if isinstance(group, Refusal):
+        return group
+    name = short(command.volume)
+    if group.handover is not None:
+        if (group.handover.to, group.handover.reason == "pool") == (to, command.reason == "pool"):
+            return Done()
+        goal = "the storage pool" if group.handover.reason == "pool" else f"node {group.handover.to}"
+        return conflict(f"volume {name!r} is being moved to {goal}")
+    if group.failover is not None or has_lost_writer(state, group):
+        return conflict(f"node {group.writer} is away or has lost the data of volume {name!r}")
+    if (to == group.writer) != (command.reason == "pool"):
+        return conflict(f"volume {name!r} is on node {group.writer}{' already' * (to == group.writer)}")
+    if to != group.writer:
+        if to not in state.nodes or not state.nodes[to].schedulable:
+            return invalid(f"node: expected a node that is ready and not drained, got {to!r}")
+        if outside := [short(each) for each in group.volumes if not is_in_pool(state, each)]:
+            return conflict(f"volume {outside[0]!r} is not in the storage pool, so it cannot move while it is in use")
+    if not can_have_pool(state, to):
+        problem = state.storage_pools[to].problem if to in state.storage_pools else "it has not reported one"
+        return conflict(f"node {to} cannot have a storage pool: {problem}")
+    mirrors = group.mirrors if to in (group.writer, *group.mirror_ids) else (*group.mirrors, Mirror(to))
+    handover = Handover(to=to, reason=command.reason, since_s=draft.time_s)
+    put_group(draft, replace(group, mirrors=mirrors, handover=handover, setback=None))
+    return Done()
+
+
+def _find_or_make_group(draft: Draft, name: str) -> VolumeGroup | Refusal:
+    state = draft.state
+    volume = state.volumes.get(name)
+    if volume is None:
+        return not_found("volume", name)
+    if volume.type != "local" or volume.node_id is None or not list_with_data(state, [name], volume.node_id):
+        return conflict(f"volume {short(name)!r} is not local, or has no data yet")
+    names = list_with_data(state, find_companions(state, name), volume.node_id)
+    group = find_group(state, name)
+    if group is not None and (group.handover is not None or group.keys.keys() >= set(names)):
+        return group
+    if group is not None or any(each in state.group_by_volume for each in names):
+        return conflict(f"volume {short(name)!r} is about to join the volumes that are mounted with it: try again")
+    if any(copy.volume in names and copy.node_id != volume.node_id for copy in state.live_copies.values()):
+        return conflict(f"volume {short(name)!r} has other data on each node of a global app")
+    return make_group(draft, names, volume.node_id, {})
+
+
+def cancel_handover(draft: Draft, command: CancelHandover) -> AnyOutcome:
+    group = find_group(draft.state, command.volume)
+    if group is None or group.handover is None or group.handover.since_s != command.since_s:
+        return conflict(f"volume {short(command.volume)!r} is not being moved")
+    draft.put_volume_group(_give_up(draft, group, command.problem))
+    return Done()
+
+
+def _give_up(draft: Draft, group: VolumeGroup, problem: str) -> VolumeGroup:
+    handover = group.handover
+    if handover is None:
+        return group
+    setback = Setback(to=handover.to, reason=handover.reason, problem=problem, at_s=draft.time_s)
+    return replace(group, handover=None, setback=setback)
+
+
+def _require_handover(
+    draft: Draft, command: StopForHandover | FinishHandover
+) -> tuple[VolumeGroup, Handover] | Refusal:
+    group = require_group(draft, command.group, command.epoch)
+    if isinstance(group, Refusal):
+        return group
+    if group.handover is None or group.handover.since_s != command.since_s:
+        return conflict("the move was cancelled meanwhile")
+    if has_lost_writer(draft.state, group) or is_away(draft.state, group.handover.to):
+        return conflict("a node of the move is away")
+    return group, group.handover
+
+
+def stop_for_handover(draft: Draft, command: StopForHandover) -> AnyOutcome:
+    found = _require_handover(draft, command)
+    if isinstance(found, Refusal):
+        return found
+    group, handover = found
+    users = _list_users(draft, group)
+    if run := next((each.run for each in users if each.run), ""):
+        return conflict(f"run {run} uses the volumes, so the move waits for its end")
+    draft.put_volume_group(replace(group, handover=replace(handover, stage="stopping")))
+    for each in users:
+        task.retire(draft, each)
+    return Done()
+
+
+def _list_users(draft: Draft, group: VolumeGroup) -> list[Task]:
+    """Return the tasks whose containers may use the group's volumes, now or after a restart."""
+    placed = (each for each in list_group_tasks(draft.state, group) if each.node_id is not None)
+    return [each for each in placed if not each.ended and not draft.state.has_done_its_work(each)]
+
+
+def finish_handover(draft: Draft, command: FinishHandover) -> AnyOutcome:
+    found = _require_handover(draft, command)
+    if isinstance(found, Refusal):
+        return found
+    group, handover = found
+    if not group.is_stopping or _list_users(draft, group):
+        return conflict("containers still use the volumes")
+    names = [name for name in group.volumes if handover.reason != "pool" or not is_in_pool(draft.state, name)]
+    if refusal := _check_copies(draft, names, command.engine_names):
+        return refusal
+    for name in names:
+        source = find_live_copy(draft.state, name, group.writer)
+        assert source is not None
+        volume_copy.discard(draft, draft.state.volumes[name], source, moved=True)
+        _bind(draft, name, handover.to, command.engine_names[name], source.line)
+    _change_writer(draft, replace(group, handover=None), handover.to)
+    _emit(draft, EventType.VOLUME_MOVED, group, handover.to, reason=handover.reason)
+    return Done()
+
+
+# -- failovers
+
+
+def begin_failover(draft: Draft, command: BeginFailover) -> AnyOutcome:
+    group = require_group(draft, command.group, command.epoch)
+    if isinstance(group, Refusal):
+        return group
+    if not has_lost_writer(draft.state, group):
+        return conflict(f"node {group.writer!r} is back")
+    draft.put_volume_group(_with_failover(draft, group))
+    return Done()
+
+
+def _with_failover(draft: Draft, group: VolumeGroup) -> VolumeGroup:
+    group = _give_up(draft, group, f"node {group.writer} was lost")
+    return replace(group, failover=group.failover or Failover(id=draft.index, since_s=draft.time_s))
+
+
+def promote(draft: Draft, command: PromoteCopy) -> AnyOutcome:
+    name, state = short(command.volume), draft.state
+    if command.volume not in state.volumes:
+        return not_found("volume", command.volume)
+    group = find_group(state, command.volume)
+    if group is None or not group.mirrors:
+        return conflict(f"volume {name!r} has no copy on another node")
+    if not has_lost_writer(state, group):
+        return conflict(
+            f"node {group.writer} is not lost, and has the data of volume {name!r}:"
+            f" `hivemind volume move {name} NODE -n {group.namespace}` moves it without loss"
+        )
+    if command.node_id and command.node_id not in group.mirror_ids:
+        return invalid(f"node: expected one with a copy ({', '.join(group.mirror_ids)}), got {command.node_id!r}")
+    group = _with_failover(draft, group)
+    assert group.failover is not None
+    failover = replace(group.failover, ordered=True, to=command.node_id, problem="")
+    draft.put_volume_group(replace(group, failover=failover))
+    return Done()
+
+
+def _require_failover(draft: Draft, group_id: str, failover_id: int) -> tuple[VolumeGroup, Failover] | Refusal:
+    group = draft.state.volume_groups.get(group_id)
+    if group is None or group.failover is None or group.failover.id != failover_id:
+        return conflict("the failover has ended meanwhile")
+    return group, group.failover
+
+
+def cancel_failover(draft: Draft, command: CancelFailover) -> AnyOutcome:
+    found = _require_failover(draft, command.group, command.failover)
+    if isinstance(found, Refusal):
+        return found
+    if has_lost_writer(draft.state, found[0]):
+        return conflict(f"node {found[0].writer!r} is lost again")
+    draft.put_volume_group(replace(found[0], failover=None))
+    return Done()
+
+
+def delay_failover(draft: Draft, command: DelayFailover) -> AnyOutcome:
+    found = _require_failover(draft, command.group, command.failover)
+    if isinstance(found, Refusal):
+        return found
+    group, failover = found
+    if failover.ordered != command.ordered:
+        return conflict("a user has ordered the failover meanwhile")
+    draft.put_volume_group(replace(group, failover=replace(failover, ordered=False, to="", problem=command.problem)))
+    return Done()
+
+
+def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
+    found = _require_failover(draft, command.group, command.failover)
+    if isinstance(found, Refusal):
+        return found
+    (group, failover), promotion = found, replace(command.promotion, at_s=draft.time_s)
+    to = promotion.node_id
+    if not has_lost_writer(draft.state, group):
+        return conflict(f"node {group.writer!r} is back")
+    if failover.ordered != command.ordered or failover.to not in ("", to):
+        return conflict("a user has ordered another failover meanwhile")
+    if not failover.ordered and group.fence != "armed":
+        return conflict(f"node {group.writer!r} is not fenced")
+    if to not in group.mirror_ids or is_away(draft.state, to):
+        return conflict(f"node {to!r} is away, or has no copy")
+    if refusal := _check_copies(draft, group.volumes, command.engine_names):
+        return refusal
+    for name in group.volumes:
+        source = find_live_copy(draft.state, name, group.writer)
+        volume_copy.retire(draft, draft.state.volumes[name], group.writer, "failed_over")
+        # A copy that a person has accepted may be older than the backups, which then must not be thinned out.
+        line = draft.mint() if source is None or failover.ordered else source.line
+        _bind(draft, name, to, command.engine_names[name], line)
+    _change_writer(draft, replace(group, failover=None, promotion=promotion), to)
+    losses = {"lag_s": promotion.lag_s, "most_lost_s": promotion.most_lost_s, "ordered": failover.ordered}
+    _emit(draft, EventType.VOLUME_FAILED_OVER, group, to, data_at=format_utc(promotion.data_at_s), **losses)
+    return Done()
+
+
+# -- both
+
+
+def _check_copies(draft: Draft, volumes: list[str], engine_names: Mapping[str, str]) -> Refusal | None:
+    if not all(is_pooled(engine_names.get(name, "")) for name in volumes):
+        return conflict("the new writer lacks a copy of a volume")
+    if any(copy_id(engine_names[name]) in draft.state.discarded_copies for name in volumes):
+        return conflict("the new data of a volume was deleted meanwhile")
+    return None
+
+
+def _bind(draft: Draft, name: str, node_id: str, engine_name: str, line: str) -> None:
+    volume = draft.state.volumes[name]
+    volume_copy.retire(draft, volume, node_id, "replaced")
+    draft.put(replace(volume, node_id=node_id))
+    volume_copy.make_live(draft, name, node_id, engine_name, line=line)
+
+
+def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
+    """Begin a new epoch, in which the old writer is a mirror, and take the group's tasks from that node."""
+    former = group.writer
+    others = [
+        each for each in dict.fromkeys((*group.mirror_ids, former)) if each != to and is_member(draft.state, each)
+    ]
+    changed = replace(group, writer=to, epoch=draft.index, mirrors=tuple(map(Mirror, others)))
+    if to != former:
+        changed = replace(changed, long_lease_s=0.0, extended_at=0)
+        if group.fence != "off":
+            changed = replace(changed, fence="wanted", unfenced="")
+    put_group(draft, changed)
+    if to == former:
+        return
+    for each in list_group_tasks(draft.state, group):
+        if each.node_id == former and not each.ended and each.id in draft.state.tasks:
+            task.release(draft, each)
+    for name in sorted(find_companions(draft.state, group.volumes[0])):
+        # No container has started on such a volume, so it is empty. It would tie the apps to the old writer.
+        volume, copy = draft.state.volumes[name], find_live_copy(draft.state, name, former)
+        if volume.node_id == former and copy is not None and copy.status == "new":
+            volume_copy.retire(draft, volume, former, "replaced")
+            draft.put(replace(volume, node_id=to))
+            volume_copy.allow_new(draft, name, to)
+
+
+def _emit(draft: Draft, event_type: EventType, group: VolumeGroup, to: str, **data: Any) -> None:
+    for name in group.volumes:
+        resources = [f"volume/{name}", f"node/{to}"]
+        draft.emit(event_type, resources, volume=short(name), node_id=to, former_node_id=group.writer, **data)

@@ -1,0 +1,192 @@
+"""Volumes with copies on other nodes.
+
+policy    what users ask for a volume
+group     the volumes that are mounted together. They have one writer, are copied at one instant, and move together.
+mirror    a read-only copy of a group on another node; users call it a copy
+round     the snapshots of a group at one instant, which the writer sends to its mirrors. The state has no rounds.
+epoch     the log index at which a group got its writer or its volumes. Mirrors refuse rounds of other epochs.
+handover  a planned move, which loses nothing
+failover  the promotion of a mirror after the loss of the writer
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal
+
+from msgspec import Struct
+
+MOST_COPIES = 9
+LONGEST_MAX_LOSS_S = 365 * 86400.0
+LEASE_S = 10.0
+"""How long the containers of an armed group pass packets after their node has asked the leader."""
+RENEW_S = 1.0
+"""The period of the writer's requests for a lease."""
+LONGEST_LEASE_S = 3600.0
+LEAST_NODES_TO_FENCE = 3
+"""With fewer nodes only one votes, and a fence would stop the writer whenever that node is down."""
+
+Fence = Literal["off", "wanted", "armed"]
+HandoverReason = Literal["move", "drain", "pool"]
+
+
+class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What users ask for a local volume. A volume without a row has the defaults.
+
+    Attributes:
+        copies: the number of nodes with the data, including the writer.
+        pooled: whether the data belongs in the storage pool although it has no further copies.
+        max_loss_s: the greatest lag of a copy that is promoted without a person's order.
+    """
+
+    volume: str
+    copies: int = 1
+    pooled: bool = False
+    max_loss_s: float = 60.0
+    failover: Literal["auto", "manual"] = "auto"
+
+    @property
+    def needs_pool(self) -> bool:
+        return self.pooled or self.copies > 1
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """The errors that the types cannot catch, as pairs of field and message."""
+        if not 1 <= self.copies <= MOST_COPIES:
+            yield "copies", f"expected a whole number from 1 to {MOST_COPIES}, got {self.copies}"
+        if not 0 < self.max_loss_s <= LONGEST_MAX_LOSS_S:
+            yield "max_loss", f"expected a duration above 0 and up to a year, got {self.max_loss_s:g} s"
+
+
+class PoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Whether a node can have a storage pool, which it makes when a volume first needs it.
+
+    Attributes:
+        kind: a directory of a btrfs file system, or a file on a loop device.
+        problem: why the node cannot have a pool; "" if it can.
+    """
+
+    node_id: str
+    kind: Literal["", "path", "file"] = ""
+    problem: str = ""
+
+
+class Mirror(Struct, frozen=True, omit_defaults=True):
+    """`current`: whether the node has had a complete round of the group's epoch. It says nothing about the lag."""
+
+    node_id: str
+    current: bool = False
+
+
+class Handover(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A planned move of a group.
+
+    Attributes:
+        to: the next writer. For the reason `pool` it is the present one, which moves the data into its pool.
+        stage: the apps run while the data is `copying`. From `stopping` on, no task of the group gets a node.
+    """
+
+    to: str
+    reason: HandoverReason
+    since_s: float
+    stage: Literal["copying", "stopping"] = "copying"
+
+
+class Setback(Struct, frozen=True, kw_only=True):
+    """Why the last handover was given up. `at_s` is Unix time."""
+
+    to: str
+    reason: HandoverReason
+    problem: str
+    at_s: float
+
+
+class Failover(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The writer is lost, and gets no further lease.
+
+    Attributes:
+        id: the log index at which it began.
+        ordered: whether a person has accepted the loss, however large.
+        to: the node that the person chose; "" for the newest copy.
+        problem: why no copy is promoted; "" while the leader waits for the end of the lease, or works on it.
+    """
+
+    id: int
+    since_s: float
+    ordered: bool = False
+    to: str = ""
+    problem: str = ""
+
+
+class Promotion(Struct, frozen=True, kw_only=True):
+    """The result of a failover. Times are in Unix seconds.
+
+    Attributes:
+        data_at_s: up to which time the copy had the data, by the old writer's clock.
+        lag_s: how far the copy was behind when the writer was last heard of. A machine that died lost no more.
+        most_lost_s: the same at the end of the lease, up to which a writer that was only cut off has served.
+    """
+
+    former: str
+    node_id: str
+    data_at_s: float
+    lag_s: float
+    most_lost_s: float
+    at_s: float = 0.0
+
+
+class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Volumes that are copied and moved together. A group exists while it has copies or a handover.
+
+    Attributes:
+        keys: by volume, the name of its data on mirrors. A volume keeps its key when groups are formed anew, and gets
+            another if its data is exchanged. Rounds are sent only while all volumes are in the writer's pool.
+        fence: `wanted` by the leader, and `armed` once the writer has confirmed that its kernel enforces the lease.
+            Only an armed group fails over by itself.
+        unfenced: why the fence is off or cannot be armed.
+        long_lease_s: the length of leases while the writer's daemon restarts; 0 otherwise.
+        extended_at: the log index at which `long_lease_s` was set.
+    """
+
+    id: str
+    namespace: str
+    keys: dict[str, str]
+    writer: str
+    epoch: int
+    mirrors: tuple[Mirror, ...] = ()
+    fence: Fence = "off"
+    unfenced: str = ""
+    long_lease_s: float = 0.0
+    extended_at: int = 0
+    handover: Handover | None = None
+    setback: Setback | None = None
+    failover: Failover | None = None
+    promotion: Promotion | None = None
+
+    @property
+    def volumes(self) -> list[str]:
+        return sorted(self.keys)
+
+    @property
+    def mirror_ids(self) -> list[str]:
+        return [mirror.node_id for mirror in self.mirrors]
+
+    @property
+    def lease_s(self) -> float:
+        return max(LEASE_S, self.long_lease_s)
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether a handover keeps the group's tasks from running."""
+        return self.handover is not None and self.handover.stage == "stopping"
+
+
+class DiscardedMirror(Struct, frozen=True, kw_only=True):
+    """The order to remove all snapshots that a node has under `key`. The row stays until the node has done so."""
+
+    id: str
+    key: str
+    node_id: str
+
+
+def mirror_id(key: str, node_id: str) -> str:
+    return f"{key}@{node_id}"

@@ -1,0 +1,28 @@
+"""Settings of local volumes: `volumes.*`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from consensus.model.volume_group import LONGEST_MAX_LOSS_S, MOST_COPIES
+
+
+class VolumeSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Each field is a separate setting, whose description is for users.
+
+    The defaults for new volumes apply when a volume gets its first data, so a change never restarts an app.
+    """
+
+    copies: Annotated[
+        int, Meta(ge=1, le=MOST_COPIES, description="how many nodes have the data of a new volume, with its writer")
+    ] = 1
+    pooled: Annotated[bool, Meta(description="whether new volumes without copies are in the storage pool, too")] = False
+    max_loss_s: Annotated[
+        float,
+        Meta(ge=1, le=LONGEST_MAX_LOSS_S, description="the greatest lag at which a new volume fails over by itself"),
+    ] = 60.0
+    replace_after_s: Annotated[
+        float, Meta(ge=0, le=365 * 86400, description="how long a node may be down until its copies are made elsewhere")
+    ] = 300.0

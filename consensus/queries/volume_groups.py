@@ -1,0 +1,154 @@
+"""Questions about volumes with copies on other nodes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from consensus.model.setting import section_of
+from consensus.model.task import Task
+from consensus.model.volume_copy import is_pooled
+from consensus.model.volume_group import VolumeGroup, VolumePolicy
+from consensus.model.volume_settings import VolumeSettings
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.volume_copies import find_live_copy, is_away
+from consensus.store.state import State
+
+Mounted = tuple[WorkloadSpec, frozenset[str]]
+"""The spec of a replica or a job, and the local volumes that it mounts."""
+
+
+def find_group(state: State, volume: str) -> VolumeGroup | None:
+    return state.volume_groups.get(state.group_by_volume.get(volume, ""))
+
+
+def list_task_groups(state: State, task: Task) -> list[VolumeGroup]:
+    """Return the groups of the volumes that the task mounts. There are several only until the leader has joined them."""
+    if not state.volume_groups:
+        return []
+    ids = {state.group_by_volume.get(mount.name, "") for mount in state.resolve_spec(task).all_volumes}
+    return [state.volume_groups[each] for each in sorted(ids) if each]
+
+
+def find_stopping_volume(state: State, task: Task) -> str:
+    """Return a volume whose handover keeps the task from getting a node; "" if there is none."""
+    return next((group.volumes[0] for group in list_task_groups(state, task) if group.is_stopping), "")
+
+
+def list_group_tasks(state: State, group: VolumeGroup) -> list[Task]:
+    """Return the tasks that mount a volume of the group, by id."""
+    tasks = {task.id: task for name in group.volumes for task in state.list_volume_users(name)}
+    return [tasks[task_id] for task_id in sorted(tasks)]
+
+
+def find_policy(state: State, volume: str) -> VolumePolicy:
+    """Return the volume's own policy. A local volume without one has the cluster's until it gets data."""
+    policy = state.volume_policies.get(volume)
+    if policy is not None:
+        return policy
+    row = state.volumes.get(volume)
+    if row is None or (row.type == "local" and row.node_id is None):
+        return make_default_policy(state, volume)
+    return VolumePolicy(volume=volume)
+
+
+def make_default_policy(state: State, volume: str) -> VolumePolicy:
+    settings = section_of(state.settings, VolumeSettings)
+    return VolumePolicy(volume=volume, copies=settings.copies, pooled=settings.pooled, max_loss_s=settings.max_loss_s)
+
+
+def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:
+    """Return the policy of volumes that are mounted together: the most copies, and the most careful failover.
+
+    Its `volume` is the first one with that many copies, which names the group in messages.
+    """
+    policies = [find_policy(state, name) for name in sorted(volumes)]
+    first = max(policies, key=lambda policy: policy.copies)
+    copied = [policy for policy in policies if policy.copies > 1] or [first]
+    is_manual = any(policy.failover == "manual" for policy in copied)
+    return replace(
+        first, max_loss_s=min(each.max_loss_s for each in copied), failover="manual" if is_manual else "auto"
+    )
+
+
+def count_copies(state: State, volume: str) -> int:
+    """Return how many nodes are to have the volume's data, also for the sake of the others in its group."""
+    group = find_group(state, volume)
+    return merge_policies(state, [volume] if group is None else group.volumes).copies
+
+
+def can_have_pool(state: State, node_id: str) -> bool:
+    report = state.storage_pools.get(node_id)
+    return report is not None and not report.problem
+
+
+def belongs_in_pool(state: State, volume: str) -> bool:
+    """Return whether new data of the volume goes to the pool, on a node that can have one."""
+    if find_policy(state, volume).needs_pool:
+        return True
+    if not any(policy.copies > 1 for policy in state.volume_policies.values()):
+        return False
+    return merge_policies(state, find_companions(state, volume)).copies > 1
+
+
+def is_in_pool(state: State, volume: str) -> bool:
+    """Return whether the volume's data is in the pool of its node."""
+    row = state.volumes.get(volume)
+    copy = None if row is None else find_live_copy(state, volume, row.node_id)
+    return copy is not None and is_pooled(copy.engine_name)
+
+
+def has_lost_writer(state: State, group: VolumeGroup) -> bool:
+    """Return whether the writer is away, or does not find the data of a volume."""
+    copies = (find_live_copy(state, name, group.writer) for name in group.keys)
+    return is_away(state, group.writer) or any(copy is None or copy.status == "missing" for copy in copies)
+
+
+def list_mounted(state: State) -> Iterator[Mounted]:
+    """Yield what each replica and job mounts or is going to, also while its app is stopped."""
+    for name, app in state.apps.items():
+        anonymous = state.app_volumes.get(name)
+        if anonymous is None and not app.spec.all_volumes:
+            continue
+        slots = {} if anonymous is None else anonymous.slots
+        for slot in range(1, max(1, app.spec.replicas if app.spec.has_own_volumes else 1) + 1):
+            yield _select_local(state, app.spec.of_slot(slot))
+        for key, each in slots.items():
+            spec = app.spec.of_slot(int(key) if key.isdigit() else 1)
+            yield _select_local(state, spec, (mount.volume for mount in each.used))
+    for job in state.jobs.values():
+        if job.spec.all_volumes:
+            yield _select_local(state, job.spec)
+    # Tasks of other revisions, and those of hooks, may mount other volumes than their owner's spec.
+    keys = {key for key, spec in state.specs.items() if spec.all_volumes}
+    for owner in {owner for owner, _ in keys}:
+        for task_id in state.task_ids_by_app.get(owner, ()):
+            task = state.tasks[task_id]
+            if (owner, task.revision) in keys and not task.ended:
+                yield _select_local(state, state.resolve_spec(task))
+
+
+def _select_local(state: State, spec: WorkloadSpec, further: Iterable[str] = ()) -> Mounted:
+    names = (*(mount.name for mount in spec.all_volumes), *further)
+    return spec, frozenset(name for name in names if name in state.volumes and state.volumes[name].type == "local")
+
+
+def map_companions(mounted: Iterable[Mounted]) -> Mapping[str, frozenset[str]]:
+    """Return, by volume, those that are mounted together with it, directly or through others, and itself."""
+    found: dict[str, frozenset[str]] = {}
+    for _, names in mounted:
+        if names and not names <= found.get(min(names), frozenset()):
+            joined = names.union(*(found.get(name, ()) for name in names))
+            found.update(dict.fromkeys(joined, joined))
+    return found
+
+
+def find_companions(state: State, volume: str) -> frozenset[str]:
+    return map_companions(list_mounted(state)).get(volume, frozenset({volume}))
+
+
+def list_with_data(state: State, volumes: Iterable[str], node_id: str) -> list[str]:
+    """Return those of `volumes` that have, or had, their data on the node. Only these are in its groups."""
+    at_home = (name for name in sorted(volumes) if state.volumes[name].node_id == node_id)
+    return [name for name in at_home if (copy := find_live_copy(state, name, node_id)) and copy.status != "new"]

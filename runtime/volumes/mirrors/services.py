@@ -1,0 +1,52 @@
+"""What the leader, a group's writer and its mirrors ask of each other. All calls raise VolumeError."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from runtime.peers.nodes import Service
+from runtime.volumes.gateway import VOLUME_ERRORS
+
+
+class MirrorStatus(Struct, frozen=True, kw_only=True):
+    """The newest complete round of one volume on a mirror.
+
+    Attributes:
+        round: is equal for volumes whose snapshots are of one instant.
+        epoch: the group's epoch in which the round was sent, or last confirmed as unchanged.
+        data_at_s: up to which time it has the writer's data, in Unix seconds by the writer's clock.
+        age_s: how long ago that was, at most, by the mirror's clock.
+    """
+
+    round: str
+    epoch: int
+    data_at_s: float
+    age_s: float
+
+
+class PrepareRequest(Struct, frozen=True, kw_only=True):
+    """Asks a mirror for writable copies of all volumes of a group.
+
+    Attributes:
+        rounds: by volume, the round to use. The request is refused if the mirror no longer has it.
+    """
+
+    group: str
+    epoch: int
+    rounds: dict[str, str]
+
+
+class LeaseRequest(Struct, frozen=True):
+    """`copies`: by engine name, the volume that containers of the node mount there."""
+
+    node_id: str
+    copies: dict[str, str]
+
+
+MIRROR_STATUS = Service("volume.mirror_status", list[str], dict[str, MirrorStatus], 2.0, VOLUME_ERRORS)
+"""Takes keys (`VolumeGroup.keys`), and answers by key. Those without a complete round are left out."""
+PREPARE = Service("volume.prepare", PrepareRequest, dict[str, str], 30.0, VOLUME_ERRORS)
+"""Answers with the engine's names of the new copies, by volume. The same request gets the same copies."""
+LEASE = Service("volume.lease", LeaseRequest, dict[str, float], 2.0, VOLUME_ERRORS)
+"""Asked of the leader. By engine name, the seconds for which containers may serve with it, counted from before the
+request. Copies that get no lease are left out. A node that does not lead raises VolumeUnreachable."""
