@@ -16,6 +16,7 @@ data         usage, backup, restore and copy of this node's volumes; `results` h
 folder_plan  pure: which edits of a client's folder go to its volume; `folder_sync` copies them
 thread_streams  streams between the event loop and worker threads
 directories  replaces a volume's directory atomically
+tree_copy    copies a directory that containers change, and brings the copy up to date
 archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase
 attributes   extended attributes of files
 backups/     scheduled backups

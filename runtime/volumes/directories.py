@@ -12,7 +12,6 @@ import errno
 import fcntl
 import os
 import secrets
-import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,8 +19,7 @@ from typing import TypeVar
 
 from consensus import durable
 from runtime.trees import remove_tree
-from runtime.volumes.archive import not_followed
-from runtime.volumes.attributes import attributes, set_attributes
+from runtime.volumes.tree_copy import TreeCopy, describe
 
 T = TypeVar("T")
 _PREFIX = ".hivemind-new-"
@@ -31,7 +29,6 @@ _BEFORE = ".hivemind-before-"
 """Such copies of earlier versions, which may be incomplete. They stay until the directory is replaced again."""
 _AT_FDCWD = -100
 _RENAME_EXCHANGE = 2
-_COPIED_BYTES = 1 << 30
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -45,7 +42,7 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
     new = _new_beside(directory)
     try:
         # Archives that others made may have no entry for the directory itself.
-        _describe(str(new), directory.stat(), {})
+        describe(str(new), directory.stat(), {})
         result = fill(new)
         # Write the new contents to disk before they replace the old ones.
         os.sync()
@@ -96,76 +93,7 @@ def copy_contents(source: Path, target: Path) -> None:
 
     Files deleted meanwhile are left out. Raises OSError.
     """
-    linked: dict[tuple[int, int], str] = {}
-    folders: list[tuple[str, os.stat_result, dict[str, bytes]]] = []
-    waiting = [""]
-    # Not shutil.copytree, which copies a file with several names several times, fills holes, and fails for pipes.
-    while waiting:
-        name = waiting.pop()
-        origin, place = f"{source}{name}", f"{target}{name}"
-        try:
-            status, given = os.lstat(origin), attributes(origin)
-            if stat.S_ISDIR(status.st_mode):
-                below = os.listdir(origin)
-                if name:
-                    os.mkdir(place, 0o700)
-                folders.append((place, status, given))
-                waiting.extend(f"{name}/{each}" for each in below)
-                continue
-            inode = status.st_dev, status.st_ino
-            if inode in linked:
-                os.link(linked[inode], place, follow_symlinks=False)
-                continue
-            if stat.S_ISSOCK(status.st_mode):
-                continue
-            _copy_file(origin, place, status)
-        except FileNotFoundError:
-            continue
-        if status.st_nlink > 1:
-            linked[inode] = place
-        _describe(place, status, given)
-    # Last, because files change the times of their directory, and inherit its default access control list.
-    for place, status, given in reversed(folders):
-        _describe(place, status, given)
-
-
-def _copy_file(origin: str, place: str, status: os.stat_result) -> None:
-    if stat.S_ISLNK(status.st_mode):
-        os.symlink(os.readlink(origin), place)
-    elif stat.S_ISREG(status.st_mode):
-        with open(origin, "rb", opener=not_followed) as source, open(place, "xb") as target:
-            _copy_data(source.fileno(), target.fileno(), status.st_size)
-    else:
-        os.mknod(place, status.st_mode, status.st_rdev)
-
-
-def _copy_data(source: int, target: int, size: int) -> None:
-    """Copy the first `size` bytes between file descriptors, and leave the holes of sparse files out."""
-    at = 0
-    while at < size:
-        try:
-            at = os.lseek(source, at, os.SEEK_DATA)
-        except OSError as error:
-            if error.errno != errno.ENXIO:
-                raise
-            break  # There are only holes up to the end.
-        end = min(size, os.lseek(source, at, os.SEEK_HOLE))
-        os.lseek(target, at, os.SEEK_SET)
-        while at < end:
-            copied = os.sendfile(target, source, at, min(end - at, _COPIED_BYTES))
-            if not copied:
-                break  # The file shrank.
-            at += copied
-    os.ftruncate(target, min(size, os.fstat(source).st_size))
-
-
-def _describe(place: str, status: os.stat_result, given: dict[str, bytes]) -> None:
-    os.chown(place, status.st_uid, status.st_gid, follow_symlinks=False)
-    if not stat.S_ISLNK(status.st_mode):
-        # After chown, which clears the setuid and setgid bits.
-        os.chmod(place, stat.S_IMODE(status.st_mode))
-    set_attributes(place, given)
-    os.utime(place, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)
+    TreeCopy(source, target, quiet_s=None).update()
 
 
 def _take_place(new: Path, directory: Path) -> None:
