@@ -15,12 +15,12 @@ from consensus.commands import (
     ArrangeGroups,
     ExtendLease,
     ForgetMirrors,
-    GroupPlan,
     ReportFence,
     ReportMirror,
     ReportPool,
     SetVolumePolicy,
 )
+from consensus.commands.volume_group import GroupPlan
 from consensus.model.volume_group import (
     LONGEST_LEASE_S,
     DiscardedMirror,
@@ -89,7 +89,9 @@ def arrange(draft: Draft, command: ArrangeGroups) -> AnyOutcome:
     for group in before:
         draft.delete_volume_group(group)
     after = [
-        apply_plan(alike.get(plan.volumes) or make_group(draft, plan.volumes, command.writer, keys, before), plan)
+        _apply_plan(
+            draft, alike.get(plan.volumes) or make_group(draft, plan.volumes, command.writer, keys, before), plan
+        )
         for plan in command.plans
     ]
     for group in after:
@@ -138,20 +140,23 @@ def make_group(
     )
 
 
-def apply_plan(group: VolumeGroup, plan: GroupPlan) -> VolumeGroup:
+def _apply_plan(draft: Draft, group: VolumeGroup, plan: GroupPlan) -> VolumeGroup:
     """Return the group with the mirrors and the fence of the plan."""
     known = {mirror.node_id: mirror for mirror in group.mirrors}
     group = replace(group, mirrors=tuple(known.get(node_id, Mirror(node_id)) for node_id in plan.mirrors))
     if plan.unfenced:
         return replace(group, fence="off", unfenced=plan.unfenced)
-    return replace(group, fence="wanted", unfenced="") if group.fence == "off" else group
+    if group.fence != "off":
+        return group
+    # A new epoch, so that a late report about an earlier fence does not arm this one.
+    return replace(group, fence="wanted", unfenced="", epoch=draft.index, mirrors=tuple(map(Mirror, plan.mirrors)))
 
 
 def put_group(draft: Draft, group: VolumeGroup) -> None:
     """Store the group, and withdraw the orders to remove snapshots that it needs again."""
     draft.put_volume_group(group)
     for key, node_id in sorted(_list_places([group])):
-        if mirror_id(key, node_id) in draft.state.discarded_mirrors:
+        if mirror_id(key, node_id) in draft.state.mirror_discards:
             draft.delete(DiscardedMirror, mirror_id(key, node_id))
 
 
@@ -199,7 +204,7 @@ def report_mirror(draft: Draft, command: ReportMirror) -> AnyOutcome:
 
 def forget_mirrors(draft: Draft, command: ForgetMirrors) -> AnyOutcome:
     for key in command.keys:
-        if mirror_id(key, command.node_id) in draft.state.discarded_mirrors:
+        if mirror_id(key, command.node_id) in draft.state.mirror_discards:
             draft.delete(DiscardedMirror, mirror_id(key, command.node_id))
     return Done()
 
@@ -208,7 +213,7 @@ def forget_node(draft: Draft, node_id: str) -> None:
     """Delete the records of a removed node. A machine that joins under its name starts without any."""
     if node_id in draft.state.storage_pools:
         draft.delete(PoolReport, node_id)
-    for order_id in sorted(key for key, order in draft.state.discarded_mirrors.items() if order.node_id == node_id):
+    for order_id in sorted(key for key, order in draft.state.mirror_discards.items() if order.node_id == node_id):
         draft.delete(DiscardedMirror, order_id)
     for _, group in sorted(draft.state.volume_groups.items()):
         if node_id in group.mirror_ids:
@@ -220,7 +225,7 @@ def forget_cluster(draft: Draft) -> None:
     """Prepare the state of a backup for a new cluster, whose nodes keep the mirrors that they find."""
     for _, group in sorted(draft.state.volume_groups.items()):
         draft.delete_volume_group(group)
-    for order_id in sorted(draft.state.discarded_mirrors):
+    for order_id in sorted(draft.state.mirror_discards):
         draft.delete(DiscardedMirror, order_id)
     for node_id in sorted(draft.state.storage_pools):
         draft.delete(PoolReport, node_id)

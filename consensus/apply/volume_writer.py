@@ -274,9 +274,7 @@ def _bind(draft: Draft, name: str, node_id: str, engine_name: str, line: str) ->
 def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
     """Begin a new epoch, in which the old writer is a mirror, and take the group's tasks from that node."""
     former = group.writer
-    others = [
-        each for each in dict.fromkeys((*group.mirror_ids, former)) if each != to and is_member(draft.state, each)
-    ]
+    others = [each for each in (*group.mirror_ids, former) if each != to and is_member(draft.state, each)]
     changed = replace(group, writer=to, epoch=draft.index, mirrors=tuple(map(Mirror, others)))
     if to != former:
         changed = replace(changed, long_lease_s=0.0, extended_at=0)

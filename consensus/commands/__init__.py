@@ -201,7 +201,6 @@ from consensus.commands.volume_group import (
     FinishFailover,
     FinishHandover,
     ForgetMirrors,
-    GroupPlan,
     PromoteCopy,
     ReportFence,
     ReportMirror,

@@ -40,6 +40,7 @@ image_scan.py        vulnerabilities of images; security_policy.py: which images
 certificate.py       certificates of domains; domain_settings.py: settings of domains
 secret.py            secrets; config_file.py: config files; versions.py: their versions
 volume.py            volumes; backup.py: their scheduled backups; volume_copy.py: their live, kept and discarded copies
+volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none
 node.py              nodes
 cloud_provider.py    cloud providers; cloud_machine.py: machines that the cluster creates there

@@ -4,7 +4,7 @@ policy    what users ask for a volume
 group     the volumes that are mounted together. They have one writer, are copied at one instant, and move together.
 mirror    a read-only copy of a group on another node; users call it a copy
 round     the snapshots of a group at one instant, which the writer sends to its mirrors. The state has no rounds.
-epoch     the log index at which a group got its writer or its volumes. Mirrors refuse rounds of other epochs.
+epoch     the log index at which a group got its writer, volumes or fence. Mirrors refuse rounds of other epochs.
 handover  a planned move, which loses nothing
 failover  the promotion of a mirror after the loss of the writer
 """

@@ -26,5 +26,6 @@ sealed.py           where the replicated state has values that the member key se
 stop_order.py       the order in which apps that are stopped or deleted together end
 stranded.py         tasks whose data is on a node that cannot run them, and the ways out
 volume_copies.py    questions about the copies of volumes' data, and the words for users about them
+volume_groups.py    which volumes are mounted together, and how many copies they are to have
 writers.py          which tasks may write to a volume at the same time
 """

@@ -24,7 +24,7 @@ def find_group(state: State, volume: str) -> VolumeGroup | None:
 
 
 def list_task_groups(state: State, task: Task) -> list[VolumeGroup]:
-    """Return the groups of the volumes that the task mounts. There are several only until the leader has joined them."""
+    """Return the groups of the task's volumes. There are several only until the leader has joined them."""
     if not state.volume_groups:
         return []
     ids = {state.group_by_volume.get(mount.name, "") for mount in state.resolve_spec(task).all_volumes}

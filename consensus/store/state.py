@@ -178,7 +178,7 @@ class State(Struct, frozen=True, kw_only=True):
     discarded_copies: Annotated[Map[str, DiscardedCopy], Table(key="id", level=4)] = Map()
     volume_policies: Annotated[Map[str, VolumePolicy], Table(key="volume", level=4)] = Map()
     volume_groups: Annotated[Map[str, VolumeGroup], Table(key="id", indexed=True, level=4)] = Map()
-    discarded_mirrors: Annotated[Map[str, DiscardedMirror], Table(key="id", level=4)] = Map()
+    mirror_discards: Annotated[Map[str, DiscardedMirror], Table(key="id", level=4)] = Map()
     storage_pools: Annotated[Map[str, PoolReport], Table(key="node_id", level=4)] = Map()
     upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
 
