@@ -21,7 +21,11 @@ def deletions(state: State, tenant: Tenant, *, volumes: bool) -> Iterator[Operat
     """List the deletions in an order that the cluster accepts. Services of apps end with them."""
     tables = _TABLES + _DATA if volumes else _TABLES
     for table in tables:
-        for key in sorted(getattr(state, table)):
+        keys = sorted(getattr(state, table))
+        if table == "volumes":
+            # They would be gone with their volume, and their own deletion would then fail the batch.
+            keys.sort(key=lambda key: not state.volumes[key].is_automatic_snapshot)
+        for key in keys:
             namespace = find_namespace(state, table, key)
             if namespace not in tenant.namespaces or (table == "services" and state.apps_by_service.get(key)):
                 continue

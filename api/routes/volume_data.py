@@ -27,7 +27,7 @@ from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
-from consensus.model.volume import Volume
+from consensus.model.volume import BEFORE_UPDATE, Volume
 from consensus.queries.namespaces import map_homes
 from consensus.queries.volume_copies import describe_absent, find_live_copy, list_blocking_users, records_copies
 from consensus.store.names import find_or_make_key
@@ -272,6 +272,8 @@ async def take_snapshot(call: Call) -> Response:
     source, body = _find(call), await call.decode_body(CopyBody)
     if source.snapshot:
         raise Conflict(f"volume {source.name!r} is a snapshot already")
+    if BEFORE_UPDATE in body.labels:
+        raise InvalidRequest(f"labels: expected other keys than {BEFORE_UPDATE}, which marks automatic snapshots")
     return await _copied(call, source, body, snapshot=True)
 
 
@@ -317,9 +319,11 @@ async def roll_back(call: Call) -> Response:
         raise InvalidRequest(f"snapshot: expected a snapshot of {volume.name!r}, got {body.snapshot!r}")
     node_id = _home(volume)
     _refuse_users(call, volume, node_id)
-    if snapshot.node_id != node_id:
-        raise Conflict(f"snapshot {snapshot.name!r} is on node {snapshot.node_id}, the volume on {node_id}")
     fill = partial(call.deps.nodes.call, node_id, COPY, CopyRequest(snapshot.name, volume.name))
+    if snapshot.node_id != node_id:
+        if not records_copies(call.state):
+            raise Conflict(f"snapshot {snapshot.name!r} is on node {snapshot.node_id}, the volume on {node_id}")
+        fill = partial(call.deps.nodes.call, node_id, FETCH, FetchRequest(volume.name, _home(snapshot), snapshot.name))
     return await _restored(call, volume, node_id, fill, f"Volume restored to snapshot {short(snapshot.name)}")
 
 

@@ -37,6 +37,7 @@ service.py         services and their virtual addresses
 setting.py         settings of the whole cluster
 task.py            tasks; slots.py: their places in an app
 tenant.py          tenants and their quotas
+update_snapshot.py the snapshots of volumes before updates
 user.py            users, API keys and revoked tokens
 volume.py          volumes; anonymous_volume.py: those that no spec names
 volume_data.py     other data for volumes; volume_copy.py: the records of their copies
@@ -86,6 +87,7 @@ from consensus.apply import (
     subnets,
     task,
     tenant,
+    update_snapshot,
     user,
     volume,
     volume_copy,
@@ -160,6 +162,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.RestoreKeptCopy: volume_data.restore_kept,
     commands.ClaimCopy: volume_data.claim,
     commands.DeleteKeptCopy: volume_copy.delete_kept,
+    commands.RecordUpdateSnapshot: update_snapshot.record,
     commands.RenewCopy: volume_copy.renew,
     commands.ReportCopies: volume_copy.report,
     commands.DeleteVolume: volume.delete,

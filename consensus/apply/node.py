@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import subnets, volume_group
+from consensus.apply import subnets, update_snapshot, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import release
 from consensus.commands import (
@@ -177,6 +177,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     _change_status(draft, node, NodeStatus.LEFT, "removed")
     draft.delete_node(node.id)
     volume_group.forget_node(draft, node.id)
+    update_snapshot.forget_node(draft, node.id)
     subnets.settle(draft)
     return Done()
 

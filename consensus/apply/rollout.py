@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from consensus.apply import update_snapshot
 from consensus.apply.data_pins import pinned, without_live_pins
 from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook, stop_hooks
@@ -129,6 +130,8 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     else:
         app = end_standby(draft, app)
         revisions = (app.revision,) if same else tuple(draft.put_spec(spec) for spec in specs)
+        if not same:
+            _order_snapshots(draft, app, deployment, specs, revisions)
     for spec in specs:
         # The volumes must exist before the first replica is placed. Otherwise each node would create its own.
         provide_volumes(draft, spec)
@@ -156,6 +159,20 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     if hooks is not None and hooks.pre is not None:
         return put_deployment(draft, begin_hook(draft, app, deployment, "pre"), message="the pre hook runs")
     return start(draft, app, deployment)
+
+
+def _order_snapshots(
+    draft: Draft, app: App, deployment: Deployment, specs: list[AppSpec], revisions: tuple[int, ...]
+) -> None:
+    """Make snapshots of the app's volumes due. The leader's deployments, for new secrets and configs, make none."""
+    volumes = update_snapshot.list_covered_volumes(draft.state, app, specs)
+    earlier = (draft.state.specs[app.name, entry.revision] for entry in app.history)
+    is_repair = bool(volumes) and (bool(app.failed_rollout) or any(alike(spec, specs[0]) for spec in earlier))
+    for volume in volumes:
+        if deployment.reason:
+            update_snapshot.extend_due(draft, volume, app, revisions)
+        else:
+            update_snapshot.make_due(draft, volume, app, revisions, is_repair=is_repair)
 
 
 def must_roll(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import backup, volume_copy, volume_group
+from consensus.apply import backup, update_snapshot, volume_copy, volume_group
 from consensus.apply.draft import Draft
 from consensus.commands import CreateVolume, DeleteVolume, SealMountOptions, SetVolumePolicy
 from consensus.model.app_spec import AppSpec
@@ -102,6 +102,7 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
     refusal = None if command.force else used_by(volume.name, draft.state.list_volume_users(volume.name))
     if refusal is None:
         backup.forget_of(draft, volume.name)
+        update_snapshot.forget_volume(draft, volume)
         volume_group.leave_group(draft, volume.name, deleted=True)
         volume_copy.delete_data(draft, volume)
         draft.delete(Volume, volume.name)

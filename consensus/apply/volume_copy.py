@@ -1,6 +1,7 @@
 """The records of volumes' copies, and the alerts about them.
 
-Only `discard` lets a node remove data. Its callers are a user's deletion of a volume or a kept copy, and a move.
+Only `discard` lets a node remove data. Its callers are a user's deletion of a volume or a kept copy, a move, and the
+limit of automatic snapshots.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ def retire(draft: Draft, volume: Volume, node_id: str, reason: KeptReason) -> No
     copy = find_live_copy(draft.state, volume.name, node_id)
     if copy is None:
         return
-    _delete_live(draft, copy)
+    forget_live(draft, copy)
     # A copy that is new or missing is reported like any unknown one, should it turn up.
     if copy.status == "present" and copy_id(copy.engine_name) not in draft.state.kept_copies:
         found = FoundCopy(volume=volume.name, namespace=volume.namespace, engine_name=copy.engine_name, reason=reason)
@@ -82,7 +83,7 @@ def retire(draft: Draft, volume: Volume, node_id: str, reason: KeptReason) -> No
 
 def discard(draft: Draft, volume: Volume, copy: LiveCopy, *, moved: bool = False) -> None:
     """End a live copy, and let its node remove the data."""
-    _delete_live(draft, copy)
+    forget_live(draft, copy)
     draft.put(
         DiscardedCopy(
             id=copy_id(copy.engine_name),
@@ -151,7 +152,8 @@ def _put_live(
         _update_missing_alert(draft, volume)
 
 
-def _delete_live(draft: Draft, copy: LiveCopy) -> None:
+def forget_live(draft: Draft, copy: LiveCopy) -> None:
+    """Delete the record of a live copy. If its node finds the data, that is reported as a kept copy."""
     draft.delete(LiveCopy, copy.id)
     if copy.status == "missing":
         _update_missing_alert(draft, copy.volume)

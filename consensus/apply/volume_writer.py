@@ -24,7 +24,6 @@ from consensus.commands import (
 from consensus.encoding.timestamp import format_utc
 from consensus.model.event import EventType
 from consensus.model.namespace import short
-from consensus.model.task import Task
 from consensus.model.volume_copy import copy_id, is_pooled
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
@@ -36,6 +35,7 @@ from consensus.queries.volume_groups import (
     has_lost_writer,
     is_in_pool,
     list_group_tasks,
+    list_placed_users,
     list_with_data,
 )
 
@@ -123,7 +123,7 @@ def stop_for_handover(draft: Draft, command: StopForHandover) -> AnyOutcome:
     if isinstance(found, Refusal):
         return found
     group, handover = found
-    users = _list_users(draft, group)
+    users = list_placed_users(draft.state, group)
     if run := next((each.run for each in users if each.run), ""):
         return conflict(f"run {run} uses the volumes, so the move waits for its end")
     draft.put_volume_group(replace(group, handover=replace(handover, stage="stopping")))
@@ -132,18 +132,12 @@ def stop_for_handover(draft: Draft, command: StopForHandover) -> AnyOutcome:
     return Done()
 
 
-def _list_users(draft: Draft, group: VolumeGroup) -> list[Task]:
-    """Return the tasks whose containers may use the group's volumes, now or after a restart."""
-    placed = (each for each in list_group_tasks(draft.state, group) if each.node_id is not None)
-    return [each for each in placed if not each.ended and not draft.state.has_done_its_work(each)]
-
-
 def finish_handover(draft: Draft, command: FinishHandover) -> AnyOutcome:
     found = _require_handover(draft, command)
     if isinstance(found, Refusal):
         return found
     group, handover = found
-    if not group.is_stopping or _list_users(draft, group):
+    if not group.is_stopping or list_placed_users(draft.state, group):
         return conflict("containers still use the volumes")
     names = [name for name in group.volumes if handover.reason != "pool" or not is_in_pool(draft.state, name)]
     if refusal := _check_copies(draft, names, command.engine_names):

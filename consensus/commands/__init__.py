@@ -184,6 +184,7 @@ from consensus.commands.volume import (
     CreateVolume,
     DeleteKeptCopy,
     DeleteVolume,
+    RecordUpdateSnapshot,
     RenewCopy,
     ReportCopies,
     ResetVolume,
@@ -285,6 +286,7 @@ AnyCommand = (
     | DeleteKeptCopy
     | ClaimCopy
     | RenewCopy
+    | RecordUpdateSnapshot
     | SetVolumePolicy
     | BeginHandover
     | CancelHandover

@@ -90,6 +90,15 @@ class RenewCopy(Command, frozen=True):
     engine_name: str
 
 
+class RecordUpdateSnapshot(Command, frozen=True):
+    """A node has taken the due snapshot `name` of `volume`. Without `engine_name`, none is needed any more."""
+
+    volume: str
+    name: str
+    node_id: str
+    engine_name: str = ""
+
+
 class ReportCopies(Command, frozen=True):
     """What a node's engine has, as far as it differs from the records.
 

@@ -41,6 +41,7 @@ certificate.py       certificates of domains; domain_settings.py: settings of do
 secret.py            secrets; config_file.py: config files; versions.py: their versions
 volume.py            volumes; backup.py: their scheduled backups; volume_copy.py: their live, kept and discarded copies
 volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
+update_snapshot.py   the snapshots of volumes before updates of their apps
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none
 node.py              nodes
 cloud_provider.py    cloud providers; cloud_machine.py: machines that the cluster creates there

@@ -21,6 +21,8 @@ from consensus.model.namespace import DEFAULT
 from consensus.model.quantity import Memory, memory_bytes
 
 TYPES = ("local", "hostpath", "nfs", "network", "ephemeral")
+BEFORE_UPDATE = "hivemind.before-update"
+"""The label with the app of an automatic snapshot. Users cannot give it to their own snapshots."""
 _USED_BY = {
     "size": ("local", "ephemeral"),
     "node_id": ("local", "hostpath"),
@@ -121,6 +123,11 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Whether two containers can write to the same data. Snapshots are read-only, and ephemeral volumes belong to
         one container each."""
         return not self.snapshot and self.type != "ephemeral"
+
+    @property
+    def is_automatic_snapshot(self) -> bool:
+        """Whether a node took this snapshot before an update. It counts in no quota, and keeps no machine."""
+        return self.snapshot and BEFORE_UPDATE in self.labels
 
     def is_snapshot_of(self, name: str) -> bool:
         return self.snapshot and self.cloned_from == name

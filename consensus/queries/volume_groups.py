@@ -42,6 +42,12 @@ def list_group_tasks(state: State, group: VolumeGroup) -> list[Task]:
     return [tasks[task_id] for task_id in sorted(tasks)]
 
 
+def list_placed_users(state: State, group: VolumeGroup) -> list[Task]:
+    """Return the tasks whose containers may use the group's volumes, now or after a restart."""
+    placed = (each for each in list_group_tasks(state, group) if each.node_id is not None)
+    return [each for each in placed if not each.ended and not state.has_done_its_work(each)]
+
+
 def find_policy(state: State, volume: str) -> VolumePolicy:
     """Return the volume's own policy. A local volume without one has the cluster's until it gets data."""
     policy = state.volume_policies.get(volume)

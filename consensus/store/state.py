@@ -50,6 +50,7 @@ from consensus.model.service import Service
 from consensus.model.setting import Setting
 from consensus.model.task import Task
 from consensus.model.tenant import Tenant, Use
+from consensus.model.update_snapshot import UpdateSnapshots
 from consensus.model.upgrade import Upgrade
 from consensus.model.user import ApiKey, RevokedToken, User
 from consensus.model.volume import Volume
@@ -176,6 +177,7 @@ class State(Struct, frozen=True, kw_only=True):
         Map[str, KeptCopy], Table(key="id", kind="kept-copy", namespace=_get_own_namespace, level=4)
     ] = Map()
     discarded_copies: Annotated[Map[str, DiscardedCopy], Table(key="id", level=4)] = Map()
+    update_snapshots: Annotated[Map[str, UpdateSnapshots], Table(key="volume", level=4)] = Map()
     volume_policies: Annotated[Map[str, VolumePolicy], Table(key="volume", level=4)] = Map()
     volume_groups: Annotated[Map[str, VolumeGroup], Table(key="id", indexed=True, level=4)] = Map()
     mirror_discards: Annotated[Map[str, DiscardedMirror], Table(key="id", level=4)] = Map()

@@ -80,7 +80,7 @@ def _use(state: State, table: str, key: str) -> tuple[str, Use]:
             return app.spec.namespace, _compute_app_use(state, app)
         case Job() as job:
             return job.spec.namespace, _compute_job_use(state, job)
-        case Volume(type="local") as volume:
+        case Volume(type="local") as volume if not volume.is_automatic_snapshot:
             return volume.namespace, Use(storage_bytes=volume.size_bytes or 0, without_size=int(volume.size is None))
         case ClusterImage() as image:
             return image.namespace, Use(storage_bytes=image.versions[0].size_bytes if image.versions else 0)

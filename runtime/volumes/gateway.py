@@ -45,11 +45,15 @@ class CopyRequest(Struct, frozen=True):
     name: str
 
 
-class FetchRequest(Struct, frozen=True):
-    """Copy the volume's data from `node_id` to the node that gets this request."""
+class FetchRequest(Struct, frozen=True, omit_defaults=True):
+    """Copy the volume's data from `node_id` to the node that gets this request.
+
+    With `snapshot`, which needs feature level 4, the volume gets the data of that snapshot on `node_id` instead.
+    """
 
     name: str
     node_id: str
+    snapshot: str = ""
 
 
 class RestoreStoredRequest(Struct, frozen=True):
@@ -104,8 +108,8 @@ class VolumeGateway:
         return self._local.backup(request.name, request.compression, moving=request.moving, kept=request.kept)
 
     async def _fetch(self, request: FetchRequest) -> ArrivedData:
-        move = BackupRequest(request.name, "zstd", moving=True)
-        async with self._nodes.call_streaming(request.node_id, BACKUP, move) as pieces:
+        wanted = BackupRequest(request.snapshot or request.name, "zstd", moving=not request.snapshot)
+        async with self._nodes.call_streaming(request.node_id, BACKUP, wanted) as pieces:
             return await self._local.restore(request.name, pieces)
 
     def backup(self, node_id: str, name: str, compression: Compression, *, kept: str = "") -> Download:

@@ -305,7 +305,7 @@ class FakeNodes:
             images.PRUNE: lambda node, request: world.images.prune(node, **asdict(request)),
             volumes.USAGE: lambda node, name: world.volumes.usage(node, name),
             volumes.COPY: lambda node, request: world.volumes.copy(node, *astuple(request)),
-            volumes.FETCH: lambda node, request: world.volumes.move(request.name, source=request.node_id, target=node),
+            volumes.FETCH: lambda node, request: world.volumes.fetch(node, *astuple(request)),
             volumes.ARRIVED: lambda node, name: world.volumes.arrived(node, name),
             volumes.STORED: lambda node, name: world.volumes.stored(node, name),
             volumes.RESTORE_STORED: lambda node, request: world.volumes.restore_stored(node, *astuple(request)),

@@ -63,8 +63,8 @@ class FakeVolumes:
         self.held[node_id, name] = self._get(node_id, source)
         return ArrivedData(len(self.held[node_id, name]), 1, self.engine_name)
 
-    async def move(self, name: str, *, source: str, target: str) -> ArrivedData:
-        self.held[target, name] = self._get(source, name)
+    async def fetch(self, target: str, name: str, source: str, snapshot: str) -> ArrivedData:
+        self.held[target, name] = self._get(source, snapshot or name)
         return ArrivedData(len(self.held[target, name]), 1, self.engine_name)
 
     async def stored(self, node_id: str, schedule: str) -> list[StoredBackup]:

@@ -40,6 +40,16 @@ async def filled(admin: Any, world: Any, node: str) -> CopyName:
     return name
 
 
+async def test_a_volume_that_has_moved_returns_to_a_snapshot_on_its_former_node(admin: Any, world: Any) -> None:
+    await filled(admin, world, "node-1")
+    world.volumes.held["node-1", "shop/v"] = b"monday"
+    assert (await admin.send("POST", "/volumes/v/snapshots?namespace=shop", {"name": "monday"}))[0] == 201
+    await world.propose(commands.BindVolume("shop/v", "node-1", "node-2", "moved"))
+    world.volumes.held["node-1", "shop/v"] = world.volumes.held["node-2", "shop/v"] = b"changed"
+    status, done = await admin.send("POST", "/volumes/v/rollback?namespace=shop", {"snapshot": "monday"})
+    assert (status, done["node_id"], world.volumes.held["node-2", "shop/v"]) == (200, "node-2", b"monday")
+
+
 async def test_a_copy_is_listed_read_restored_and_deleted(admin: Any, world: Any) -> None:
     await filled(admin, world, "node-2")
     key = await keep(world)

@@ -90,6 +90,22 @@ async def test_clones_and_snapshots_are_separate_volumes(admin: Any, world: Any)
     assert (status, error["message"].startswith("snapshot: expected")) == (400, True)
 
 
+async def test_older_nodes_are_not_asked_for_a_snapshot_on_another_node(admin: Any, world: Any) -> None:
+    await world.add_node("node-2")
+    await make(admin, world)
+    assert (await admin.send("POST", "/volumes/v/snapshots", {"name": "monday"}))[0] == 201
+    assert (await admin.send("POST", "/volumes/v/move", {"node": "node-2"}))[0] == 200
+    assert (await admin.send("POST", "/volumes/v/rollback", {"snapshot": "monday"}))[0] == 409
+
+
+async def test_a_snapshot_cannot_pose_as_an_automatic_one(admin: Any, world: Any) -> None:
+    """It would count in no quota."""
+    await make(admin, world)
+    body = {"name": "monday", "labels": {"hivemind.before-update": "db"}}
+    status, error = await admin.send("POST", "/volumes/v/snapshots", body)
+    assert (status, error["message"].startswith("labels: expected")) == (400, True)
+
+
 async def test_a_move_changes_the_volumes_node_after_copying_the_data(admin: Any, world: Any) -> None:
     await world.add_node("node-2")
     await make(admin, world)

@@ -10,6 +10,7 @@ from consensus.commands import PlaceTasks, RemoveNode, SetMaintenance
 from consensus.log.entry import CommandId
 from consensus.model.node import Node, NodeStatus
 from consensus.queries.drain import count_available, is_held
+from consensus.queries.update_snapshots import is_in_use
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -36,7 +37,8 @@ def volumes_on(state: State, node_id: str) -> str:
     bound = {name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id}
     # The volume of a global app has data on each node.
     copies = (copy for copy in state.live_copies.values() if copy.node_id == node_id and copy.status == "present")
-    volumes = sorted(bound | {copy.volume for copy in copies})
+    automatic = {name for name in bound if state.volumes[name].is_automatic_snapshot and not is_in_use(state, name)}
+    volumes = sorted((bound | {copy.volume for copy in copies}) - automatic)
     if volumes:
         return f"it has the data of volume {', '.join(volumes[:3])}"
     kept = sorted(key for key, copy in state.kept_copies.items() if copy.node_id == node_id)

@@ -1,0 +1,155 @@
+"""Makes snapshots due before updates, records them, and deletes those that newer ones replace."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from consensus.apply import volume_copy
+from consensus.apply.draft import Draft
+from consensus.commands import RecordUpdateSnapshot
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.model.update_snapshot import UpdateSnapshot, UpdateSnapshots
+from consensus.model.volume import BEFORE_UPDATE, Volume
+from consensus.model.volume_copy import copy_id
+from consensus.outcomes import AnyOutcome, Done, conflict
+from consensus.queries.namespaces import map_homes
+from consensus.queries.update_snapshots import get_snapshot_limit, is_in_use, list_update_snapshots
+from consensus.queries.volume_copies import find_live_copy, is_away, is_member, list_live_copies
+from consensus.queries.volume_groups import is_in_pool
+from consensus.store.names import make_key
+from consensus.store.state import State
+
+_LONGEST_STEM = 45
+"""With ``-before-`` and ten digits, a name has the 63 characters that it may have."""
+
+
+def list_covered_volumes(state: State, app: App, specs: Iterable[AppSpec]) -> list[Volume]:
+    """Return the volumes that get a snapshot if `app` is updated to `specs`: those with data in a pool."""
+    if not state.storage_pools or not get_snapshot_limit(state):
+        return []
+    names: set[str] = set()
+    for mount in (mount for spec in specs for mount in spec.all_volumes if not mount.read_only):
+        names.update(filter(mount.may_mean, state.volumes) if mount.per_replica else [mount.name])
+    if (anonymous := state.app_volumes.get(app.name)) is not None:
+        names.update(mount.volume for slot in anonymous.slots.values() for mount in slot.used)
+    pooled = (state.volumes[name] for name in sorted(names) if is_in_pool(state, name))
+    return [
+        volume
+        for volume in pooled
+        if not volume.snapshot and (copy := find_live_copy(state, volume.name, volume.node_id)) and copy.status != "new"
+    ]
+
+
+def make_due(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...], *, is_repair: bool) -> None:
+    """Have the volume's node take a snapshot before a container of `revisions` writes to it."""
+    state = draft.state
+    known = list_update_snapshots(state, volume.name)
+    # An earlier update that never started a container has left the data as it was.
+    is_repair = is_repair and all(each.is_repair for each in known if each.due_for and each.app == app.name)
+    word = f"{short(volume.name)[:_LONGEST_STEM]}-before-{draft.mint()}"
+    name = make_key(map_homes(state, "volumes"), volume.namespace, word)
+    others = [each for each in known if not each.due_for or (each.app != app.name and each.app in state.apps)]
+    _put(draft, volume.name, [*others, UpdateSnapshot(name=name, app=app.name, due_for=revisions, is_repair=is_repair)])
+
+
+def extend_due(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...]) -> None:
+    """Let `revisions` wait for the snapshot for which the app's present revision still waits, as in a stopped app."""
+    extended = [
+        replace(each, due_for=(app.revision, *revisions))
+        if each.app == app.name and app.revision in each.due_for
+        else each
+        for each in list_update_snapshots(draft.state, volume.name)
+    ]
+    _put(draft, volume.name, extended)
+
+
+def record(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
+    state, name = draft.state, command.name
+    known = list_update_snapshots(state, command.volume)
+    due = next((each for each in known if each.name == name and each.due_for), None)
+    if due is None:
+        return conflict(f"snapshot {short(name)!r} is no longer due")
+    others = [each for each in known if each is not due]
+    if not command.engine_name:
+        _put(draft, command.volume, others)
+        return Done()
+    volume = state.volumes[command.volume]
+    if volume.node_id != command.node_id:
+        return conflict(f"volume {short(volume.name)!r} is on node {volume.node_id} by now")
+    if name in state.volumes or copy_id(command.engine_name) in state.discarded_copies:
+        return conflict(f"the name of snapshot {short(name)!r} is taken, or its data is being removed")
+    snapshot = Volume(
+        name=name,
+        namespace=volume.namespace,
+        size=volume.size,
+        without_quota=volume.without_quota,
+        labels={BEFORE_UPDATE: short(due.app)},
+        created_at_s=draft.time_s,
+        node_id=command.node_id,
+        cloned_from=volume.name,
+        snapshot=True,
+    )
+    draft.put(snapshot)
+    volume_copy.make_live(draft, name, command.node_id, command.engine_name, line=draft.mint())
+    _put(draft, volume.name, [*others, replace(due, due_for=())])
+    _delete_unused(draft, _list_replaced(draft.state, volume.name, due.app))
+    return Done()
+
+
+def _list_replaced(state: State, volume: str, app: str) -> list[str]:
+    """Return the snapshots beyond the limit. Each app has its own, because a stack updates several at once."""
+    taken = [each for each in list_update_snapshots(state, volume) if not each.due_for]
+    own = [each for each in taken if each.app == app or each.app not in state.apps]
+    before_trouble = next((each for each in reversed(own) if not each.is_repair), None)
+    return [each.name for each in own[: -max(1, get_snapshot_limit(state))] if each is not before_trouble]
+
+
+def forget_volume(draft: Draft, volume: Volume) -> None:
+    """Update the records before a user deletes a volume or a snapshot.
+
+    A volume's automatic snapshots go with it. They stay if its data is out of reach, as that data does.
+    """
+    if volume.is_automatic_snapshot:
+        _unlist(draft, volume)
+    elif volume.name in draft.state.update_snapshots:
+        copy = find_live_copy(draft.state, volume.name, volume.node_id)
+        if copy is not None and copy.status == "present" and not is_away(draft.state, copy.node_id):
+            taken = [each.name for each in list_update_snapshots(draft.state, volume.name) if not each.due_for]
+            _delete_unused(draft, taken)
+        _put(draft, volume.name, [])
+
+
+def forget_node(draft: Draft, node_id: str) -> None:
+    """Forget the automatic snapshots on a removed node. If its machine joins again, they are kept copies."""
+    state = draft.state
+    taken = sorted(each.name for row in state.update_snapshots.values() for each in row.snapshots if not each.due_for)
+    _delete_unused(draft, [name for name in taken if state.volumes[name].node_id == node_id])
+
+
+def _delete_unused(draft: Draft, names: Iterable[str]) -> None:
+    for name in names:
+        if not is_in_use(draft.state, name):
+            snapshot = draft.state.volumes[name]
+            for copy in list_live_copies(draft.state, name):
+                if copy.status == "present" and is_member(draft.state, copy.node_id):
+                    volume_copy.discard(draft, snapshot, copy)
+                else:
+                    volume_copy.forget_live(draft, copy)
+            _unlist(draft, snapshot)
+            draft.delete(Volume, name)
+
+
+def _unlist(draft: Draft, snapshot: Volume) -> None:
+    volume = snapshot.cloned_from or ""
+    _put(draft, volume, [each for each in list_update_snapshots(draft.state, volume) if each.name != snapshot.name])
+
+
+def _put(draft: Draft, volume: str, snapshots: Sequence[UpdateSnapshot]) -> None:
+    if snapshots:
+        draft.put(UpdateSnapshots(volume, tuple(snapshots)))
+    elif volume in draft.state.update_snapshots:
+        draft.delete(UpdateSnapshots, volume)
