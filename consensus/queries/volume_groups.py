@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from consensus.model.container_values import capability
 from consensus.model.setting import section_of
 from consensus.model.task import Task
 from consensus.model.volume_copy import is_pooled
@@ -109,6 +110,16 @@ def has_lost_writer(state: State, group: VolumeGroup) -> bool:
     """Return whether the writer is away, or does not find the data of a volume."""
     copies = (find_live_copy(state, name, group.writer) for name in group.keys)
     return is_away(state, group.writer) or any(copy is None or copy.status == "missing" for copy in copies)
+
+
+def explain_unfenceable(spec: WorkloadSpec) -> str:
+    """Return why no fence holds a replica, as the rest of a sentence about it; "" if one does."""
+    if spec.network_mode == "host":
+        return "has the host's network"
+    for _, container in spec.containers:
+        if container.privileged or not {"ALL", "NET_ADMIN"}.isdisjoint(map(capability, container.cap_add)):
+            return "may change the rules of its network"
+    return ""
 
 
 def list_mounted(state: State) -> Iterator[Mounted]:

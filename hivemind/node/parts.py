@@ -10,6 +10,9 @@ Nothing runs yet: `Daemon` (daemon.py) starts and stops the parts.
 
 from __future__ import annotations
 
+import time
+from functools import partial
+
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.cluster.orchestrator_deps import CpuCounters, LastLines, LeaderRaft
@@ -31,6 +34,7 @@ from hivemind.observability.export_metrics import of_exports
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
+from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from membership import Membership
 from runtime.agent_config import AgentConfig, starts_for
 from runtime.gateway.client import ContainerGateway
@@ -77,6 +81,8 @@ class Parts:
             agent_config=agent_config,
         )
         self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
+        keeper = VolumeKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, time.time)
+        self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
         self.cloud = CloudParts(core, secrets, cluster.view.agreed_cluster, keys.member_keys, urls, membership)
 
         figures = make_metrics(core, membership, cluster, self.network, self.containers, self.images, self.proxy)
@@ -108,6 +114,7 @@ class Parts:
             *self.host.list_parts(),
             *self.network.list_parts(),
             Part("orchestrator", self.orchestrator.run),
+            Part("volume-groups", self._keep_volumes, optional=False),
             *self.containers.list_parts(),
             *self.certificates.list_parts(),
             *self.images.list_parts(),

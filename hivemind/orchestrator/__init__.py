@@ -39,6 +39,7 @@ scheduler/          chooses the node
 dependencies.py     which apps wait for other apps
 rebalancing.py      moves a running replica to a better node; balance_watch.py decides when to search for one
 dry_run.py          what a deploy would do
+volumes/            the copies of volumes on other nodes, their moves and failovers; it has a loop of its own
 
 Alerts:
 failure_alerts.py   alerts about apps, rollouts and nodes that fail

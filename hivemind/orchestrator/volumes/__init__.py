@@ -1,0 +1,9 @@
+"""The leader's decisions about volumes with copies (`consensus.model.volume_group`). All but `keeper` are pure.
+
+hosts.py      which nodes may have a copy of a group, and which could run its apps
+groups.py     forms the groups, chooses their mirrors, and says whether they need a fence
+handovers.py  begins the moves for drains and into the pool, and gives up those that cannot end
+leases.py     the leases that one term has granted
+failover.py   when a lost writer is replaced, and by which copy
+keeper.py     runs them while this node leads, and answers requests for leases
+"""

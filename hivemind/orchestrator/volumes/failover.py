@@ -1,0 +1,125 @@
+"""When a lost writer is replaced, and by which copy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from msgspec import Struct
+
+from consensus.encoding.timestamp import format_utc
+from consensus.model.namespace import in_command, short
+from consensus.model.volume_group import Failover, Promotion, VolumeGroup
+from consensus.queries.volume_copies import is_away
+from consensus.queries.volume_groups import list_group_tasks, merge_policies
+from consensus.store.state import State
+from hivemind.orchestrator import mass_loss
+from hivemind.orchestrator.volumes.leases import Leases
+from runtime.volumes.mirrors.services import MirrorStatus
+
+
+class Choice(Struct, frozen=True):
+    """The copy to promote, and its rounds by volume."""
+
+    promotion: Promotion
+    rounds: dict[str, str]
+
+
+def choose_copy(
+    state: State,
+    group: VolumeGroup,
+    answers: Mapping[str, Mapping[str, MirrorStatus]],
+    leases: Leases,
+    *,
+    asked_s: float,
+    wall_s: float,
+    can_run: Callable[[str], bool],
+) -> Choice | str:
+    """Return the copy that replaces the group's lost writer, or why none does. The lease must have ended.
+
+    Args:
+        answers: the rounds by key, of each mirror that has answered.
+        asked_s: when the mirrors were asked, by the clock of `leases`.
+        can_run: whether the group's apps could start on a node.
+    """
+    failover = group.failover
+    assert failover is not None
+    asked = [each for each in group.mirror_ids if failover.to in ("", each)]
+    complete = {
+        node_id: {name: answers[node_id][key] for name, key in group.keys.items()}
+        for node_id in asked
+        if node_id in answers and all(key in answers[node_id] for key in group.keys.values())
+    }
+    if not complete:
+        lacks = (f"node {each} {'has none' if each in answers else 'does not answer'}" for each in asked)
+        return f"there is no complete copy ({', '.join(lacks) or 'no other node has had one'})"
+    choices = sorted(
+        (_make_choice(group, node_id, found, leases, asked_s) for node_id, found in complete.items()),
+        key=lambda choice: (-choice.promotion.data_at_s, choice.promotion.lag_s, choice.promotion.node_id),
+    )
+    if not failover.ordered:
+        newest = choices[0].promotion
+        max_loss_s = merge_policies(state, group.volumes).max_loss_s
+        reasons = [_explain_unsafe(group, complete[each.promotion.node_id], each, max_loss_s) for each in choices]
+        choices = [choice for choice, reason in zip(choices, reasons, strict=True) if not reason]
+        if reason := _explain_wait(state, group, wall_s) or ("" if choices else reasons[0]):
+            return f"{reason}; the copy on node {newest.node_id} has the data up to {format_utc(newest.data_at_s)}"
+    # Data counts for more than a place to run: the apps can follow by a handover.
+    equals = (choice for choice in choices if choice.rounds == choices[0].rounds)
+    return next((choice for choice in equals if can_run(choice.promotion.node_id)), choices[0])
+
+
+def _make_choice(
+    group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus], leases: Leases, asked_s: float
+) -> Choice:
+    taken_s = asked_s - max(status.age_s for status in found.values())
+    if group.fence == "armed":
+        alive_s, served_s = leases.compute_last_alive_s(group), leases.compute_end_s(group)
+    else:
+        alive_s = served_s = asked_s
+    promotion = Promotion(
+        former=group.writer,
+        node_id=node_id,
+        data_at_s=min(status.data_at_s for status in found.values()),
+        lag_s=round(max(0.0, alive_s - taken_s), 3),
+        most_lost_s=round(max(0.0, served_s - taken_s), 3),
+    )
+    return Choice(promotion, {name: status.round for name, status in found.items()})
+
+
+def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choice: Choice, max_loss_s: float) -> str:
+    if any(status.epoch != group.epoch for status in found.values()) or len(set(choice.rounds.values())) > 1:
+        return "no copy was completed since the volumes last moved or changed"
+    if choice.promotion.lag_s > max_loss_s:
+        return f"the lag may have been above max_loss ({max_loss_s:g} s)"
+    return ""
+
+
+def _explain_wait(state: State, group: VolumeGroup, wall_s: float) -> str:
+    """Say why no copy is promoted without an order, however new it is; "" if one may be."""
+    if not is_away(state, group.writer):
+        return "the node is up, and its data may turn up again"
+    if group.fence != "armed":
+        return f"it does not fail over by itself ({group.unfenced or 'the writer had not confirmed its fence'})"
+    if mass_loss.pauses_rescheduling(state):
+        return "many nodes were lost at once"
+    node = state.nodes.get(group.writer)
+    for task in list_group_tasks(state, group):
+        app = state.apps.get(task.app)
+        if node is None or app is None or task.node_id != node.id or task.has_completed:
+            continue
+        if app.spec.keep_lost:
+            return f"app {short(app.name)} has keep_lost"
+        if wall_s - node.status_since_s < app.spec.reschedule_after_s:
+            return f"app {short(app.name)} waits for its reschedule_after"
+    return ""
+
+
+def describe_waiting(state: State, group: VolumeGroup, failover: Failover) -> str:
+    """Return the message of the alert about a failover that waits for a person."""
+    name = merge_policies(state, group.volumes).volume
+    cause = "is down" if is_away(state, group.writer) else "does not find the data"
+    return (
+        f"node {group.writer}, which writes volume {short(name)}, {cause}, and no copy has taken over:"
+        f" {failover.problem}. Bring that machine back, or accept the loss of newer data with"
+        f" `hivemind volume promote {in_command(name, group.namespace)}`"
+    )

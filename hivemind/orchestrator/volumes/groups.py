@@ -1,0 +1,269 @@
+"""Forms the groups of volumes, chooses their mirrors, and says whether they need a fence.
+
+A mirror is given up only when those that stay are complete and their nodes are up, and never while the writer is lost.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+from msgspec import Struct, field
+
+from consensus.commands import AnyCommand, ArrangeGroups
+from consensus.commands.volume_group import GroupPlan
+from consensus.model.namespace import in_command, short
+from consensus.model.node import Node, NodeStatus
+from consensus.model.setting import section_of
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE, VolumeGroup, VolumePolicy
+from consensus.model.volume_settings import VolumeSettings
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.volume_copies import is_away, is_member
+from consensus.queries.volume_groups import (
+    can_have_pool,
+    explain_unfenceable,
+    find_group,
+    find_policy,
+    has_lost_writer,
+    is_in_pool,
+    list_mounted,
+    list_with_data,
+    map_companions,
+    merge_policies,
+)
+from consensus.store.state import State
+from hivemind.orchestrator.scheduler.capacity import ReservedCache
+from hivemind.orchestrator.volumes import handovers
+from hivemind.orchestrator.volumes.hosts import Hosts, find_zone
+from runtime.supervision.containment import contained
+
+
+class Plan(Struct, kw_only=True):
+    """What the leader has to do.
+
+    Attributes:
+        shortages: by the volume that names a group, why it has fewer copies than users want.
+        due_at_s: when to plan again although nothing changes, in Unix seconds.
+    """
+
+    commands: list[AnyCommand] = field(default_factory=list)
+    shortages: dict[str, str] = field(default_factory=dict)
+    due_at_s: float = math.inf
+
+
+def list_basis(state: State) -> tuple[object, ...]:
+    """Return the parts of the state that plans depend on; compare them by identity."""
+    own = state.volume_policies, state.volume_groups, state.storage_pools
+    if not state.volume_policies and not state.volume_groups:
+        return own
+    data = state.volumes, state.live_copies, state.app_volumes, state.task_volumes
+    return (*own, *data, state.apps, state.jobs, state.task_ids_by_app, state.nodes, state.settings, state.tenants)
+
+
+class Layout:
+    """Which volumes are mounted together in one state, and by whom."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._reserved = ReservedCache()
+        mounted = list(list_mounted(state))
+        self._companions = map_companions(mounted)
+        self._specs: dict[str, list[WorkloadSpec]] = {}
+        for spec, names in mounted:
+            for name in names:
+                self._specs.setdefault(name, []).append(spec)
+
+    def list_together(self, volume: str) -> tuple[str, ...]:
+        """Return the volumes that belong in one group with `volume`; none while it has no data."""
+        node_id = self._state.volumes[volume].node_id
+        names = [] if node_id is None else list_with_data(self._state, self._companions.get(volume, [volume]), node_id)
+        return tuple(names) if volume in names else ()
+
+    def list_specs(self, volumes: Iterable[str]) -> list[WorkloadSpec]:
+        return [spec for name in volumes for spec in self._specs.get(name, ())]
+
+    def make_hosts(self, volumes: Sequence[str]) -> Hosts:
+        return Hosts(self._state, volumes, self.list_specs(volumes), self._reserved)
+
+
+def make_plan(state: State, wall_s: float) -> Plan:
+    """Plan for all volumes with a policy or a group. An error about one leaves out only its group."""
+    if not state.volume_groups and not any(policy.needs_pool for policy in state.volume_policies.values()):
+        return Plan()
+    planner = _Planner(state, wall_s)
+    asking = (name for name, policy in state.volume_policies.items() if policy.needs_pool)
+    for name in sorted({*asking, *state.group_by_volume}):
+        with contained(f"volume {name}"):
+            planner.look_at(name)
+    return planner.plan
+
+
+class _Planner:
+    def __init__(self, state: State, wall_s: float) -> None:
+        self._state = state
+        self._wall_s = wall_s
+        self._layout = Layout(state)
+        self._replace_after_s = section_of(state.settings, VolumeSettings).replace_after_s
+        self._load = Counter(node_id for group in state.volume_groups.values() for node_id in group.mirror_ids)
+        self._places = Counter(copy.volume for copy in state.live_copies.values())
+        self._seen: set[str] = set()
+        self.plan = Plan()
+
+    def look_at(self, volume: str) -> None:
+        if volume in self._seen:
+            return
+        sets, before = self._gather(volume)
+        if not sets:
+            return
+        state, writer = self._state, str(self._state.volumes[volume].node_id)
+        if is_away(state, writer) or any(group.failover or has_lost_writer(state, group) for group in before):
+            return
+        if moving := next((group for group in before if group.handover is not None), None):
+            # The group stays as it is until the end of the move, unless the move would tear an app's volumes apart.
+            is_whole = all(set(names) <= moving.keys.keys() for names in sets) and len(before) == 1
+            hosts = self._layout.make_hosts(moving.volumes)
+            if cancel := handovers.plan_cancel(state, moving, hosts, is_whole=is_whole):
+                self.plan.commands.append(cancel)
+                return
+            sets = [tuple(moving.volumes)]
+        plans = [plan for names in sets if (plan := self._plan_group(names, writer, before)) is not None]
+        if sorted(plans, key=_get_volumes) != sorted(map(_describe, before), key=_get_volumes):
+            replaced = {group.id: group.epoch for group in before}
+            self.plan.commands.append(ArrangeGroups(writer, replaced, tuple(plans)))
+            return
+        for group in before:
+            command, due_at_s = handovers.plan_begin(state, group, self._layout.make_hosts(group.volumes), self._wall_s)
+            self.plan.commands += [] if command is None else [command]
+            self.plan.due_at_s = min(self.plan.due_at_s, due_at_s)
+
+    def _gather(self, volume: str) -> tuple[list[tuple[str, ...]], list[VolumeGroup]]:
+        """Return the sets of volumes, and the present groups, that must be replaced together with those of `volume`."""
+        sets: set[tuple[str, ...]] = set()
+        groups: dict[str, VolumeGroup] = {}
+        waiting = [volume]
+        while waiting:
+            name = waiting.pop()
+            if name in self._seen:
+                continue
+            self._seen.add(name)
+            if together := self._layout.list_together(name):
+                sets.add(together)
+                waiting += together
+            if (group := find_group(self._state, name)) is not None:
+                groups[group.id] = group
+                waiting += group.keys
+        return sorted(sets), [groups[key] for key in sorted(groups)]
+
+    def _plan_group(self, volumes: tuple[str, ...], writer: str, before: Sequence[VolumeGroup]) -> GroupPlan | None:
+        """Return the plan for volumes that are mounted together; None if they need no group."""
+        state, policy = self._state, merge_policies(self._state, volumes)
+        former = [group for group in before if not group.keys.keys().isdisjoint(volumes)]
+        handover = next((group.handover for group in former if group.handover), None)
+        outside = [name for name in volumes if not is_in_pool(state, name)]
+        to_adopt = outside if policy.copies > 1 else [name for name in outside if find_policy(state, name).needs_pool]
+        obstacle = self._explain_obstacle(volumes, writer, needs_move=bool(to_adopt))
+        if obstacle and (policy.copies > 1 or to_adopt):
+            self._note_shortage(policy, obstacle)
+        if obstacle and not former:
+            return None
+        hosts = self._layout.make_hosts(volumes)
+        mirrors = self._choose_mirrors(writer, policy.copies - 1, former, hosts)
+        if handover is not None and handover.to not in (writer, *mirrors):
+            mirrors.append(handover.to)
+        if not obstacle:
+            self._check_shortage(policy, mirrors, former)
+        if not mirrors and handover is None and (obstacle or not to_adopt) and not self._has_news(former):
+            return None
+        return GroupPlan(volumes, tuple(sorted(mirrors)), self._explain_unfenced(policy, volumes, mirrors))
+
+    def _has_news(self, former: Sequence[VolumeGroup]) -> bool:
+        """Return whether a client that waits for a move may still want to read why it was given up."""
+        until_s = max((group.setback.at_s + handovers.RETRY_S for group in former if group.setback), default=0.0)
+        if until_s > self._wall_s:
+            self.plan.due_at_s = min(self.plan.due_at_s, until_s)
+        return until_s > self._wall_s
+
+    def _explain_obstacle(self, volumes: Sequence[str], writer: str, *, needs_move: bool) -> str:
+        if shared := next((name for name in volumes if self._places[name] > 1), None):
+            return f"each node of a global app has other data in volume {short(shared)}"
+        if needs_move and not can_have_pool(self._state, writer):
+            report = self._state.storage_pools.get(writer)
+            return f"its node {writer} cannot have a storage pool ({report.problem if report else 'not reported'})"
+        return ""
+
+    # -- mirrors
+
+    def _choose_mirrors(self, writer: str, wanted: int, former: Sequence[VolumeGroup], hosts: Hosts) -> list[str]:
+        nodes = self._state.nodes
+        present = sorted({node_id for group in former for node_id in group.mirror_ids if node_id in nodes})
+        current = {mirror.node_id for group in former for mirror in group.mirrors if mirror.current}
+        chosen: list[str] = []
+
+        def rank(node: Node) -> tuple[object, ...]:
+            zone = find_zone(node)
+            neighbours = sum(find_zone(nodes[each]) == zone for each in (writer, *chosen))
+            is_up = node.status is NodeStatus.READY
+            return neighbours, not is_up, node.id not in current, bool(hosts.explain_unfit(node)), self._load[node.id]
+
+        staying = [nodes[each] for each in present if self._may_stay(nodes[each]) and hosts.may_hold(nodes[each])]
+        while staying and len(chosen) < wanted:
+            staying.remove(best := min(staying, key=rank))
+            chosen.append(best.id)
+        others = (nodes[each] for each in sorted(nodes) if each not in (writer, *present))
+        free = [node for node in others if node.schedulable and hosts.may_hold(node)] if len(chosen) < wanted else []
+        while free and len(chosen) < wanted:
+            free.remove(best := min(free, key=rank))
+            chosen.append(best.id)
+            self._load[best.id] += 1
+        is_complete = len(chosen) == wanted and all(
+            each in current and nodes[each].status is NodeStatus.READY for each in chosen
+        )
+        leaving = [] if is_complete else [each for each in present if is_member(self._state, each)]
+        return list(dict.fromkeys((*chosen, *leaving)))
+
+    def _may_stay(self, node: Node) -> bool:
+        if node.status is NodeStatus.LOST:
+            until_s = node.status_since_s + self._replace_after_s
+            if until_s > self._wall_s:
+                self.plan.due_at_s = min(self.plan.due_at_s, until_s)
+            return until_s > self._wall_s
+        return node.status is not NodeStatus.LEFT and not node.draining and not node.evacuated
+
+    def _check_shortage(self, policy: VolumePolicy, mirrors: Sequence[str], former: Sequence[VolumeGroup]) -> None:
+        setback = next((group.setback for group in former if group.setback and group.setback.reason == "pool"), None)
+        away = [each for each in mirrors if is_away(self._state, each)]
+        if setback is not None:
+            self._note_shortage(policy, f"it could not be moved into the storage pool ({setback.problem})")
+        elif len(mirrors) - len(away) < policy.copies - 1:
+            cause = "no further node is ready, can have a storage pool and may run its apps"
+            self._note_shortage(policy, f"node {', '.join(away)} is down" if away else cause)
+
+    def _note_shortage(self, policy: VolumePolicy, cause: str) -> None:
+        volume = self._state.volumes[policy.volume]
+        lack = f"has fewer than its {policy.copies} copies" if policy.copies > 1 else "is not in the storage pool"
+        command = f"hivemind volume inspect {in_command(volume.name, volume.namespace)}"
+        self.plan.shortages[volume.name] = f"volume {short(volume.name)} {lack}: {cause}; see `{command}`"
+
+    # -- fences
+
+    def _explain_unfenced(self, policy: VolumePolicy, volumes: Sequence[str], mirrors: Sequence[str]) -> str:
+        state = self._state
+        if policy.copies == 1 or not mirrors:
+            return "it has no copy on another node"
+        if policy.failover == "manual":
+            return "its failover is set to manual"
+        members = sum(node.status not in (NodeStatus.JOINING, NodeStatus.LEFT) for node in state.nodes.values())
+        if members < LEAST_NODES_TO_FENCE:
+            return f"the cluster has fewer than {LEAST_NODES_TO_FENCE} nodes"
+        specs = self._layout.list_specs(volumes)
+        return min((f"{short(spec.name)} {why}" for spec in specs if (why := explain_unfenceable(spec))), default="")
+
+
+def _describe(group: VolumeGroup) -> GroupPlan:
+    unfenced = group.unfenced if group.fence == "off" else ""
+    return GroupPlan(tuple(group.volumes), tuple(sorted(group.mirror_ids)), unfenced)
+
+
+def _get_volumes(plan: GroupPlan) -> tuple[str, ...]:
+    return plan.volumes

@@ -1,0 +1,112 @@
+"""Which nodes may have a copy of a group of volumes, and which could run its apps."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+
+from consensus.model.affinity import Term, parse_affinity
+from consensus.model.app_spec import AppSpec
+from consensus.model.cloud_machine import ZONE_LABEL
+from consensus.model.job import JobSpec
+from consensus.model.namespace import short
+from consensus.model.node import Node
+from consensus.model.scheduling import SchedulerSettings
+from consensus.model.setting import section_of
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.confinement import is_confined
+from consensus.queries.isolation_needs import needs_isolation
+from consensus.queries.volume_groups import can_have_pool
+from consensus.store.state import State
+from hivemind.orchestrator.scheduler.capacity import Candidate, ReservedCache, millis
+from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
+from hivemind.orchestrator.scheduler.filters import (
+    BelongsTo,
+    Filter,
+    HasCpu,
+    HasMemory,
+    MatchesAffinity,
+    RunsImage,
+    UnreadableAffinity,
+    Untainted,
+    lasting_filters,
+)
+
+_FOR_DATA = (Untainted, BelongsTo, RunsImage, MatchesAffinity, UnreadableAffinity)
+"""Users keep an app off nodes for lasting reasons, such as the country, which also hold for its data."""
+
+
+def find_zone(node: Node) -> str:
+    """Return the node's zone; "" if it has none."""
+    labels = node.all_labels
+    return labels.get(ZONE_LABEL) or labels.get("topology.kubernetes.io/zone") or labels.get("zone", "")
+
+
+class Hosts:
+    """Judges nodes for one group. `specs` are those of the apps and jobs that mount its `volumes`."""
+
+    def __init__(
+        self, state: State, volumes: Collection[str], specs: Iterable[WorkloadSpec], reserved: ReservedCache
+    ) -> None:
+        self._state = state
+        self._volumes = volumes
+        self._reserved = reserved
+        self._settings = section_of(state.settings, SchedulerSettings)
+        self._tenant = state.find_node_tenant(state.volumes[min(volumes)].namespace)
+        by_owner: dict[str, AppSpec] = {}
+        for spec in specs:
+            by_owner.setdefault(spec.name, spec.task_spec if isinstance(spec, JobSpec) else spec)
+        self._specs = [state.apply_defaults(by_owner[name]) for name in sorted(by_owner)]
+        self._filters = [_list_filters(state, spec) for spec in self._specs]
+
+    def may_hold(self, node: Node) -> bool:
+        """Return whether the group's data may be on the node, whatever its present status."""
+        if not can_have_pool(self._state, node.id) or not node.belongs_to(self._tenant):
+            return False
+        candidate = self._make_candidate(node)
+        return all(rule.check(candidate) for rules in self._filters for rule in rules if isinstance(rule, _FOR_DATA))
+
+    def explain_unfit(self, node: Node) -> str:
+        """Say why the group's apps could not start on the node now; "" if they could."""
+        if not node.belongs_to(self._tenant):
+            return f"node {node.id} is not for the tenant of the volume"
+        candidate = self._make_candidate(node)
+        for spec, rules in zip(self._specs, self._filters, strict=True):
+            app = self._state.apps.get(spec.name)
+            if app is None or not spec.replicas:
+                rules = [rule for rule in rules if isinstance(rule, _FOR_DATA)]
+            else:
+                resources = spec.all_resources
+                rules = [*rules, HasCpu(resources.cpu), HasMemory(resources.memory_bytes)]
+            if reason := self._explain_rejection(candidate, spec, rules):
+                return f"{short(spec.name)} cannot run on node {node.id}: {reason}"
+            for _ in range(0 if app is None else min(spec.replicas, 1) if spec.has_own_volumes else spec.replicas):
+                candidate.take(millis(spec.all_resources.cpu), spec.all_resources.memory_bytes)
+        return ""
+
+    def _explain_rejection(self, candidate: Candidate, spec: AppSpec, rules: Sequence[Filter]) -> str:
+        for mount in spec.all_volumes:
+            volume = self._state.volumes.get(mount.name)
+            if volume is not None and volume.type == "hostpath" and volume.node_id not in (None, candidate.node.id):
+                return f"its volume {short(volume.name)} is a directory of node {volume.node_id}"
+        return next((rule.explain(1).removeprefix("1 ") for rule in rules if not rule.check(candidate)), "")
+
+    def _make_candidate(self, node: Node) -> Candidate:
+        return Candidate(node, self._reserved.of(self._state, node.id), self._settings)
+
+
+def _list_filters(state: State, spec: AppSpec) -> list[Filter]:
+    demand = Demand.of(
+        spec,
+        frozenset(),
+        taken_ports=taken_ports(state),
+        tenant=state.find_node_tenant(spec.namespace),
+        guard=find_guard(state, spec.name, spec),
+        restricted=needs_isolation(state, spec.name, spec),
+        confined=is_confined(state, spec.name),
+    )
+    terms: Sequence[Term] | str
+    try:
+        terms = parse_affinity(demand.node_affinity)
+    except ValueError as error:
+        terms = str(error)
+    return lasting_filters(demand, terms)

@@ -1,0 +1,222 @@
+"""Keeps the groups of volumes as their policies say while this node leads, and answers requests for leases."""
+
+from __future__ import annotations
+
+import math
+import operator
+from collections.abc import Callable
+from functools import partial
+
+import structlog
+import trio
+
+from consensus.commands import (
+    AnyCommand,
+    BeginFailover,
+    CancelFailover,
+    DelayFailover,
+    FinishFailover,
+    ResolveAlert,
+)
+from consensus.log.errors import ConsensusError
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.volume_group import Failover, VolumeGroup
+from consensus.outcomes import Refusal
+from consensus.queries.volume_copies import is_away
+from consensus.queries.volume_groups import has_lost_writer, merge_policies
+from consensus.raft.errors import RaftError
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.orchestrator.alerts import raise_alert
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+from hivemind.orchestrator.term import LONGEST_WAIT_S, THREAD_FROM_SIZE
+from hivemind.orchestrator.volumes.failover import Choice, choose_copy, describe_waiting
+from hivemind.orchestrator.volumes.groups import Layout, Plan, list_basis, make_plan
+from hivemind.orchestrator.volumes.leases import Leases
+from runtime.peers.nodes import Nodes
+from runtime.supervision.restarts import keep_running
+from runtime.volumes.mirrors.services import LEASE, MIRROR_STATUS, PREPARE, LeaseRequest, MirrorStatus, PrepareRequest
+from runtime.volumes.results import VolumeError, VolumeUnreachable
+
+log = structlog.get_logger()
+
+LOOK_AGAIN_S = 1.0
+"""The pause after a proposal that failed, and between the questions to the mirrors of a failover that waits."""
+_LEAST_PAUSE_S = 0.05
+_CONFIRM_S = 1.5
+
+
+class VolumeKeeper:
+    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+
+    def __init__(
+        self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
+    ) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._raft = raft
+        self._nodes = nodes
+        self._wall_s = wall_s
+        self._leases: Leases | None = None
+        nodes.serve(LEASE, self._grant)
+
+    async def run(self, *, safe_mode: bool = False) -> None:
+        """Run until cancelled. In safe mode only leases are granted, without which the writers would stop serving."""
+        await while_leading(self._raft, lambda _term: self._lead(safe_mode))
+
+    async def _lead(self, safe_mode: bool) -> None:
+        leases = self._leases = Leases(trio.current_time())
+        try:
+            if safe_mode:
+                await trio.sleep_forever()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(keep_running, "groups of volumes", partial(self._arrange, leases))
+                nursery.start_soon(keep_running, "failovers of volumes", partial(self._watch_writers, leases))
+        finally:
+            self._leases = None
+
+    async def _grant(self, request: LeaseRequest) -> dict[str, float]:
+        leases = self._leases
+        if leases is not None:
+            try:
+                await self._raft.wait_applied(await self._raft.read_barrier(timeout_s=_CONFIRM_S))
+            except RaftError as error:
+                raise VolumeUnreachable(f"node {self._nodes.node_id} cannot confirm that it leads: {error}") from error
+        if leases is None or leases is not self._leases:
+            raise VolumeUnreachable(f"node {self._nodes.node_id} does not lead")
+        return leases.grant(self._fsm.state, request.node_id, request.copies, trio.current_time())
+
+    # -- groups
+
+    async def _arrange(self, leases: Leases) -> None:
+        while True:
+            state, began_s = self._fsm.state, trio.current_time()
+            leases.forget_deleted(state)
+            if len(state.apps) + len(state.tasks) < THREAD_FROM_SIZE or not state.volume_policies:
+                plan = make_plan(state, self._wall_s())
+            else:
+                plan = await trio.to_thread.run_sync(make_plan, state, self._wall_s(), abandon_on_cancel=True)
+            # Under constant changes, planning may use at most a fifth of the time.
+            pause_s = max(_LEAST_PAUSE_S, 4 * (trio.current_time() - began_s))
+            commands = [*plan.commands, *self._plan_alerts(state, plan)]
+            if not all([await self._propose(command) for command in commands]):
+                await trio.sleep(LOOK_AGAIN_S)
+                continue
+            left_s = plan.due_at_s - self._wall_s()
+            with trio.move_on_after(math.inf if left_s == math.inf else min(LONGEST_WAIT_S, max(0.0, left_s))):
+                await self._wait_for_change(list_basis, state)
+            await trio.sleep(pause_s)
+
+    def _plan_alerts(self, state: State, plan: Plan) -> list[AnyCommand]:
+        wanted = {(AlertKind.COPY_MISSING, name): message for name, message in plan.shortages.items()}
+        for group in state.volume_groups.values():
+            if group.failover is not None and group.failover.problem:
+                name = merge_policies(state, group.volumes).volume
+                wanted[AlertKind.FAILOVER_WAITS, name] = describe_waiting(state, group, group.failover)
+        kinds = {AlertKind.COPY_MISSING: Severity.WARNING, AlertKind.FAILOVER_WAITS: Severity.CRITICAL}
+        raised = {alert.topic: alert for alert in state.alerts.values() if alert.kind in kinds}
+        commands: list[AnyCommand] = [ResolveAlert(alert.id) for topic, alert in raised.items() if topic not in wanted]
+        for (kind, name), message in sorted(wanted.items()):
+            if (kind, name) not in raised or raised[kind, name].message != message:
+                about = partial(raise_alert, state, kind, name, severity=kinds[kind], resource=f"volume/{name}")
+                commands.append(about(message=message, wall_s=self._wall_s()))
+        return commands
+
+    # -- failovers
+
+    async def _watch_writers(self, leases: Leases) -> None:
+        busy: set[str] = set()
+
+        async def replace_writer(group_id: str) -> None:
+            await keep_running(f"failover of volume group {group_id}", partial(self._fail_over, group_id, leases))
+            busy.discard(group_id)
+
+        async with trio.open_nursery() as nursery:
+            while True:
+                state = self._fsm.state
+                for group in state.volume_groups.values():
+                    if group.id not in busy and (group.failover is not None or has_lost_writer(state, group)):
+                        busy.add(group.id)
+                        nursery.start_soon(replace_writer, group.id)
+                await self._wait_for_change(_list_writers, state)
+
+    async def _fail_over(self, group_id: str, leases: Leases) -> None:
+        """Return when the group is gone, or has a writer again."""
+        while (group := (state := self._fsm.state).volume_groups.get(group_id)) is not None:
+            is_lost, failover = has_lost_writer(state, group), group.failover
+            if not is_lost and failover is None:
+                return
+            # A daemon that was only killed gets leases until its last one has ended, so its apps go on undisturbed.
+            waits = group.fence != "off" and (failover is not None or is_away(state, group.writer))
+            until_s = leases.compute_end_s(group) if waits else -math.inf
+            if failover is not None and not is_lost:
+                await self._propose(CancelFailover(group.id, failover.id))
+            elif until_s <= trio.current_time():
+                if failover is None:
+                    await self._propose(BeginFailover(group.id, group.epoch))
+                else:
+                    await self._promote(state, group, failover, leases)
+            with trio.move_on_at(until_s if until_s > trio.current_time() else trio.current_time() + LOOK_AGAIN_S):
+                await self._wait_for_change(_list_writers, state)
+
+    async def _promote(self, state: State, group: VolumeGroup, failover: Failover, leases: Leases) -> None:
+        asked_s, answers = trio.current_time(), await self._ask_mirrors(state, group)
+
+        def can_run(node_id: str) -> bool:
+            return not Layout(state).make_hosts(group.volumes).explain_unfit(state.nodes[node_id])
+
+        choice = choose_copy(state, group, answers, leases, asked_s=asked_s, wall_s=self._wall_s(), can_run=can_run)
+        problem = await self._take_over(group, failover, choice) if isinstance(choice, Choice) else choice
+        if problem and (problem != failover.problem or failover.ordered):
+            await self._propose(DelayFailover(group.id, failover.id, failover.ordered, problem))
+
+    async def _ask_mirrors(self, state: State, group: VolumeGroup) -> dict[str, dict[str, MirrorStatus]]:
+        answers: dict[str, dict[str, MirrorStatus]] = {}
+
+        async def ask(node_id: str) -> None:
+            try:
+                answers[node_id] = await self._nodes.call(node_id, MIRROR_STATUS, list(group.keys.values()))
+            except VolumeError as error:
+                log.info("copy_not_asked", volumes=group.volumes, node=node_id, reason=str(error))
+
+        async with trio.open_nursery() as nursery:
+            for node_id in group.mirror_ids:
+                if not is_away(state, node_id):
+                    nursery.start_soon(ask, node_id)
+        return answers
+
+    async def _take_over(self, group: VolumeGroup, failover: Failover, choice: Choice) -> str:
+        """Make the chosen copy the writer. Return the problem of its node; "" if it has none."""
+        node_id = choice.promotion.node_id
+        request = PrepareRequest(group=group.id, epoch=group.epoch, rounds=choice.rounds)
+        try:
+            engine_names = await self._nodes.call(node_id, PREPARE, request)
+        except VolumeError as error:
+            return f"the copy on node {node_id} cannot be used ({error})"
+        if await self._propose(FinishFailover(group.id, failover.id, failover.ordered, engine_names, choice.promotion)):
+            log.warning("volume_failed_over", volumes=group.volumes, node=node_id, lag_s=choice.promotion.lag_s)
+        return ""
+
+    # -- both
+
+    async def _wait_for_change(self, list_parts: Callable[[State], tuple[object, ...]], seen: State) -> None:
+        parts = list_parts(seen)
+        while all(map(operator.is_, list_parts(self._fsm.state), parts)):
+            await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    async def _propose(self, command: AnyCommand) -> bool:
+        """Return whether the command was accepted. The caller looks at the state again in any case."""
+        try:
+            outcome = (await self._proposer.propose(command)).outcome
+        except ConsensusError as error:
+            log.info("volume_plan_failed", command=type(command).__name__, reason=str(error))
+            return False
+        if isinstance(outcome, Refusal):
+            log.info("volume_plan_refused", command=type(command).__name__, reason=outcome.message)
+        return not isinstance(outcome, Refusal)
+
+
+def _list_writers(state: State) -> tuple[object, ...]:
+    return (state.volume_groups, state.nodes, state.live_copies) if state.volume_groups else (state.volume_groups,)

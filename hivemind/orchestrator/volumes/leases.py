@@ -1,0 +1,56 @@
+"""The leases that one term of leadership has granted. Times are those of this node's monotonic clock.
+
+A writer counts its lease from before its request. The leader confirms that it still leads after it has got the
+request, so a lease of an earlier term ends no later than one that was granted at the beginning of this term.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from consensus.model.volume_group import LEASE_S, RENEW_S, VolumeGroup
+from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.volume_groups import find_group
+from consensus.store.state import State
+
+_CLOCK_RATIO = 1.02
+"""How much faster this node's clock may run than the writer's."""
+
+
+class Leases:
+    """`began_s`: a time at which this node already led."""
+
+    def __init__(self, began_s: float) -> None:
+        self._began_s = began_s
+        self._granted_s: dict[str, float] = {}
+
+    def grant(self, state: State, node_id: str, copies: Mapping[str, str], now_s: float) -> dict[str, float]:
+        """Return the seconds by engine name for those of `copies` (volumes by engine name) that may go on serving.
+
+        `state` must have all entries that were committed when the request arrived.
+        """
+        granted = {}
+        for engine_name, name in copies.items():
+            copy, group = find_live_copy(state, name, node_id), find_group(state, name)
+            if copy is None or copy.engine_name != engine_name:
+                continue
+            if group is None or (group.writer == node_id and group.failover is None):
+                granted[engine_name] = LEASE_S if group is None else group.lease_s
+                self._granted_s[name] = now_s
+        return granted
+
+    def forget_deleted(self, state: State) -> None:
+        self._granted_s = {name: at_s for name, at_s in self._granted_s.items() if name in state.volumes}
+
+    def compute_end_s(self, group: VolumeGroup) -> float:
+        """Return when the kernel of an armed group's writer has stopped its traffic, unless it gets a further lease."""
+        return max(self._find_last_s(group), self._began_s) + group.lease_s * _CLOCK_RATIO
+
+    def compute_last_alive_s(self, group: VolumeGroup) -> float:
+        """Return the latest time at which a writer that has died can have served: it would have asked again."""
+        if group.long_lease_s:
+            return self.compute_end_s(group)
+        return max(self._find_last_s(group) + RENEW_S, self._began_s)
+
+    def _find_last_s(self, group: VolumeGroup) -> float:
+        return max(self._granted_s.get(name, float("-inf")) for name in group.keys)

@@ -1,0 +1,403 @@
+"""The leader's plans for volumes with copies, applied to a real state machine."""
+
+import pytest
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.commands.volume_group import GroupPlan
+from consensus.log.features import LEVEL
+from consensus.model.mounts import VolumeMount
+from consensus.model.node import NodeStatus
+from consensus.model.volume import Volume
+from consensus.model.volume_copy import CopyName, is_pooled
+from consensus.model.volume_group import LEASE_S, PoolReport, VolumePolicy
+from consensus.model.wait import AwaitsMove
+from consensus.outcomes import Refusal
+from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.volume_groups import find_group, is_in_pool
+from hivemind.orchestrator import placement, replicas, rescheduling
+from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.volumes.failover import Choice, choose_copy
+from hivemind.orchestrator.volumes.groups import make_plan
+from hivemind.orchestrator.volumes.leases import Leases
+from runtime.volumes.mirrors.services import MirrorStatus
+from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+
+
+class Cluster(Feed):
+    """Nodes n1, n2, … with pools. Volumes get their data on n1."""
+
+    def __init__(self, nodes=3, zones=""):
+        super().__init__()
+        self.later_s = 0.0
+        self.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
+        for name in self.add_nodes(nodes, feature_level=LEVEL):
+            self.accepted(c.ReportPool(PoolReport(node_id=name, kind="file")))
+        for number, zone in enumerate(zones, 1):
+            self.label(f"n{number}", **{"topology.zone": zone})
+
+    @property
+    def wall_s(self):
+        return 1000.0 + self.fsm.index + self.later_s
+
+    @property
+    def group(self):
+        return find_group(self.state, "data")
+
+    def label(self, node_id, **labels):
+        self.accepted(c.ChangeNodeLabels(node_id, labels))
+
+    def create(self, name="data", **policy):
+        volume = Volume(name=name, node_id="n1", created_at_s=1.0)
+        self.accepted(c.CreateVolume(volume, policy=VolumePolicy(volume="", **policy) if policy else None))
+
+    def deploy(self, name="db", volumes=("data",), **more):
+        self.accepted(c.DeployApp(spec(name, volumes=[VolumeMount(each, f"/{each}") for each in volumes], **more)))
+        self.settle()
+
+    def settle(self):
+        """Run the planners, and let the nodes start and remove containers, until nothing changes."""
+        for _ in range(30):
+            before = self.fsm.index
+            self.accepted(*rescheduling.plan(self.state, self.wall_s))
+            self.accepted(*replicas.plan(self.state, self.state.apps))
+            self.accepted(*placement.plan(self.state, NodeMetrics()))
+            for copy in list(self.state.live_copies.values()):
+                if copy.status == "new":
+                    self.accepted(c.ReportCopies(copy.node_id, present=(CopyName(copy.volume, copy.engine_name),)))
+            for task in list(self.state.tasks.values()):
+                if task.node_id and self.state.nodes[task.node_id].holds_tasks:
+                    if not task.wanted:
+                        self.accepted(c.ReportTasks(task.node_id, [], removed=[task.id]))
+                    elif not task.serving:
+                        self.report(running(), task.id)
+            self.plan = make_plan(self.state, self.wall_s)
+            self.accepted(*self.plan.commands)
+            if self.fsm.index == before:
+                return
+        raise AssertionError(f"the plans do not end: {self.plan.commands}")
+
+    def complete(self, *node_ids):
+        """The mirrors get a round, and the writer arms its fence."""
+        group = self.group
+        self.accepted(*(c.ReportMirror(group.id, group.epoch, each) for each in node_ids or group.mirror_ids))
+        self.accepted(c.ReportFence(group.id, group.epoch))
+        self.settle()
+
+    def set_status(self, node_id, status):
+        self.accepted(c.SetNodeStatus(node_id=node_id, expected=self.state.nodes[node_id].status, status=status))
+        self.settle()
+
+    def name_copies(self):
+        return {name: f"hivemind_pool-{name}-{self.fsm.index}" for name in self.group.volumes}
+
+    def hand_over(self):
+        group, names = self.group, self.name_copies()
+        self.accepted(c.StopForHandover(group.id, group.epoch, group.handover.since_s))
+        self.settle()
+        self.accepted(c.FinishHandover(group.id, group.epoch, group.handover.since_s, names))
+        self.settle()
+
+    def lose_writer(self):
+        self.set_status(self.group.writer, NodeStatus.LOST)
+        self.accepted(c.BeginFailover(self.group.id, self.group.epoch))
+
+    def choose(self, **ages_s):
+        """The leader's choice 11 s after the writer's last lease, if the mirrors' data has these ages then."""
+        group, leases = self.group, Leases(-100.0)
+        leases._granted_s = dict.fromkeys(group.volumes, 0.0)
+        found = {
+            node_id: MirrorStatus(round=f"r{age_s}", epoch=group.epoch, data_at_s=1e9 - age_s, age_s=age_s)
+            for node_id, age_s in ages_s.items()
+        }
+        answers = {node_id: dict.fromkeys(group.keys.values(), status) for node_id, status in found.items()}
+        return choose_copy(self.state, group, answers, leases, asked_s=11.0, wall_s=self.wall_s, can_run=bool)
+
+    def finish(self, choice):
+        failover = self.group.failover
+        return self(
+            c.FinishFailover(self.group.id, failover.id, failover.ordered, self.name_copies(), choice.promotion)
+        )
+
+
+def make_copied(nodes=3, copies=2, zones="", app=None, **policy):
+    cluster = Cluster(nodes, zones)
+    cluster.create(copies=copies, **policy)
+    cluster.deploy(**(app or {}))
+    cluster.complete()
+    return cluster
+
+
+# -- groups and mirrors
+
+
+def test_volumes_without_a_policy_get_no_group():
+    cluster = Cluster()
+    cluster.deploy()
+    assert not cluster.state.volume_groups
+    assert not is_in_pool(cluster.state, "data")
+
+
+def test_the_default_of_the_cluster_applies_to_new_volumes_only():
+    cluster = Cluster()
+    cluster.deploy("old", ["before"])
+    cluster.accepted(c.SetSetting("volumes.copies", 2))
+    cluster.deploy()
+    assert is_in_pool(cluster.state, "data")
+    assert [group.volumes for group in cluster.state.volume_groups.values()] == [["data"]]
+
+
+def test_volumes_that_are_mounted_together_share_a_group_and_keep_their_keys():
+    cluster = make_copied()
+    key = cluster.group.keys["data"]
+    cluster.deploy("worker", ["data", "uploads"])
+    assert cluster.group.volumes == ["data", "uploads"]
+    assert is_in_pool(cluster.state, "uploads")
+    assert (cluster.group.keys["data"], cluster.group.fence) == (key, "wanted")
+    assert not cluster.state.mirror_discards
+
+    uploads = cluster.group.keys["uploads"]
+    cluster.accepted(c.DeleteApp("worker"))
+    cluster.settle()
+    assert cluster.group.keys == {"data": key}
+    assert {order.key for order in cluster.state.mirror_discards.values()} == {uploads}
+
+
+def test_copies_are_spread_over_zones():
+    assert make_copied(5, copies=3, zones="aabbc").group.mirror_ids == ["n3", "n5"]
+
+
+def test_data_stays_off_the_nodes_that_its_app_must_avoid():
+    cluster = Cluster(4)
+    for node_id in ("n1", "n4"):
+        cluster.label(node_id, region="eu")
+    cluster.create(copies=3)
+    cluster.deploy(node_affinity="region=eu")
+    assert cluster.group.mirror_ids == ["n4"]
+    assert "no further node" in cluster.plan.shortages["data"]
+
+
+def test_a_lost_mirror_is_replaced_after_a_while_and_dropped_when_its_successor_is_complete():
+    cluster = make_copied()
+    cluster.set_status("n2", NodeStatus.LOST)
+    assert cluster.group.mirror_ids == ["n2"]
+    assert "node n2 is down" in cluster.plan.shortages["data"]
+    assert cluster.plan.due_at_s == cluster.state.nodes["n2"].status_since_s + 300
+
+    cluster.later_s = 300
+    cluster.settle()
+    assert (cluster.group.mirror_ids, dict(cluster.state.mirror_discards)) == (["n2", "n3"], {})
+    cluster.complete("n3")
+    assert cluster.group.mirror_ids == ["n3"]
+    assert [order.node_id for order in cluster.state.mirror_discards.values()] == ["n2"]
+    assert not cluster.plan.shortages
+
+
+@pytest.mark.parametrize(
+    "command",
+    [c.SetVolumePolicy(VolumePolicy(volume="data")), c.DeleteVolume("data", force=True), c.ResetVolume("data")],
+    ids=lambda command: type(command).__name__,
+)
+def test_no_mirror_is_discarded_while_the_writer_is_lost(command):
+    cluster = make_copied()
+    group = cluster.group
+    cluster.set_status("n1", NodeStatus.LOST)
+    cluster.accepted(command)
+    cluster.settle()
+    assert isinstance(cluster(c.ArrangeGroups("n1", {group.id: group.epoch}, ())), Refusal)
+    assert not cluster.state.mirror_discards
+    if cluster.group is not None and cluster.group.writer != "n1":
+        assert cluster.group.keys["data"] != group.keys["data"], "the empty volume would overwrite the mirror"
+
+
+def test_deleting_a_volume_discards_its_mirrors_and_its_policy():
+    cluster = make_copied()
+    cluster.accepted(c.DeleteVolume("data", force=True))
+    assert sorted(order.node_id for order in cluster.state.mirror_discards.values()) == ["n1", "n2"]
+    assert not cluster.state.volume_groups
+    assert not cluster.state.volume_policies
+
+
+@pytest.mark.parametrize(
+    ("more", "reason"),
+    [
+        ({"nodes": 2}, "fewer than 3 nodes"),
+        ({"failover": "manual"}, "manual"),
+        ({"app": {"network_mode": "host"}}, "db has the host's network"),
+        ({"app": {"cap_add": ["cap_net_admin"]}}, "db may change the rules"),
+    ],
+)
+def test_a_group_without_a_fence_fails_over_only_by_order(more, reason):
+    cluster = make_copied(**more)
+    assert cluster.group.fence == "off"
+    cluster.lose_writer()
+    assert reason in cluster.choose(n2=12)
+    cluster.accepted(c.PromoteCopy("data"))
+    assert not isinstance(cluster.finish(cluster.choose(n2=12)), Refusal)
+
+
+def test_a_late_report_does_not_arm_a_later_fence():
+    cluster = make_copied()
+    late = c.ReportFence(cluster.group.id, cluster.group.epoch)
+    for failover in ("manual", "auto"):
+        cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=2, failover=failover)))
+        cluster.settle()
+    assert isinstance(cluster(late), Refusal)
+    assert cluster.group.fence == "wanted"
+
+
+# -- handovers
+
+
+def test_a_drain_moves_the_app_only_after_its_data():
+    cluster = make_copied()
+    cluster.accepted(c.SetMaintenance("n1", enable=True, drain=True))
+    cluster.settle()
+    group = cluster.group
+    assert (group.handover.to, group.handover.reason) == ("n2", "drain")
+    finish = c.FinishHandover(group.id, group.epoch, group.handover.since_s, cluster.name_copies())
+    assert isinstance(cluster(finish), Refusal)
+
+    cluster.accepted(c.StopForHandover(group.id, group.epoch, group.handover.since_s))
+    assert isinstance(cluster(finish), Refusal), "the container has not ended"
+    cluster.settle()
+    [waiting] = cluster.tasks("db")
+    assert (waiting.node_id, waiting.wait) == (None, AwaitsMove("data"))
+    cluster.accepted(c.PlaceTasks([c.Placement(waiting.id, "n2")]))
+    assert cluster.tasks("db")[0].node_id is None
+
+    cluster.accepted(finish)
+    cluster.settle()
+    assert [task.node_id for task in cluster.tasks("db")] == ["n2"]
+    assert (cluster.group.writer, cluster.group.fence) == ("n2", "wanted")
+    assert not cluster.state.kept_copies
+
+
+def test_a_volume_in_the_pool_moves_without_copies_and_leaves_nothing_behind():
+    cluster = Cluster()
+    cluster.create(pooled=True)
+    cluster.deploy()
+    cluster.accepted(c.BeginHandover("data", "n3"))
+    cluster.settle()
+    cluster.hand_over()
+    assert [task.node_id for task in cluster.tasks("db")] == ["n3"]
+    assert cluster.group is None
+    assert sorted(order.node_id for order in cluster.state.mirror_discards.values()) == ["n1", "n3"]
+
+
+def test_a_move_to_a_node_without_room_is_given_up_before_the_app_stops():
+    cluster = make_copied(app={"memory": "6Gi"})
+    cluster.deploy("other", [], memory="6Gi", node_affinity="node.id=n3")
+    [task] = cluster.tasks("db")
+    cluster.accepted(c.BeginHandover("data", "n3"))
+    cluster.settle()
+    assert "db cannot run on node n3: lacks memory" in cluster.group.setback.problem
+    assert (cluster.tasks("db"), cluster.group.mirror_ids) == ([task], ["n2"])
+
+
+def test_the_app_starts_again_if_the_target_is_lost_at_the_last_moment():
+    cluster = make_copied()
+    cluster.accepted(c.BeginHandover("data", "n2"))
+    group = cluster.group
+    cluster.accepted(c.StopForHandover(group.id, group.epoch, group.handover.since_s))
+    cluster.set_status("n2", NodeStatus.LOST)
+    assert [task.node_id for task in cluster.tasks("db")] == ["n1"]
+
+
+def test_a_volume_with_data_goes_into_the_pool_when_it_gets_copies():
+    cluster = Cluster()
+    cluster.create()
+    cluster.deploy()
+    cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=2)))
+    cluster.settle()
+    cluster.accepted(c.CancelHandover("data", cluster.group.handover.since_s, "no room"))
+    cluster.settle()
+    assert cluster.group.handover is None
+    assert "(no room)" in cluster.plan.shortages["data"]
+
+    cluster.later_s = 60
+    cluster.settle()
+    cluster.hand_over()
+    assert is_pooled(find_live_copy(cluster.state, "data", "n1").engine_name)
+    assert (cluster.group.mirror_ids, cluster.group.handover, cluster.plan.shortages) == (["n2"], None, {})
+
+
+# -- failovers
+
+
+def test_the_newest_copy_takes_over_and_the_old_data_is_kept():
+    cluster = make_copied(copies=3)
+    old = find_live_copy(cluster.state, "data", "n1").engine_name
+    cluster.lose_writer()
+    choice = cluster.choose(n2=14, n3=12)
+    assert (choice.promotion.node_id, choice.promotion.lag_s) == ("n3", 2.0)
+    assert choice.promotion.most_lost_s > 1 + LEASE_S
+    cluster.finish(choice)
+    cluster.settle()
+    assert [task.node_id for task in cluster.tasks("db")] == ["n3"]
+    assert cluster.group.mirror_ids == ["n2", "n1"]
+    assert [(copy.engine_name, copy.reason) for copy in cluster.state.kept_copies.values()] == [(old, "failed_over")]
+    assert not cluster.state.discarded_copies
+
+
+def test_a_copy_that_lags_more_than_max_loss_waits_for_an_order():
+    cluster = make_copied(max_loss_s=30)
+    cluster.lose_writer()
+    assert isinstance(cluster.choose(n2=40), Choice)
+    assert "above max_loss (30 s)" in cluster.choose(n2=41)
+    assert "node n2 does not answer" in cluster.choose()
+    cluster.accepted(c.PromoteCopy("data"))
+    assert isinstance(cluster.choose(n2=4000), Choice)
+
+
+def test_an_order_that_cannot_be_followed_lapses():
+    cluster = make_copied()
+    cluster.lose_writer()
+    cluster.accepted(c.PromoteCopy("data"))
+    group = cluster.group
+    assert isinstance(cluster(c.DelayFailover(group.id, group.failover.id, False, "planned earlier")), Refusal)
+    cluster.accepted(c.DelayFailover(group.id, group.failover.id, True, "no copy"))
+    assert not cluster.group.failover.ordered
+
+
+@pytest.mark.parametrize("setting", [{"keep_lost": True}, {"reschedule_after": "10m"}], ids=str)
+def test_an_app_that_waits_for_its_node_holds_the_failover(setting):
+    cluster = make_copied(app=setting)
+    cluster.lose_writer()
+    assert next(iter(setting)) in cluster.choose(n2=12)
+
+
+def test_a_writer_that_returns_in_time_keeps_its_volume():
+    cluster = make_copied()
+    cluster.lose_writer()
+    choice = cluster.choose(n2=12)
+    cluster.set_status("n1", NodeStatus.READY)
+    assert isinstance(cluster.finish(choice), Refusal)
+    assert "moves it without loss" in cluster(c.PromoteCopy("data")).message
+
+
+def test_leases_go_only_to_the_present_data_of_a_writer_that_is_not_being_replaced():
+    cluster = make_copied()
+    name, leases = find_live_copy(cluster.state, "data", "n1").engine_name, Leases(0.0)
+    assert leases.grant(cluster.state, "n1", {name: "data", "earlier": "data"}, 5.0) == {name: LEASE_S}
+    assert leases.grant(cluster.state, "n2", {name: "data"}, 6.0) == {}
+    cluster.lose_writer()
+    assert leases.grant(cluster.state, "n1", {name: "data"}, 7.0) == {}
+    assert 5.0 + LEASE_S < leases.compute_end_s(cluster.group) < 6.0 + LEASE_S
+
+
+def test_a_long_lease_outlasts_a_new_leader_a_new_group_and_a_late_report():
+    cluster = make_copied()
+    late = c.ReportFence(cluster.group.id, cluster.group.epoch)
+    cluster.accepted(c.ExtendLease("n1", 70.0), late)
+    cluster.deploy("worker", ["data", "uploads"])
+    group = cluster.group
+    assert Leases(100.0).compute_end_s(group) > 170
+    cluster.accepted(c.ReportFence(group.id, group.epoch, extended_at=group.extended_at))
+    assert cluster.group.lease_s == LEASE_S
+
+
+def test_an_outdated_arrangement_changes_nothing():
+    cluster = make_copied()
+    assert isinstance(cluster(c.ArrangeGroups("n1", {}, (GroupPlan(("data",), ("n3",)),))), Refusal)
+    assert isinstance(cluster(c.ArrangeGroups("n2", {cluster.group.id: cluster.group.epoch}, ())), Refusal)
