@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from typing import cast
 
 from consensus.model.affinity import Term, parse_affinity
 from consensus.model.app_spec import AppSpec
@@ -54,7 +55,7 @@ class Hosts:
         self._tenant = state.find_node_tenant(state.volumes[min(volumes)].namespace)
         by_owner: dict[str, AppSpec] = {}
         for spec in specs:
-            by_owner.setdefault(spec.name, spec.task_spec if isinstance(spec, JobSpec) else spec)
+            by_owner.setdefault(spec.name, spec.task_spec if isinstance(spec, JobSpec) else cast(AppSpec, spec))
         self._specs = [state.apply_defaults(by_owner[name]) for name in sorted(by_owner)]
         self._filters = [_list_filters(state, spec) for spec in self._specs]
 
