@@ -12,6 +12,7 @@ from typing import Any
 from api.dispatch.call import Call
 from api.http.errors import NotFound
 from api.http.responses import Response
+from api.resources.mirror_survey import LIST_TIMEOUT_S
 from api.resources.noun import Noun
 from api.resources.route import Route
 from api.resources.subject import Subject
@@ -23,7 +24,10 @@ def make_list_route(noun: Noun, path: str, operation: str, description: str, *, 
     async def list_rows(call: Call) -> Response:
         context = call.read_context
         keys = [key for key in noun.keys(context.state) if noun.shows(context, key)]
-        return await call.paginate(keys, partial(noun.item, context))
+        page = await call.paginate(keys, partial(noun.item, context))
+        if await context.ask_nodes(LIST_TIMEOUT_S):
+            page = await call.paginate(keys, partial(noun.item, context))
+        return page
 
     return _make_route(noun, list_rows, operation, description, path=path, listing=noun.listing, of_state=of_state)
 
@@ -37,7 +41,8 @@ def make_detail_route(
         context, key = call.read_context, call.path[subject.variable]
         if not noun.exists(context.state, key):
             raise NotFound(f"there is no {noun.words} {key!r}")
-        return Response(noun.details(context, key))
+        details = noun.details(context, key)
+        return Response(noun.details(context, key) if await context.ask_nodes() else details)
 
     return _make_route(
         noun, get_row, operation, description, path=path, answer=noun.detail_type, subject=subject, of_state=of_state

@@ -28,6 +28,7 @@ from api.graphql.context import QueryContext
 from api.graphql.schema import schema
 from api.graphql.singletons import SEE_EVENTS
 from api.http.errors import InvalidRequest, translate
+from api.resources.mirror_survey import LIST_TIMEOUT_S
 from api.routes.images import images_on
 from runtime.container_access import GatewayError
 
@@ -95,7 +96,8 @@ async def execute(prepared: Prepared, deps: Deps, identity: Identity) -> Executi
     """The result of a query, all of it from a single State."""
     context = QueryContext(deps, identity)
     result = await _run(prepared, context)
-    if context.wanted_stats or context.wanted_events or context.wanted_images:
+    has_asked = await context.ask_nodes(LIST_TIMEOUT_S)
+    if has_asked or context.wanted_stats or context.wanted_events or context.wanted_images:
         await _fetch_stats(context, deps)
         await _fetch_events(context, deps)
         await _fetch_images(context, deps)

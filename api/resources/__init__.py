@@ -4,6 +4,7 @@ container_names.py  finds the container that a client means by a short name
 etags.py            ETags (RFC 9110, 8.8.3): ``"<row>.<content>"``
 listing.py          filters, sorting, pagination and selection of fields, the same for the lists of all nouns
 memo.py             a cache of values that were made from frozen objects, valid as long as the source is the same object
+mirror_survey.py    asks nodes how old their copies of volumes are
 names.py            resolves the names in paths, queries and bodies of requests to keys of rows
 noun.py             the description of a noun
 route.py            the type of a route

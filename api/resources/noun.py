@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
@@ -14,6 +15,7 @@ from api.auth.access import Access, Need
 from api.auth.identity import Identity
 from api.deps import ClusterView, Deps, MemberView
 from api.resources.listing import Listing
+from api.resources.mirror_survey import MirrorSurvey
 from api.resources.names import get_read_need
 from api.views.domain import Routed, routes_by_domain
 from api.views.env import without_env_values
@@ -40,6 +42,20 @@ class ReadContext:
         self.identity = identity
         self.now_s = deps.now_s()
         self.deploy_watch_s = deps.deploy_watch_s
+        self.mirrors = MirrorSurvey(self.state)
+        self._nodes = deps.nodes
+
+    async def ask_nodes(self, timeout_s: float = math.inf) -> bool:
+        """Fetch what the items so far have wanted from nodes. Return whether they must be made again."""
+        if not self.mirrors.is_wanted:
+            return False
+        await self.mirrors.fetch(self._nodes, self.members, timeout_s)
+        return True
+
+    @cached_property
+    def sees_nodes(self) -> bool:
+        """Whether the client may read nodes, which the members of namespaces may not."""
+        return self.identity.reach(Need(Access.VIEW, "nodes:read")).everywhere
 
     @cached_property
     def members(self) -> Mapping[str, MemberView]:

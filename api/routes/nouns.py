@@ -53,6 +53,7 @@ from api.routes import (
     tenants,
     upkeep,
     users,
+    volume_copies,
     volume_data,
     volumes,
 )
@@ -77,6 +78,7 @@ MODULES = (
     image_scans,
     security_policies,
     volumes,
+    volume_copies,
     volume_data,
     kept_copies,
     backup_schedules,

@@ -13,16 +13,22 @@ from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.resources.subject import Subject
+from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, read_policy
+from api.specs.copy_warnings import warn_of_policy
+from api.views.replication import make_replication
 from api.views.volume import VolumeItem, volume_item
 from consensus.commands import CreateVolume, DeleteVolume
 from consensus.log.features import FIELDS_SINCE, GUARDED_SERVERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
-from consensus.model.quantity import Memory
+from consensus.model.quantity import Duration, Memory
 from consensus.model.volume import ServerAccess, Volume
+from consensus.queries.namespaces import map_homes
 from consensus.queries.volume_copies import describe_absent
+from consensus.queries.volume_groups import make_default_policy
+from consensus.store.names import find_or_make_key
 
 
 class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -30,6 +36,10 @@ class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         node: the node of a volume of type `local` or `hostpath`.
+        copies: how many nodes have the data of a local volume, with the writer; by default `volumes.copies`.
+        pooled: whether the data belongs in the storage pool although it has no further copies.
+        max_loss: the greatest lag at which a copy takes over by itself.
+        failover: `manual` if a copy takes over only when a user promotes it.
     """
 
     name: Reference
@@ -43,6 +53,10 @@ class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
     filesystem: str | None = None
     mount_options: str | None = None
     without_quota: Literal["warn", "refuse"] = "warn"
+    copies: Copies | None = None
+    pooled: bool | None = None
+    max_loss: Duration | None = None
+    failover: FailoverMode | None = None
 
 
 class DeleteBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -50,12 +64,18 @@ class DeleteBody(Struct, frozen=True, forbid_unknown_fields=True):
     force: bool = False
 
 
+def _make_item(context: ReadContext, key: str) -> VolumeItem:
+    state, volume = context.state, context.state.volumes[key]
+    replication = make_replication(state, volume, context.mirrors.read, with_zones=context.sees_nodes)
+    return volume_item(state, volume, context.volume_users.get(key, []), replication)
+
+
 VOLUME = Noun(
     name="Volume",
     plural="volumes",
     permission="volumes:read",
     table="volumes",
-    item=lambda context, key: volume_item(context.state, context.state.volumes[key], context.volume_users.get(key, [])),
+    item=_make_item,
     listing=Listing("volumes", VolumeItem),
 )
 
@@ -78,10 +98,13 @@ async def create(call: Call) -> Response:
         without_quota=body.without_quota,
     )
     refuse_problems(volume.problems())
+    policy = read_policy(body, volume, make_default_policy(call.state, body.name))
     if volume.is_remote and not call.author.may_change_nodes and call.state.feature_level >= GUARDED_SERVERS:
         volume = replace(volume, access=ServerAccess(guarded=True))
-    await call.propose(CreateVolume(volume=_seal_passwords(call, volume)))
-    return Response(Message(name=body.name, message="Volume created successfully"), status=201)
+    await call.propose(CreateVolume(volume=_seal_passwords(call, volume), policy=policy))
+    created = call.state.volumes.get(find_or_make_key(map_homes(call.state, "volumes"), body.namespace, body.name))
+    warnings = [] if created is None else warn_of_policy(call.state, created, sees_nodes=call.read_context.sees_nodes)
+    return Response(VolumeChanged(name=body.name, message="Volume created successfully", warnings=warnings), status=201)
 
 
 def _seal_passwords(call: Call, volume: Volume) -> Volume:
@@ -131,7 +154,7 @@ ROUTES = (
         permission="volumes:create",
         handler=create,
         body=CreateBody,
-        answer=Message,
+        answer=VolumeChanged,
         status=201,
     ),
     Route(

@@ -17,7 +17,7 @@ stack.py           stacks
 tenant.py          tenants and their use
 certificate.py     certificates of domains
 versions.py        secrets, config files and their versions
-volume.py          volumes
+volume.py          volumes; replication.py: their copies on other nodes
 domain.py          domains, with their routes and certificates
 differences.py     the differences between two specs or two texts
 env.py             hides the values of environment variables

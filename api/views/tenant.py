@@ -6,8 +6,8 @@ from msgspec import Struct, structs
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.tenant import Defaults, Quotas, Tenant
+from consensus.queries.copy_quota import count_tenant_use
 from consensus.store.state import State
-from consensus.store.tenancy import use_of_tenant
 
 
 class TenantItem(Struct, frozen=True, kw_only=True):
@@ -74,7 +74,7 @@ def tenant_item(tenant: Tenant) -> TenantItem:
 
 
 def tenant_usage(state: State, tenant: Tenant, now_s: float) -> TenantUsage:
-    use = use_of_tenant(state, tenant)
+    use = count_tenant_use(state, tenant)
     return TenantUsage(
         tenant_id=tenant.id,
         cpu_usage=use.cpu_millis / 1000,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from api.views.replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind
 from consensus.model.mount_passwords import hide_passwords
@@ -11,7 +12,9 @@ from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import REASONS, KeptCopy
+from consensus.queries.stranded import describe_takeover
 from consensus.queries.volume_copies import describe_absent, describe_missing, find_live_copy, is_away
+from consensus.queries.volume_groups import find_policy, is_in_pool
 from consensus.store.state import State
 
 
@@ -24,6 +27,12 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
         status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
             `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
         message: how to go on if the data is missing, or what happens to it if its node is away.
+        copies: how many nodes are to have the data, with the writer, by the volume's own settings.
+        pooled: whether the data belongs in the storage pool although it has no further copies.
+        max_loss: in seconds, the greatest lag at which a copy takes over by itself.
+        failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
+        in_pool: whether the data is in the storage pool of its node.
+        replication: the copies as they are; null if the volume is to have none, and is not being moved.
     """
 
     name: str
@@ -43,6 +52,12 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     snapshot: bool
     status: str | None = None
     message: str = ""
+    copies: int = 1
+    pooled: bool = False
+    max_loss: float = 60.0
+    failover: str = "auto"
+    in_pool: bool = False
+    replication: ReplicationView | None = None
 
 
 def users_by_volume(state: State) -> dict[str, list[str]]:
@@ -66,14 +81,17 @@ def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
     if copy is not None and copy.status == "missing":
         return "missing", describe_missing(state, volume, volume.node_id)
     if is_away(state, volume.node_id):
-        return "unreachable", describe_absent(state, volume)
+        return "unreachable", f"{describe_takeover(state, volume)} {describe_absent(state, volume)}".strip()
     if alert is not None:
         return "missing", alert.message
     return "unknown" if copy is None else "present", ""
 
 
-def volume_item(state: State, volume: Volume, used_by: list[str]) -> VolumeItem:
+def volume_item(
+    state: State, volume: Volume, used_by: list[str], replication: ReplicationView | None = None
+) -> VolumeItem:
     status, message = _data_status(state, volume)
+    policy = find_policy(state, volume.name)
     return VolumeItem(
         name=short(volume.name),
         namespace=volume.namespace,
@@ -92,6 +110,12 @@ def volume_item(state: State, volume: Volume, used_by: list[str]) -> VolumeItem:
         snapshot=volume.snapshot,
         status=status,
         message=message,
+        copies=policy.copies,
+        pooled=policy.pooled,
+        max_loss=policy.max_loss_s,
+        failover=policy.failover,
+        in_pool=is_in_pool(state, volume.name),
+        replication=replication,
     )
 
 

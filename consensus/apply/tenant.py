@@ -36,6 +36,7 @@ from consensus.model.tenant import Quotas, Tenant, excess
 from consensus.model.user import User
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.copy_quota import count_tenant_use
 from consensus.queries.namespaces import NAMED_TABLES
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -257,11 +258,15 @@ def overdraft(draft: Draft) -> Refusal | None:
     A lowered quota, and a namespace that a tenant gets, stop nothing, but refuse further growth.
     """
     before = draft.before
-    for tenant_id in sorted({draft.state.tenant_by_namespace.get(name, "") for name in draft.recounted}):
+    copied = (draft.state.volumes.get(key) for table, key in draft.written if table == "volume_policies")
+    namespaces = draft.recounted.union(volume.namespace for volume in copied if volume is not None)
+    for tenant_id in sorted({draft.state.tenant_by_namespace.get(name, "") for name in namespaces}):
         tenant, known = draft.state.tenants.get(tenant_id), before.tenants.get(tenant_id)
         if tenant is None or known is None or known.namespaces != tenant.namespaces:
             continue
-        used, uses = use_of_tenant(before, tenant), use_of_tenant(draft.state, tenant)
+        has_room = tenant.resource_quotas.storage_limit is None and not tenant.suspended
+        count = use_of_tenant if has_room else count_tenant_use
+        used, uses = count(before, tenant), count(draft.state, tenant)
         if tenant.suspended and uses.exceeds(used):
             return conflict(f"tenant {tenant.id!r} is suspended")
         exceeded = excess(used, uses, tenant.resource_quotas)

@@ -21,6 +21,9 @@ from consensus.commands import (
     SetVolumePolicy,
 )
 from consensus.commands.volume_group import GroupPlan
+from consensus.model.namespace import short
+from consensus.model.quantity import Memory, memory_bytes, unreadable
+from consensus.model.volume import Volume
 from consensus.model.volume_group import (
     LONGEST_LEASE_S,
     DiscardedMirror,
@@ -32,7 +35,7 @@ from consensus.model.volume_group import (
 )
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.volume_copies import is_away, is_member
-from consensus.queries.volume_groups import find_group, has_lost_writer, list_with_data, make_default_policy
+from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_pool, list_with_data, make_default_policy
 
 
 def require_group(draft: Draft, group_id: str, epoch: int) -> VolumeGroup | Refusal:
@@ -55,6 +58,23 @@ def set_policy(draft: Draft, command: SetVolumePolicy) -> AnyOutcome:
         return invalid(f"{field}: only local volumes have it, and this one is {kind}")
     if volume.type == "local":
         draft.put(policy)
+    return Done() if command.size is None else _resize(draft, volume, command.size)
+
+
+def _resize(draft: Draft, volume: Volume, size: Memory) -> AnyOutcome:
+    for field, message in unreadable("size", memory_bytes, size):
+        return invalid(f"{field}: {message}")
+    if volume.type != "local" or volume.snapshot:
+        kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
+        return invalid(f"size: only that of local volumes can change, and this one is {kind}")
+    if memory_bytes(size) == (volume.size_bytes or 0):
+        return Done()
+    if volume.node_id is not None and not is_in_pool(draft.state, volume.name):
+        return conflict(
+            "size: it can change only while the volume is in the storage pool:"
+            f" `hivemind volume update {short(volume.name)} --pooled -n {volume.namespace}` moves it there"
+        )
+    draft.put(replace(volume, size=size if memory_bytes(size) else None))
     return Done()
 
 

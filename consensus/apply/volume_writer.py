@@ -32,6 +32,7 @@ from consensus.queries.volume_groups import (
     can_have_pool,
     find_companions,
     find_group,
+    find_promotable,
     has_lost_writer,
     is_in_pool,
     list_group_tasks,
@@ -171,19 +172,9 @@ def _with_failover(draft: Draft, group: VolumeGroup) -> VolumeGroup:
 
 
 def promote(draft: Draft, command: PromoteCopy) -> AnyOutcome:
-    name, state = short(command.volume), draft.state
-    if command.volume not in state.volumes:
-        return not_found("volume", command.volume)
-    group = find_group(state, command.volume)
-    if group is None or not group.mirrors:
-        return conflict(f"volume {name!r} has no copy on another node")
-    if not has_lost_writer(state, group):
-        return conflict(
-            f"node {group.writer} is not lost, and has the data of volume {name!r}:"
-            f" `hivemind volume move {name} NODE -n {group.namespace}` moves it without loss"
-        )
-    if command.node_id and command.node_id not in group.mirror_ids:
-        return invalid(f"node: expected one with a copy ({', '.join(group.mirror_ids)}), got {command.node_id!r}")
+    group = find_promotable(draft.state, command.volume, command.node_id)
+    if isinstance(group, Refusal):
+        return group
     group = _with_failover(draft, group)
     assert group.failover is not None
     failover = replace(group.failover, ordered=True, to=command.node_id, problem="")

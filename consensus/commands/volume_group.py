@@ -8,13 +8,17 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.commands.base import Command
+from consensus.model.quantity import Memory
 from consensus.model.volume_group import HandoverReason, PoolReport, Promotion, VolumePolicy
 
 # -- from users
 
 
 class SetVolumePolicy(Command, frozen=True):
+    """`size`: the volume's new limit, which only the pool can change; 0 for none, and None to leave it."""
+
     policy: VolumePolicy
+    size: Memory | None = None
 
 
 class BeginHandover(Command, frozen=True):

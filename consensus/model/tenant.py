@@ -39,7 +39,8 @@ class Quotas(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
 
     Attributes:
         cpu_limit: in cores. Of a replica, the greater of its request and its limit counts; of memory likewise.
-        storage_limit: the sizes of local volumes, and of the newest image of each name that the cluster holds.
+        storage_limit: the sizes of local volumes, once for each copy, and of the newest image of each name that the
+            cluster holds.
         max_containers: replicas of apps and of jobs that can run.
     """
 

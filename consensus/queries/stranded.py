@@ -9,6 +9,8 @@ from consensus.model.namespace import in_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
+from consensus.queries.volume_copies import is_away, list_standby_nodes, suggest_promotion
+from consensus.queries.volume_groups import find_group, is_in_pool, merge_policies
 from consensus.store.state import State
 
 
@@ -31,11 +33,13 @@ def describe_stranded(state: State, task: Task) -> str:
     place = f"the data of volume{'s' * (len(volumes) > 1)} {names} is on node {node_id}"
     activate = f"`hivemind node activate {node_id}`"
     is_inactive = node is not None and (node.draining or node.maintenance)
+    if is_away(state, node_id) and _is_taking_over(state, volumes[0]):
+        return f"{place}, which is down: a copy on another node is about to take over"
     if node is None or node.status is NodeStatus.LEFT:
-        cause, ways = "has left the cluster", ["let that machine join again", _suggest_restore(state, task, volumes)]
+        cause, ways = "has left the cluster", ["let that machine join again", *_suggest_recovery(state, task, volumes)]
     elif node.status is NodeStatus.LOST:
         start = f"start that machine and run {activate}" if is_inactive else "start that machine"
-        cause, ways = "is down", [start, _suggest_restore(state, task, volumes)]
+        cause, ways = "is down", [start, *_suggest_recovery(state, task, volumes)]
     elif node.status is not NodeStatus.READY:
         cause, ways = f"is {node.status}", [f"when it is ready, run {activate}" if is_inactive else "wait for it"]
     elif is_inactive:
@@ -47,6 +51,37 @@ def describe_stranded(state: State, task: Task) -> str:
     return f"{place}, which {cause}: {', or '.join(filter(None, ways))}"
 
 
+def describe_takeover(state: State, volume: Volume) -> str:
+    """Say in a sentence how a copy replaces a volume's node that is away; "" if the volume has no copy."""
+    if _is_taking_over(state, volume):
+        return "A copy on another node is about to take over."
+    way = _suggest_copy(state, volume)
+    return way and f"Start node {volume.node_id}, or {way}."
+
+
+def _is_taking_over(state: State, volume: Volume) -> bool:
+    """Return whether the leader promotes a copy without a further order, as far as the state tells."""
+    group = find_group(state, volume.name)
+    if group is None or not list_standby_nodes(state, volume):
+        return False
+    if group.failover is not None and (group.failover.ordered or group.failover.problem):
+        return group.failover.ordered
+    return group.fence == "armed" and merge_policies(state, group.volumes).failover == "auto"
+
+
+def _suggest_copy(state: State, volume: Volume) -> str:
+    group = find_group(state, volume.name)
+    if group is None or not group.mirrors:
+        return ""
+    return suggest_promotion(state, volume) or f"start node {' or '.join(group.mirror_ids)}, which has a copy"
+
+
+def _suggest_recovery(state: State, task: Task, volumes: Sequence[Volume]) -> list[str]:
+    """Return the ways on without the volumes' node. One promotion serves all volumes, since they are one group."""
+    copied = (way for volume in volumes if (way := _suggest_copy(state, volume)))
+    return [next(copied, ""), _suggest_restore(state, task, volumes)]
+
+
 def _takes(state: State, node_id: str, task: Task) -> bool:
     node = state.nodes.get(node_id)
     return node is not None and (node.may_have_bound if task.bound_to else node.schedulable)
@@ -54,6 +89,9 @@ def _takes(state: State, node_id: str, task: Task) -> bool:
 
 def _suggest_move(state: State, task: Task, volumes: Sequence[Volume]) -> str:
     commands = [f"`hivemind volume move {short(volume.name)} NODE -n {volume.namespace}`" for volume in volumes]
+    if all(is_in_pool(state, volume.name) for volume in volumes):
+        # They move together, and while their apps run.
+        return f"move the data to another node with {commands[0]}"
     return _suggest_steps(state, task, volumes, "move the data to another node", commands)
 
 

@@ -83,6 +83,23 @@ def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> li
     return [task for task in users if task.bound_to or task.node_id not in (None, home)]
 
 
+def list_standby_nodes(state: State, volume: Volume) -> list[str]:
+    """Return the nodes within reach whose copy of a volume could be promoted, as far as the state tells."""
+    group = state.volume_groups.get(state.group_by_volume.get(volume.name, ""))
+    mirrors = [] if group is None else [mirror for mirror in group.mirrors if not is_away(state, mirror.node_id)]
+    # A mirror that is not current may have a complete round of an earlier epoch, which a user may promote.
+    return [mirror.node_id for mirror in mirrors if mirror.current] or [mirror.node_id for mirror in mirrors]
+
+
+def suggest_promotion(state: State, volume: Volume) -> str:
+    """Return the way to go on with a copy on another node; "" if none is within reach."""
+    nodes = list_standby_nodes(state, volume)
+    if not nodes:
+        return ""
+    command = f"`hivemind volume promote {short(volume.name)} -n {volume.namespace}`"
+    return f"go on with the copy on node {' or '.join(nodes)} with {command}"
+
+
 def describe_missing(state: State, volume: Volume, node_id: str) -> str:
     """Say that a volume's data is missing on a node, and give the commands to go on."""
     name, where = short(volume.name), f"-n {volume.namespace}"
@@ -91,6 +108,8 @@ def describe_missing(state: State, volume: Volume, node_id: str) -> str:
         for copy in list_kept_copies(state, volume)
         if copy.found
     ][:_MOST_HINTS]
+    if node_id == volume.node_id and (promotion := suggest_promotion(state, volume)):
+        ways.insert(0, promotion)
     schedules = sorted(key for key, each in state.backup_schedules.items() if each.spec.volume == volume.name)
     restore = f"backup-schedule restore {short(schedules[0])}" if schedules else f"restore {name} FILE"
     if node_id == volume.node_id:

@@ -6,13 +6,17 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from consensus.model.cloud_machine import ZONE_LABEL
 from consensus.model.container_values import capability
+from consensus.model.namespace import short
+from consensus.model.node import Node
 from consensus.model.setting import section_of
 from consensus.model.task import Task
 from consensus.model.volume_copy import is_pooled
 from consensus.model.volume_group import VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
+from consensus.outcomes import Refusal, conflict, invalid, not_found
 from consensus.queries.volume_copies import find_live_copy, is_away
 from consensus.store.state import State
 
@@ -85,6 +89,12 @@ def count_copies(state: State, volume: str) -> int:
     return merge_policies(state, [volume] if group is None else group.volumes).copies
 
 
+def find_zone(node: Node) -> str:
+    """Return the node's zone; "" if it has none."""
+    labels = node.all_labels
+    return labels.get(ZONE_LABEL) or labels.get("topology.kubernetes.io/zone") or labels.get("zone", "")
+
+
 def can_have_pool(state: State, node_id: str) -> bool:
     report = state.storage_pools.get(node_id)
     return report is not None and not report.problem
@@ -122,31 +132,55 @@ def explain_unfenceable(spec: WorkloadSpec) -> str:
     return ""
 
 
-def list_mounted(state: State) -> Iterator[Mounted]:
-    """Yield what each replica and job mounts or is going to, also while its app is stopped."""
+def find_promotable(state: State, volume: str, node_id: str) -> VolumeGroup | Refusal:
+    """Return the volume's group if a user may order the promotion of its copy on `node_id`, or of any for ""."""
+    name = short(volume)
+    if volume not in state.volumes:
+        return not_found("volume", volume)
+    group = find_group(state, volume)
+    if group is None or not group.mirrors:
+        return conflict(f"volume {volume!r} has no copy on another node")
+    if not has_lost_writer(state, group):
+        return conflict(
+            f"node {group.writer} is not lost, and has the data of volume {name!r}:"
+            f" `hivemind volume move {name} NODE -n {group.namespace}` moves it without loss"
+        )
+    if node_id and node_id not in group.mirror_ids:
+        return invalid(f"node: expected one with a copy ({', '.join(group.mirror_ids)}), got {node_id[:70]!r}")
+    return group
+
+
+def list_mounted(state: State, namespaces: Collection[str] | None = None) -> Iterator[Mounted]:
+    """Yield what each replica and job mounts or is going to, also while its app is stopped; by default everywhere."""
+
+    def is_wanted(spec: WorkloadSpec) -> bool:
+        return namespaces is None or spec.namespace in namespaces
+
     for name, app in state.apps.items():
+        if not is_wanted(app.spec):
+            continue
         anonymous = state.app_volumes.get(name)
         if anonymous is None and not app.spec.all_volumes:
             continue
         slots = {} if anonymous is None else anonymous.slots
         for slot in range(1, max(1, app.spec.replicas if app.spec.has_own_volumes else 1) + 1):
-            yield _select_local(state, app.spec.of_slot(slot))
+            yield select_local(state, app.spec.of_slot(slot))
         for key, each in slots.items():
             spec = app.spec.of_slot(int(key) if key.isdigit() else 1)
-            yield _select_local(state, spec, (mount.volume for mount in each.used))
+            yield select_local(state, spec, (mount.volume for mount in each.used))
     for job in state.jobs.values():
-        if job.spec.all_volumes:
-            yield _select_local(state, job.spec)
+        if is_wanted(job.spec) and job.spec.all_volumes:
+            yield select_local(state, job.spec)
     # Tasks of other revisions, and those of hooks, may mount other volumes than their owner's spec.
-    keys = {key for key, spec in state.specs.items() if spec.all_volumes}
+    keys = {key for key, spec in state.specs.items() if is_wanted(spec) and spec.all_volumes}
     for owner in {owner for owner, _ in keys}:
         for task_id in state.task_ids_by_app.get(owner, ()):
             task = state.tasks[task_id]
             if (owner, task.revision) in keys and not task.ended:
-                yield _select_local(state, state.resolve_spec(task))
+                yield select_local(state, state.resolve_spec(task))
 
 
-def _select_local(state: State, spec: WorkloadSpec, further: Iterable[str] = ()) -> Mounted:
+def select_local(state: State, spec: WorkloadSpec, further: Iterable[str] = ()) -> Mounted:
     names = (*(mount.name for mount in spec.all_volumes), *further)
     return spec, frozenset(name for name in names if name in state.volumes and state.volumes[name].type == "local")
 

@@ -22,7 +22,7 @@ TABLES = frozenset({"apps", "cluster_images", "jobs", "services", "volumes"})
 
 
 def use_of_tenant(state: State, tenant: Tenant) -> Use:
-    """Return the numbers that its quotas are compared with."""
+    """Return the use of its namespaces, in which each volume counts once: see `consensus.queries.copy_quota`."""
     used = sum((state.use_by_namespace.get(name, NOTHING) for name in tenant.namespaces), NOTHING)
     return used.with_defaults(tenant.defaults)
 
@@ -63,17 +63,17 @@ def compute_changed_uses(before: State, after: State, rows: Iterable[tuple[str, 
     """
     changed: dict[str, Use] = {}
     for table, key in rows:
-        namespace, old = _use(before, table, key)
+        namespace, old = use_of_row(before, table, key)
         if old is not NOTHING:
             changed[namespace] = changed.get(namespace, before.use_by_namespace.get(namespace, NOTHING)) - old
-        namespace, new = _use(after, table, key)
+        namespace, new = use_of_row(after, table, key)
         if new is not NOTHING:
             changed[namespace] = changed.get(namespace, before.use_by_namespace.get(namespace, NOTHING)) + new
         yield
     return changed
 
 
-def _use(state: State, table: str, key: str) -> tuple[str, Use]:
+def use_of_row(state: State, table: str, key: str) -> tuple[str, Use]:
     """Return the namespace of a row, and what it uses; nothing if the row does not exist."""
     match getattr(state, table).get(key):
         case App() as app:

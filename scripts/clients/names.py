@@ -27,6 +27,7 @@ from api.routes import (
     nodes,
     roles,
     services,
+    volume_copies,
     volume_data,
     volumes,
 )
@@ -115,6 +116,7 @@ _BOTH: Names = {
     health.NodeHealthAnswer: "NodeHealthReport",
     health.NodeHistoryEntry: "NodeSample",
     roles.RoleUpdate: "Role",
+    volume_copies.VolumeChanged: "Done",
     volume_data.DataAnswer: "VolumeData",
     volume_data.UsageAnswer: "VolumeUsage",
 }
@@ -177,6 +179,7 @@ def name_of(kind: type[Struct], names: Names) -> str:
 
 
 FILES: Mapping[str, str] = {
+    "volume_copies": "volumes",
     "kept_copies": "volumes",
     "volume_data": "volumes",
     "cluster_keys": "cluster",
@@ -197,6 +200,7 @@ FILES: Mapping[str, str] = {
 
 GROUPS: Mapping[str, str] = {
     "priority_classes": "apps",
+    "volume_copies": "volumes",
     "kept_copies": "volumes",
     "volume_data": "volumes",
     "backup_schedules": "backups",

@@ -69,6 +69,7 @@ from runtime.registry.messages import refusal
 from runtime.user_urls import UserUrls
 from runtime.volumes import gateway as volumes
 from runtime.volumes.host_paths import FIND_PATHS
+from runtime.volumes.mirrors.services import MIRROR_STATUS
 from tests.api.fake_charts import FakeCharts
 from tests.api.fake_scans import FakeScans
 from tests.api.fake_volumes import FakeVolumes
@@ -299,6 +300,7 @@ class FakeNodes:
             READ_LOG: self._fail,
             POLL_ONCE: self._fail,
             FIND_PATHS: self._fail,
+            MIRROR_STATUS: lambda node, keys: world.volumes.mirror_status(node, keys),
             images.LIST: lambda node, _: world.images.all(node),
             images.PROGRESS: lambda node, _: world.images.under_way(node),
             images.PULL: lambda node, request: world.images.pull(node, *astuple(request)),

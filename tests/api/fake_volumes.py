@@ -8,7 +8,8 @@ from contextlib import asynccontextmanager
 import trio
 
 from runtime.volumes.folder_plan import SyncReport
-from runtime.volumes.results import ArrivedData, StoredBackup, VolumeContents, VolumeNotHere
+from runtime.volumes.mirrors.services import MirrorStatus
+from runtime.volumes.results import ArrivedData, StoredBackup, VolumeContents, VolumeNotHere, VolumeUnreachable
 
 
 class FakeVolumes:
@@ -22,6 +23,9 @@ class FakeVolumes:
         self.most_waiting = 0
         self.engine_name = ""
         """That of the new copy which data goes to."""
+        self.rounds: dict[str, dict[str, MirrorStatus] | None] = {}
+        """By node and key. A node with None never answers, and one without an entry fails."""
+        self.asked_for_rounds: list[str] = []
 
     def _get(self, node_id: str, name: str) -> bytes:
         if self.fault is not None:
@@ -78,6 +82,15 @@ class FakeVolumes:
             raise VolumeNotHere(f"schedule {schedule!r} has no backup {backup!r}")
         self.held[node_id, volume] = data
         return ArrivedData(len(data), 1, self.engine_name)
+
+    async def mirror_status(self, node_id: str, keys: list[str]) -> dict[str, MirrorStatus]:
+        self.asked_for_rounds.append(node_id)
+        if node_id not in self.rounds:
+            raise VolumeUnreachable(f"node {node_id} does not answer")
+        rounds = self.rounds[node_id]
+        if rounds is None:
+            await trio.sleep_forever()
+        return {key: status for key, status in (rounds or {}).items() if key in keys}
 
     async def arrived(self, node_id: str, name: str) -> None:
         self.arrivals.append((node_id, name))

@@ -345,6 +345,8 @@ def _volumes(scene: Scene) -> dict[str, Any]:
             lambda name, more=more: Write(volume(name, **more), then=mount(name)) for more in kinds
         ],
         f"DELETE {one}": of_volume(lambda name: Write(None, [name])),
+        f"PATCH {one}": of_volume(lambda name: Write({"max_loss": "30s"}, [name])),
+        f"POST {one}/promote": of_volume(lambda name: Write({}, [name], status=409)),
         "POST /volumes/delete": of_volume(lambda name: Write({"name": name})),
         f"PUT {one}/restore": of_volume(lambda name: Write(archive({"a": "b"}, compressed=True), [name])),
         f"POST {one}/restore": of_volume(from_backup),

@@ -8,11 +8,12 @@ from __future__ import annotations
 from api.http.errors import Conflict
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
-from consensus.model.tenant import Use
+from consensus.model.tenant import Use, excess
+from consensus.queries.copy_quota import count_tenant_use
 from consensus.queries.namespaces import map_homes
+from consensus.queries.volume_groups import count_copies, make_default_policy
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
-from consensus.store.tenancy import describe_overdraft
 
 
 def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
@@ -27,15 +28,22 @@ def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
         if app.spec.namespace in tenant.namespaces and app.spec.has_own_volumes
     }
     before, wanted = coming.pop(key, 0), _count_missing(state, spec)
-    if wanted > before and (
-        exceeded := describe_overdraft(state, spec.namespace, Use(without_size=wanted + sum(coming.values())))
-    ):
+    if wanted <= before:
+        return
+    used, more = count_tenant_use(state, tenant), Use(without_size=wanted + sum(coming.values()))
+    if exceeded := excess(used, used + more.with_defaults(tenant.defaults), tenant.resource_quotas):
         raise Conflict(f"volumes: those with per_replica exceed a quota of tenant {tenant.id!r}: {exceeded}")
 
 
 def _count_missing(state: State, spec: AppSpec) -> int:
-    """Return how many volumes are yet to be created if the app has as many replicas as it may."""
+    """Return how many volumes, with their copies, are yet to be created if the app has as many replicas as it may."""
     names = {short(mount.name) for mount in spec.all_volumes if mount.per_replica}
     own = (short(name).rpartition("-") for name, row in state.volumes.items() if row.namespace == spec.namespace)
     present = sum(name in names and slot.isdecimal() and 1 <= int(slot) <= spec.most_replicas for name, _, slot in own)
-    return len(names) * spec.most_replicas - present
+    # They get the cluster's default, or the copies of a volume that all replicas mount.
+    homes = map_homes(state, "volumes")
+    shared = [
+        find_or_make_key(homes, spec.namespace, short(each.name)) for each in spec.all_volumes if not each.per_replica
+    ]
+    copies = max(make_default_policy(state, "").copies, *(count_copies(state, name) for name in shared), 1)
+    return (len(names) * spec.most_replicas - present) * copies

@@ -6,7 +6,7 @@ import functools
 import json
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -120,6 +120,7 @@ class View(Struct, frozen=True):
         columns: those of the table: header → field.
         readable: makes a row of the table from an item.
         qualified: whether `quiet` prints names outside of `default` with their namespaces, as commands take them.
+        optional: the headers of columns that are left out while no row has a value in them.
     """
 
     columns: Mapping[str, str]
@@ -131,6 +132,7 @@ class View(Struct, frozen=True):
     selectors: Sequence[str] = ()
     sort_by: str | None = None
     qualified: bool = False
+    optional: Collection[str] = ()
 
     @classmethod
     def from_template(cls, template: str) -> View:
@@ -153,7 +155,12 @@ class View(Struct, frozen=True):
         elif self.template is not None:
             self._print_template(self.template, cells)
         else:
-            show("table", cells, self.columns, headers=not self.no_headers, wide=output == "wide")
+            columns = {
+                header: path
+                for header, path in self.columns.items()
+                if header not in self.optional or any(get_field(row, path) is not None for row in cells)
+            }
+            show("table", cells, columns, headers=not self.no_headers, wide=output == "wide")
 
     def _format_name(self, row: Row) -> str:
         path = next(iter(self.columns.values()))
@@ -301,12 +308,13 @@ def list_options(
     notes: Callable[[Sequence[Row]], Iterable[str]] = lambda rows: (),
     qualified: bool = False,
     choose_columns: Callable[..., Mapping[str, str]] | None = None,
+    optional: Collection[str] = (),
 ) -> Callable[[Callable[..., Sequence[Row]]], Callable[..., None]]:
     """Make the callback of an ``ls`` command from a function that returns the rows. Adds `pass_session`.
 
-    `columns`, `readable` and `qualified` are as in `View`. `notes` are printed below a table on a terminal. The
-    function gets a session whose output is that of `Session`. `choose_columns` gets the command's own options, and
-    returns the columns to use in place of `columns`.
+    `columns`, `readable`, `qualified` and `optional` are as in `View`. `notes` are printed below a table on a terminal.
+    The function gets a session whose output is that of `Session`. `choose_columns` gets the command's own options,
+    and returns the columns to use in place of `columns`.
     """
 
     def decorate(read: Callable[..., Sequence[Row]]) -> Callable[..., None]:
@@ -332,7 +340,7 @@ def list_options(
             filters = [*filters, *_translate_selector(field_selector)]
             chosen = columns if choose_columns is None else choose_columns(**options)
             shown = _add_label_column(chosen) if show_labels else chosen
-            view = View(shown, readable, quiet, no_headers, filters, template, selectors, sort_by)
+            view = View(shown, readable, quiet, no_headers, filters, template, selectors, sort_by, optional=optional)
             if is_wide and session.output == "table":
                 session = replace(session, output="wide")
             if all_namespaces:

@@ -41,6 +41,33 @@ class AsyncVolumeMethods(AsyncOperations):
         """Delete a volume. With `force`, containers may still use it."""
         return typed(await self.post("/volumes/delete", {"name": name, "force": force}), models.Done)
 
+    async def update_volume(
+        self,
+        name: str,
+        *,
+        copies: int | None = None,
+        pooled: bool | None = None,
+        max_loss: str | int | float | None = None,
+        failover: str | None = None,
+        size: str | int | None = None,
+    ) -> models.Done:
+        """Change the copies, the failover or the size of a local volume.
+
+        Data that is not in the storage pool yet moves there when it gets copies, which restarts its apps once.
+        """
+        body = given({"copies": copies, "pooled": pooled, "max_loss": max_loss, "failover": failover, "size": size})
+        return typed(await self.patch(f"/volumes/{path_part(name)}", body), models.Done)
+
+    async def promote_volume(
+        self, name: str, *, node: str | None = None, dry_run: bool | None = None
+    ) -> models.Promotion:
+        """Go on with a copy, because the volume's node is lost or has lost the data. Later writes are missing in it.
+
+        The volumes that are copied with it are promoted, too. The answer comes when the order is recorded.
+        """
+        body = given({"node": node, "dry_run": dry_run})
+        return typed(await self.post(f"/volumes/{path_part(name)}/promote", body), models.Promotion)
+
     async def volume_usage(self, name: str) -> models.VolumeUsage:
         """Get the size of the data in a volume."""
         return typed(await self.get(f"/volumes/{path_part(name)}/usage"), models.VolumeUsage)

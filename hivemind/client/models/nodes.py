@@ -70,6 +70,111 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = field(default_factory=dict)
 
 
+class FailedMove(Struct, frozen=True, kw_only=True):
+    """The last move of a volume, which was given up."""
+
+    to: str
+    reason: str
+    problem: str
+    at: datetime
+
+
+class LastFailover(Struct, frozen=True, kw_only=True):
+    """The last promotion of a copy.
+
+    Attributes:
+        data_at: up to which time the copy had the data.
+        lag_s: the seconds of writes that were lost if the former writer's machine died.
+        most_lost_s: the same if that machine was only cut off, and went on serving.
+    """
+
+    former_node_id: str
+    node_id: str
+    at: datetime
+    data_at: datetime
+    lag_s: float
+    most_lost_s: float
+
+
+class OngoingMove(Struct, frozen=True, kw_only=True):
+    """A planned move of a volume that is under way.
+
+    Attributes:
+        reason: `move`, `drain`, or `pool` if the data goes into the storage pool of its own node.
+        stage: `copying` while the apps run, then `stopping`.
+    """
+
+    to: str
+    reason: str
+    stage: str
+    since: datetime
+
+
+class PendingFailover(Struct, frozen=True, kw_only=True):
+    """A failover that has begun, because the writer is lost.
+
+    Attributes:
+        ordered: whether a user's order to promote a copy is being carried out.
+        to: the node that the user chose; null for the newest copy.
+        problem: why no copy is promoted; empty while the cluster works on it.
+    """
+
+    since: datetime
+    ordered: bool
+    to: str | None
+    problem: str
+
+
+class VolumeCopy(Struct, frozen=True, kw_only=True):
+    """The data of a volume on one node.
+
+    Attributes:
+        zone: null if the node has none, and for users who may not read nodes.
+        role: `writer` or `copy`.
+        state: the writer is `writing`, or its data is `missing`. A copy is `ready`, `late` if its lag is above
+            `max_loss`, `syncing` until it has all data of the present writer, or `unknown` if its node did not answer.
+            Both are `unreachable` while their node is away.
+        lag_s: how old the copy's data is at most; null for the writer, and if the node has not said so.
+        data_at: up to which time the copy has the data; null as `lag_s`.
+    """
+
+    node_id: str
+    zone: str | None
+    role: str
+    state: str
+    lag_s: float | None = None
+    data_at: datetime | None = None
+
+
+class Replication(Struct, frozen=True, kw_only=True):
+    """The copies of a volume. Volumes that are mounted together have the same.
+
+    Attributes:
+        wanted: how many nodes are to have the data, with the writer: the most that one of the volumes asks for.
+        ready: how many of them are `writing` or `ready`.
+        writer: the node whose containers use the volume; null until it has one.
+        copied_with: the other volumes that are copied at the same instant, and that move with this one.
+        max_loss: in seconds, the least that one of the volumes allows.
+        fenced: whether the writer's containers stop serving when their node is cut off.
+        auto_failover: whether a copy takes over by itself, as far as that can be told now.
+        manual_because: why none does.
+    """
+
+    wanted: int
+    ready: int
+    writer: str | None
+    copies: list[VolumeCopy]
+    copied_with: list[str]
+    max_loss: float
+    fenced: bool
+    auto_failover: bool
+    manual_because: str
+    move: OngoingMove | None = None
+    failed_move: FailedMove | None = None
+    pending_failover: PendingFailover | None = None
+    last_failover: LastFailover | None = None
+
+
 class Volume(Struct, frozen=True, kw_only=True):
     """A volume.
 
@@ -79,6 +184,12 @@ class Volume(Struct, frozen=True, kw_only=True):
         status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
             `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
         message: how to go on if the data is missing, or what happens to it if its node is away.
+        copies: how many nodes are to have the data, with the writer, by the volume's own settings.
+        pooled: whether the data belongs in the storage pool although it has no further copies.
+        max_loss: in seconds, the greatest lag at which a copy takes over by itself.
+        failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
+        in_pool: whether the data is in the storage pool of its node.
+        replication: the copies as they are; null if the volume is to have none, and is not being moved.
     """
 
     name: str
@@ -98,6 +209,12 @@ class Volume(Struct, frozen=True, kw_only=True):
     snapshot: bool = False
     status: str | None = None
     message: str = ""
+    copies: int = 0
+    pooled: bool = False
+    max_loss: float = 0.0
+    failover: str = ""
+    in_pool: bool = False
+    replication: Replication | None = None
 
 
 class VolumeUsage(Struct, frozen=True, kw_only=True):

@@ -21,8 +21,9 @@ class Page(Struct, Generic[T], frozen=True):
 
 
 class Done(Struct, frozen=True, kw_only=True):
-    """The result of a change, with the `id` or `name` of the changed resource."""
+    """The result of a change, with the `id` or `name` of the changed resource. Only volumes get `warnings`."""
 
     message: str
     id: str | None = None
     name: str | None = None
+    warnings: tuple[str, ...] = ()

@@ -7,6 +7,27 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from hivemind.client.models.nodes import VolumeCopy
+
+
+class Promotion(Struct, frozen=True, kw_only=True):
+    """An order to promote a copy. `replication` of the volume shows its progress and its result.
+
+    Attributes:
+        former_node_id: the writer that is replaced.
+        copies: as they were before the order.
+        loss: what the promotion loses, in words.
+        warnings: what must be checked first.
+    """
+
+    name: str
+    namespace: str
+    former_node_id: str
+    copies: list[VolumeCopy]
+    loss: str
+    warnings: list[str]
+    message: str
+
 
 class KeptCopy(Struct, frozen=True, kw_only=True):
     """A copy of a volume's data that is not in use, and that stays until a user restores or deletes it.

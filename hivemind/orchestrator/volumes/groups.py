@@ -25,6 +25,7 @@ from consensus.queries.volume_groups import (
     explain_unfenceable,
     find_group,
     find_policy,
+    find_zone,
     has_lost_writer,
     is_in_pool,
     list_mounted,
@@ -35,7 +36,7 @@ from consensus.queries.volume_groups import (
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.volumes import handovers
-from hivemind.orchestrator.volumes.hosts import Hosts, find_zone
+from hivemind.orchestrator.volumes.hosts import Hosts
 from runtime.supervision.containment import contained
 
 

@@ -7,7 +7,6 @@ from typing import cast
 
 from consensus.model.affinity import Term, parse_affinity
 from consensus.model.app_spec import AppSpec
-from consensus.model.cloud_machine import ZONE_LABEL
 from consensus.model.job import JobSpec
 from consensus.model.namespace import short
 from consensus.model.node import Node
@@ -34,12 +33,6 @@ from hivemind.orchestrator.scheduler.filters import (
 
 _FOR_DATA = (Untainted, BelongsTo, RunsImage, MatchesAffinity, UnreadableAffinity)
 """Users keep an app off nodes for lasting reasons, such as the country, which also hold for its data."""
-
-
-def find_zone(node: Node) -> str:
-    """Return the node's zone; "" if it has none."""
-    labels = node.all_labels
-    return labels.get(ZONE_LABEL) or labels.get("topology.kubernetes.io/zone") or labels.get("zone", "")
 
 
 class Hosts:

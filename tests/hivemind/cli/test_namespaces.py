@@ -46,6 +46,7 @@ OPTIONS = {
     "volume snapshot": "other",
     "volume rollback": "other",
     "volume move": "node-1",
+    "volume update": "--max-loss 30s",
     "volume backup-schedule create": "--volume {volume} --schedule @daily --directory /backups",
     "volume backup-schedule update": "--schedule @daily",
 }
@@ -53,6 +54,7 @@ OPTIONS = {
 CREATES = {"app deploy", "app plan", "job create", "service create", "volume create", "volume backup-schedule create"}
 REFUSED = {
     "volume delete",
+    "volume promote",
     "volume reset",
     "volume restore",
     "volume rollback",

@@ -13,6 +13,7 @@ import click
 from hivemind.cli.connection.listing import fetch_labelled_apps
 from hivemind.cli.connection.session import Session, details_options
 from hivemind.cli.output.readable import format_size
+from hivemind.cli.output.replication import format_volume
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
 from hivemind.cli.templates.rows import Row, View, list_options
 from hivemind.cli.templates.verbs import SEVERAL, run_for_each
@@ -120,7 +121,9 @@ def inspect(session: Session, name: Sequence[str], template: str | None, kind: s
     """
 
     async def work(client: AsyncRequests, name: str) -> Any:
-        return (await _find(client, name, (kind,) if kind else tuple(_KINDS)))[1]
+        noun, details = await _find(client, name, (kind,) if kind else tuple(_KINDS))
+        is_read = noun == "volume" and template is None and session.output == "table"
+        return format_volume(details) if is_read else details
 
     if template is None:
         run_for_each(session, name, work)

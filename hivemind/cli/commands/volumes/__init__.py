@@ -1,6 +1,7 @@
 """Commands for volumes and their backups.
 
 backup_schedule.py  ``hivemind volume backup-schedule …``
+copies.py           ``hivemind volume update`` and ``volume promote``
 files.py            volume backups as files
 kept_copies.py      ``hivemind volume kept …``
 requests.py         requests that copy the data of volumes

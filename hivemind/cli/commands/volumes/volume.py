@@ -5,19 +5,22 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from hivemind.cli.commands.volumes.backup_schedule import backup_schedule
+from hivemind.cli.commands.volumes.copies import add_policy_options, promote, update
 from hivemind.cli.commands.volumes.kept_copies import kept
 from hivemind.cli.commands.volumes.requests import add_backup_options, announce_restore, copy_data
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show, warn
+from hivemind.cli.output.printing import print_warnings, show, warn
 from hivemind.cli.output.readable import format_size
+from hivemind.cli.output.replication import add_copy_cells, format_volume, list_copy_notes
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import SEVERAL, add_request, run_for_each
@@ -39,6 +42,8 @@ _COLUMNS = {
     "CREATED": "created_at",
     "DATA": "status",
 }
+_OF_COPIES = {"COPIES": "ready", "LAG": "lag"}
+"""The columns that are there only if a volume has copies."""
 
 
 @click.group()
@@ -48,6 +53,8 @@ def volume() -> None:
 
 volume.add_command(backup_schedule)
 volume.add_command(kept)
+volume.add_command(promote)
+volume.add_command(update)
 
 
 def _choose_columns(usage: bool = False) -> dict[str, str]:
@@ -61,17 +68,35 @@ def _choose_columns(usage: bool = False) -> dict[str, str]:
     return columns
 
 
-def _format_usage(row: Row) -> Row:
+def _choose_list_columns(usage: bool) -> dict[str, str]:
+    """Return the columns of `ls`. Those of copies are last in a pipe; a narrow terminal would leave them out there."""
+    columns = _choose_columns(usage)
+    if not sys.stdout.isatty():
+        return columns | _OF_COPIES
+    early = dict(takewhile(lambda column: column[0] != "USED BY", columns.items()))
+    return early | _OF_COPIES | columns
+
+
+def _format_row(row: Row) -> Row:
+    row = add_copy_cells(row)
     return row if row.get("bytes") is None else {**row, "bytes": format_size(row["bytes"])}
 
 
 @volume.command("ls")
 @click.option("--usage", is_flag=True, help="Add the column USED. The nodes count the files of their local volumes.")
-@list_options(_COLUMNS, readable=_format_usage, qualified=True, choose_columns=_choose_columns)
+@list_options(
+    _COLUMNS,
+    readable=_format_row,
+    notes=list_copy_notes,
+    qualified=True,
+    choose_columns=_choose_list_columns,
+    optional=_OF_COPIES,
+)
 def ls(session: Session, usage: bool) -> Sequence[Row]:
     """List the volumes.
 
     LIMIT is the size that a volume was created with, not what it uses. In a pipe without --usage, its header is SIZE.
+    If a volume has copies, COPIES says how many of them are ready, and LAG how old each is.
     """
     rows = fetch_all_rows(session, "/volumes", "volumes")
 
@@ -92,7 +117,7 @@ async def _fetch_usage(client: AsyncRequests, row: Row) -> int | None:
         return None
 
 
-add_request(volume, "info", "GET", "/volumes/{name}", "Show one volume.")
+add_request(volume, "info", "GET", "/volumes/{name}", "Show one volume.", readable=format_volume)
 
 
 @volume.command()
@@ -118,15 +143,17 @@ add_request(volume, "info", "GET", "/volumes/{name}", "Show one volume.")
     type=click.Choice(["warn", "refuse"]),
     help="Action if no quota can enforce the size (default: warn).",
 )
+@add_policy_options
 @pass_session
-def create(session: Session, name: str, kind: str, labels: Sequence[str], **options: str | None) -> None:
+def create(session: Session, name: str, kind: str, labels: Sequence[str], **options: Any) -> None:
     """Create a volume."""
     options["server"] = options.pop("from_server")
     given = {key: value for key, value in options.items() if value is not None}
     body: dict[str, Any] = {"name": name, "type": kind, **given}
     if labels:
         body["labels"] = dict(parse_pair("--label", text) for text in labels)
-    show(session.output, session.ask(lambda client: client.post("/volumes/create", body)))
+    answer = session.ask(lambda client: client.post("/volumes/create", body))
+    show(session.output, print_warnings(session.output, answer))
 
 
 @volume.command()

@@ -32,6 +32,21 @@ func (c *Client) DeleteVolume(ctx context.Context, name string, force bool) (*ty
 	return one[types.Done](ctx, c, post, "/volumes/delete", body)
 }
 
+// UpdateVolume changes the copies, the failover or the size of a local volume.
+func (c *Client) UpdateVolume(ctx context.Context, name string, volumeCopy *types.VolumeChange) (*types.Done, error) {
+	return one[types.Done](ctx, c, patch, "/volumes/"+part(name), volumeCopy)
+}
+
+// PromoteVolume goes on with a copy, because the volume's node is lost or has lost the data. Later writes are missing
+// in it.
+func (c *Client) PromoteVolume(ctx context.Context, name, node string, dryRun bool) (*types.Promotion, error) {
+	body := struct {
+		Node   string `json:"node,omitempty"`
+		DryRun bool   `json:"dry_run,omitempty"`
+	}{node, dryRun}
+	return one[types.Promotion](ctx, c, post, "/volumes/"+part(name)+"/promote", body)
+}
+
 // VolumeUsage gets the size of the data in a volume.
 func (c *Client) VolumeUsage(ctx context.Context, name string) (*types.VolumeUsage, error) {
 	return one[types.VolumeUsage](ctx, c, get, "/volumes/"+part(name)+"/usage", nil)

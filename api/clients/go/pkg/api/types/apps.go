@@ -889,6 +889,8 @@ type Done struct {
 	Name    string `json:"name"`
 	ID      string `json:"id"`
 	Message string `json:"message"`
+	// Warnings: what cannot be done as requested, and what the change does to apps and to other volumes.
+	Warnings *[]string `json:"warnings"`
 }
 
 // ScaleResult is the result of a change of the number of replicas.

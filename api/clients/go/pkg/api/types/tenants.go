@@ -32,7 +32,8 @@ type Quotas struct {
 	// CPULimit: in cores. Of a replica, the greater of its request and its limit counts; of memory likewise.
 	CPULimit    *float64 `json:"cpu_limit,omitempty"`
 	MemoryLimit Quantity `json:"memory_limit,omitempty"`
-	// StorageLimit: the sizes of local volumes, and of the newest image of each name that the cluster holds.
+	// StorageLimit: the sizes of local volumes, once for each copy, and of the newest image of each name that the
+	// cluster holds.
 	StorageLimit Quantity `json:"storage_limit,omitempty"`
 	// MaxContainers: replicas of apps and of jobs that can run.
 	MaxContainers *int `json:"max_containers,omitempty"`

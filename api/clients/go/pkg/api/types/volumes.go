@@ -28,6 +28,102 @@ type StoredVolume struct {
 	Status string `json:"status"`
 	// Message: how to go on if the data is missing, or what happens to it if its node is away.
 	Message string `json:"message"`
+	// Copies: how many nodes are to have the data, with the writer, by the volume's own settings.
+	Copies int `json:"copies"`
+	// Pooled: whether the data belongs in the storage pool although it has no further copies.
+	Pooled bool `json:"pooled"`
+	// MaxLoss: in seconds, the greatest lag at which a copy takes over by itself.
+	MaxLoss float64 `json:"max_loss"`
+	// Failover: auto, or manual if a copy takes over only when a user promotes it.
+	Failover string `json:"failover"`
+	// InPool: whether the data is in the storage pool of its node.
+	InPool bool `json:"in_pool"`
+	// Replication: the copies as they are; null if the volume is to have none, and is not being moved.
+	Replication *Replication `json:"replication"`
+}
+
+// Replication is the copies of a volume. Volumes that are mounted together have the same.
+type Replication struct {
+	// Wanted: how many nodes are to have the data, with the writer: the most that one of the volumes asks for.
+	Wanted int `json:"wanted"`
+	// Ready: how many of them are writing or Ready.
+	Ready int `json:"ready"`
+	// Writer: the node whose containers use the volume; null until it has one.
+	Writer string       `json:"writer"`
+	Copies []VolumeCopy `json:"copies"`
+	// CopiedWith: the other volumes that are copied at the same instant, and that move with this one.
+	CopiedWith []string `json:"copied_with"`
+	// MaxLoss: in seconds, the least that one of the volumes allows.
+	MaxLoss float64 `json:"max_loss"`
+	// Fenced: whether the writer's containers stop serving when their node is cut off.
+	Fenced bool `json:"fenced"`
+	// AutoFailover: whether a copy takes over by itself, as far as that can be told now.
+	AutoFailover bool `json:"auto_failover"`
+	// ManualBecause: why none does.
+	ManualBecause   string           `json:"manual_because"`
+	Move            *OngoingMove     `json:"move"`
+	FailedMove      *FailedMove      `json:"failed_move"`
+	PendingFailover *PendingFailover `json:"pending_failover"`
+	LastFailover    *LastFailover    `json:"last_failover"`
+}
+
+// VolumeCopy is the data of a volume on one node.
+type VolumeCopy struct {
+	NodeID string `json:"node_id"`
+	// Zone: null if the node has none, and for users who may not read nodes.
+	Zone string `json:"zone"`
+	// Role: writer or copy.
+	Role string `json:"role"`
+	// State: the writer is writing, or its data is missing. A copy is ready, late if its lag is above max_loss, syncing
+	// until it has all data of the present writer, or unknown if its node did not answer. Both are unreachable while
+	// their node is away.
+	State string `json:"state"`
+	// LagS: how old the copy's data is at most; null for the writer, and if the node has not said so.
+	LagS *float64 `json:"lag_s"`
+	// DataAt: up to which time the copy has the data; null as LagS.
+	DataAt *time.Time `json:"data_at"`
+}
+
+// OngoingMove is a planned move of a volume that is under way.
+type OngoingMove struct {
+	To string `json:"to"`
+	// Reason: move, drain, or pool if the data goes into the storage pool of its own node.
+	Reason string `json:"reason"`
+	// Stage: copying while the apps run, then stopping.
+	Stage string    `json:"stage"`
+	Since time.Time `json:"since"`
+}
+
+// FailedMove is the last move of a volume, which was given up.
+type FailedMove struct {
+	To      string    `json:"to"`
+	Reason  string    `json:"reason"`
+	Problem string    `json:"problem"`
+	At      time.Time `json:"at"`
+}
+
+// PendingFailover is a failover that has begun, because the writer is lost.
+type PendingFailover struct {
+	Since time.Time `json:"since"`
+	// Ordered: whether a user's order to promote a copy is being carried out.
+	Ordered bool `json:"ordered"`
+	// To: the node that the user chose; null for the newest copy.
+	To string `json:"to"`
+	// Problem: why no copy is promoted; empty while the cluster works on it.
+	Problem string `json:"problem"`
+}
+
+// LastFailover is the last promotion of a copy.
+type LastFailover struct {
+	FormerNodeID string    `json:"former_node_id"`
+	NodeID       string    `json:"node_id"`
+	At           time.Time `json:"at"`
+	// DataAt: up to which time the copy had the data.
+	DataAt time.Time `json:"data_at"`
+	// LagS: the seconds of writes that were lost if the former writer's machine died.
+	LagS float64 `json:"lag_s"`
+	// MostLostS: the same if that machine was only cut off, and went on serving.
+	MostLostS float64 `json:"most_lost_s"`
 }
 
 // NewVolume is a new volume.
@@ -44,6 +140,43 @@ type NewVolume struct {
 	Filesystem   string `json:"filesystem,omitempty"`
 	MountOptions string `json:"mount_options,omitempty"`
 	WithoutQuota string `json:"without_quota,omitempty"`
+	// Copies: how many nodes have the data of a local volume, with the writer; by default volumes.copies.
+	Copies *int `json:"copies,omitempty"`
+	// Pooled: whether the data belongs in the storage pool although it has no further copies.
+	Pooled *bool `json:"pooled,omitempty"`
+	// MaxLoss: the greatest lag at which a copy takes over by itself.
+	MaxLoss Quantity `json:"max_loss,omitempty"`
+	// Failover: manual if a copy takes over only when a user promotes it.
+	Failover string `json:"failover,omitempty"`
+}
+
+// VolumeChange is the changes to a local volume. Fields that are left out stay as they are.
+type VolumeChange struct {
+	// Copies: how many nodes have the data, with the writer. Copies beyond the number are deleted.
+	Copies *int `json:"copies,omitempty"`
+	// Pooled: whether the data belongs in the storage pool although it has no further copies.
+	Pooled *bool `json:"pooled,omitempty"`
+	// MaxLoss: the greatest lag at which a copy takes over by itself.
+	MaxLoss Quantity `json:"max_loss,omitempty"`
+	// Failover: manual if a copy takes over only when a user promotes it.
+	Failover string `json:"failover,omitempty"`
+	// Size: the limit of a volume that is in the storage pool or has no node yet; 0 for none.
+	Size Quantity `json:"size,omitempty"`
+}
+
+// Promotion is an order to promote a copy. replication of the volume shows its progress and its result.
+type Promotion struct {
+	Name      string `json:"name"`
+	Namespace string `json:"namespace"`
+	// FormerNodeID: the writer that is replaced.
+	FormerNodeID string `json:"former_node_id"`
+	// Copies: as they were before the order.
+	Copies []VolumeCopy `json:"copies"`
+	// Loss: what the promotion loses, in words.
+	Loss string `json:"loss"`
+	// Warnings: what must be checked first.
+	Warnings []string `json:"warnings"`
+	Message  string   `json:"message"`
 }
 
 // VolumeUsage is the size of the data in a volume.

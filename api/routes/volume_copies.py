@@ -1,0 +1,263 @@
+"""The copies of volumes on other nodes: how many there are, and the promotion of one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Any, Literal, Protocol
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from api.auth.access import Access
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
+from api.http.responses import Response
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.specs.copy_warnings import warn_of_policy
+from api.views.replication import VolumeCopyView, list_copies
+from consensus.commands import PromoteCopy, SetVolumePolicy
+from consensus.encoding.timestamp import format_utc
+from consensus.model.namespace import short
+from consensus.model.quantity import Duration, Memory, duration_s, memory_bytes, unreadable
+from consensus.model.volume import Volume
+from consensus.model.volume_group import MOST_COPIES, VolumeGroup, VolumePolicy
+from consensus.outcomes import Refusal
+from consensus.queries.volume_copies import is_away
+from consensus.queries.volume_groups import find_companions, find_group, find_policy, find_promotable, is_in_pool
+from consensus.store.state import State
+
+Copies = Annotated[int, Meta(ge=1, le=MOST_COPIES)]
+FailoverMode = Literal["auto", "manual"]
+_POLICY_FIELDS = ("copies", "pooled", "max_loss", "failover")
+
+
+class PolicyFields(Protocol):
+    """The fields of a body that make a volume's policy. None leaves a value as it is."""
+
+    @property
+    def copies(self) -> int | None: ...
+    @property
+    def pooled(self) -> bool | None: ...
+    @property
+    def max_loss(self) -> Duration | None: ...
+    @property
+    def failover(self) -> FailoverMode | None: ...
+
+
+class VolumeChangeBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The changes to a local volume. Fields that are left out stay as they are.
+
+    Attributes:
+        copies: how many nodes have the data, with the writer. Copies beyond the number are deleted.
+        pooled: whether the data belongs in the storage pool although it has no further copies.
+        max_loss: the greatest lag at which a copy takes over by itself.
+        failover: `manual` if a copy takes over only when a user promotes it.
+        size: the limit of a volume that is in the storage pool or has no node yet; 0 for none.
+    """
+
+    copies: Copies | None = None
+    pooled: bool | None = None
+    max_loss: Duration | None = None
+    failover: FailoverMode | None = None
+    size: Memory | None = None
+
+
+class VolumeChanged(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The result of creating or changing a volume.
+
+    Attributes:
+        warnings: what cannot be done as requested, and what the change does to apps and to other volumes.
+    """
+
+    name: str
+    message: str
+    warnings: list[str] = []
+
+
+class PromotionBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The copy that takes over.
+
+    Attributes:
+        node: by default the node with the newest copy.
+        dry_run: only say what would be lost.
+    """
+
+    node: str = ""
+    dry_run: bool = False
+
+
+class PromotionAnswer(Struct, frozen=True, kw_only=True):
+    """An order to promote a copy. `replication` of the volume shows its progress and its result.
+
+    Attributes:
+        former_node_id: the writer that is replaced.
+        copies: as they were before the order.
+        loss: what the promotion loses, in words.
+        warnings: what must be checked first.
+    """
+
+    name: str
+    namespace: str
+    former_node_id: str
+    copies: list[VolumeCopyView]
+    loss: str
+    warnings: list[str]
+    message: str
+
+
+def read_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> VolumePolicy | None:
+    """Return `base` with the fields of `body`; None if it has none. Raises InvalidRequest."""
+    given: dict[str, Any] = {name: value for name in _POLICY_FIELDS if (value := getattr(body, name)) is not None}
+    if not given:
+        return None
+    if volume.type != "local" or volume.snapshot:
+        kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
+        refuse_problems((name, f"only local volumes have it, and this one is {kind}") for name in given)
+    if body.max_loss is not None:
+        refuse_problems(unreadable("max_loss", duration_s, body.max_loss))
+        given["max_loss_s"] = duration_s(given.pop("max_loss"))
+    policy = replace(base, **given)
+    refuse_problems(policy.problems())
+    return policy
+
+
+async def update_volume(call: Call) -> Response:
+    """Change the copies, the failover or the size of a local volume.
+
+    Data that is not in the storage pool yet moves there when it gets copies, which restarts its apps once.
+    """
+    body = await call.decode_body(VolumeChangeBody)
+    volume = call.require_row(call.state.volumes, "volume_name", "volume")
+    before = find_policy(call.state, volume.name)
+    policy = read_policy(body, volume, before)
+    if body.size is not None:
+        refuse_problems(unreadable("size", memory_bytes, body.size))
+    elif policy is None:
+        raise InvalidRequest(f"expected at least one of the fields {', '.join(VolumeChangeBody.__struct_fields__)}")
+    _authorise_companions(call, volume)
+    await call.propose(SetVolumePolicy(policy or before, size=body.size))
+    warnings = list(_warn_of_change(call.state, volume, body))
+    if policy is not None:
+        warnings += warn_of_policy(call.state, volume, sees_nodes=call.read_context.sees_nodes)
+    return Response(VolumeChanged(name=short(volume.name), message="Volume updated successfully", warnings=warnings))
+
+
+def _warn_of_change(state: State, volume: Volume, body: VolumeChangeBody) -> Iterator[str]:
+    """`volume` is the row before the change."""
+    if not is_in_pool(state, volume.name):
+        return
+    if body.pooled is False:
+        yield "pooled: data that is in the storage pool stays there"
+    limit = 0 if body.size is None else memory_bytes(body.size)
+    if limit and (volume.size_bytes is None or limit < volume.size_bytes):
+        yield "size: if the volume has more data than its new limit, writes fail: see `hivemind volume usage`"
+
+
+def _authorise_companions(call: Call, volume: Volume) -> None:
+    """Raise PermissionDenied if the volume is mounted together with one that the user may not change.
+
+    Only apps of the first version can mount the volumes of other namespaces.
+    """
+    if call.reach.everywhere:
+        return
+    state, group = call.state, find_group(call.state, volume.name)
+    names = find_companions(state, volume.name).union(() if group is None else group.keys)
+    if not all(call.reach.holds(state.volumes[name].namespace) for name in names):
+        raise PermissionDenied(
+            f"volume {short(volume.name)!r} is mounted together with a volume of another namespace, so this needs"
+            f" permission {call.route.permission} there, too"
+        )
+
+
+async def promote_volume(call: Call) -> Response:
+    """Go on with a copy, because the volume's node is lost or has lost the data. Later writes are missing in it.
+
+    The volumes that are copied with it are promoted, too. The answer comes when the order is recorded.
+    """
+    body = await call.decode_body(PromotionBody) if await call.has_body() else PromotionBody()
+    context = call.read_context
+    state, volume = context.state, call.require_row(context.state.volumes, "volume_name", "volume")
+    _authorise_companions(call, volume)
+    group = find_promotable(state, volume.name, body.node)
+    if isinstance(group, Refusal):
+        raise translate_refusal(group)
+    context.mirrors.read(group)
+    await context.ask_nodes()
+    copies = list_copies(state, group, context.mirrors.read, with_zones=context.sees_nodes)
+    candidates = [copy for copy in copies if copy.role == "copy" and body.node in ("", copy.node_id)]
+    if all(copy.state == "unreachable" for copy in candidates):
+        away = ", ".join(copy.node_id for copy in candidates)
+        raise Conflict(f"no copy of volume {short(volume.name)!r} is within reach: start {away} or {group.writer}")
+    answer = PromotionAnswer(
+        name=short(volume.name),
+        namespace=volume.namespace,
+        former_node_id=group.writer,
+        copies=copies,
+        loss=_describe_loss(state, group, candidates),
+        warnings=list(_warn_of_promotion(state, group, copies, body.node)),
+        message="Nothing was changed",
+    )
+    if body.dry_run:
+        return Response(answer)
+    await call.propose(PromoteCopy(volume.name, body.node))
+    return Response(replace(answer, message="Promotion ordered"), status=202)
+
+
+def _find_newest(copies: Sequence[VolumeCopyView]) -> VolumeCopyView | None:
+    return min((copy for copy in copies if copy.lag_s is not None), key=lambda copy: copy.lag_s or 0.0, default=None)
+
+
+def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[VolumeCopyView]) -> str:
+    names = f"volume{'s' * (len(group.keys) > 1)} {', '.join(map(short, group.volumes))}"
+    newest = _find_newest(candidates)
+    if newest is None:
+        loss = f"No node has reported a complete copy of {names}, so it is unknown how much would be lost."
+    else:
+        loss = f"The copy on node {newest.node_id} lacks what was written to {names} after {newest.data_at}."
+    if not is_away(state, group.writer):
+        return f"{loss} Node {group.writer} does not find the data."
+    node = state.nodes.get(group.writer)
+    since = "has left the cluster" if node is None else f"is away since {format_utc(node.status_since_s)}"
+    return f"{loss} Node {group.writer} {since}. If it returns, its data is a kept copy."
+
+
+def _warn_of_promotion(
+    state: State, group: VolumeGroup, copies: Sequence[VolumeCopyView], chosen: str
+) -> Iterator[str]:
+    if group.fence != "armed" and is_away(state, group.writer):
+        yield (
+            f"node {group.writer} is not fenced: if that machine still runs, its containers go on accepting writes that"
+            " the copy never gets. Turn it off first"
+        )
+    newest = _find_newest(copies)
+    own = _find_newest([copy for copy in copies if copy.node_id == chosen])
+    if newest is not None and own is not None and newest.data_at != own.data_at:
+        yield f"the copy on node {newest.node_id} is newer, with the data up to {newest.data_at}"
+
+
+_VOLUME = Subject("volumes", "volume_name")
+ROUTES = (
+    Route(
+        method="PATCH",
+        path="/volumes/{volume_name}",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=update_volume,
+        body=VolumeChangeBody,
+        answer=VolumeChanged,
+        subject=_VOLUME,
+    ),
+    Route(
+        method="POST",
+        path="/volumes/{volume_name}/promote",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=promote_volume,
+        body=PromotionBody,
+        answer=PromotionAnswer,
+        status=202,
+        other_answers=((200, PromotionAnswer),),
+        subject=_VOLUME,
+    ),
+)

@@ -1,0 +1,99 @@
+"""Warnings about what a volume's copies cannot do on the present nodes, and about what a new policy sets off."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
+from consensus.model.volume import Volume
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.volume_copies import is_member, list_active_users
+from consensus.queries.volume_groups import (
+    can_have_pool,
+    explain_unfenceable,
+    find_policy,
+    is_in_pool,
+    list_mounted,
+    list_with_data,
+    map_companions,
+    merge_policies,
+)
+from consensus.store.state import State
+
+_BY_HAND = "so a copy takes over only by `hivemind volume promote`"
+
+
+def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[str]:
+    """Return the warnings about a volume whose policy was just set.
+
+    Without `sees_nodes`, they say neither how many nodes there are, nor what is wrong with one.
+    """
+    own = find_policy(state, volume.name)
+    if volume.type != "local" or not (own.needs_pool or state.volume_policies):
+        return []
+    mounted = list(list_mounted(state))
+    companions = map_companions(mounted).get(volume.name, frozenset({volume.name}))
+    merged = merge_policies(state, companions)
+    if merged.copies == 1 and not own.pooled:
+        return []
+    affected = companions if merged.copies > 1 else frozenset({volume.name})
+    specs = [spec for spec, names in mounted if not names.isdisjoint(affected)]
+    warnings = list(_warn_of_pools(state, volume, merged.copies, sees_nodes=sees_nodes))
+    if merged.copies > 1:
+        warnings += _warn_of_companions(state, volume, affected)
+        if apps := sorted(short(spec.name) for spec in specs if isinstance(spec, AppSpec) and spec.is_global):
+            warnings.append(f"copies: {apps[0]} is a global app with other data on each node, which is not copied")
+        elif merged.failover == "auto":
+            warnings += _warn_of_manual_failover(state, specs)
+    return [*warnings, *_warn_of_restart(state, volume, affected)]
+
+
+def _warn_of_pools(state: State, volume: Volume, copies: int, *, sees_nodes: bool) -> Iterator[str]:
+    field, home = "copies" if copies > 1 else "pooled", volume.node_id
+    if home is not None and not is_in_pool(state, volume.name) and not can_have_pool(state, home):
+        report = state.storage_pools.get(home) if sees_nodes else None
+        cause = "" if report is None else f" ({report.problem})"
+        yield f"{field}: node {home} cannot have a storage pool{cause}, so the data stays outside of it, without copies"
+        return
+    tenant = state.find_node_tenant(volume.namespace)
+    nodes = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant))
+    able = sum(can_have_pool(state, node.id) for node in nodes)
+    if able >= copies:
+        return
+    if sees_nodes:
+        number = f"only {able} node{'s' * (able > 1)}" if able else "no node"
+        cause = f"{number} can have a storage pool (`hivemind doctor` on a node says why it cannot)"
+    else:
+        cause = "too few nodes can have a storage pool"
+    effect = f"has fewer than {copies} copies" if copies > 1 else "stays outside of it"
+    yield f"{field}: {cause}, so the volume {effect} for now"
+
+
+def _warn_of_companions(state: State, volume: Volume, companions: Collection[str]) -> Iterator[str]:
+    own, others = find_policy(state, volume.name), sorted(set(companions) - {volume.name})
+    merged = merge_policies(state, companions)
+    if merged.copies > own.copies:
+        yield f"copies: the volume has {merged.copies}, because it is mounted together with {short(merged.volume)}"
+    elif fewer := [short(name) for name in others if find_policy(state, name).copies < own.copies]:
+        yield f"copies: the volumes that are mounted together with this one get {own.copies}, too: {', '.join(fewer)}"
+
+
+def _warn_of_manual_failover(state: State, specs: Sequence[WorkloadSpec]) -> Iterator[str]:
+    if sum(is_member(state, node_id) for node_id in state.nodes) < LEAST_NODES_TO_FENCE:
+        yield f"failover: the cluster has fewer than {LEAST_NODES_TO_FENCE} nodes, {_BY_HAND}"
+    for name, reason in sorted({(short(spec.name), explain_unfenceable(spec)) for spec in specs}):
+        if reason:
+            yield f"failover: {name} {reason} and cannot be fenced, {_BY_HAND}"
+
+
+def _warn_of_restart(state: State, volume: Volume, affected: Collection[str]) -> Iterator[str]:
+    if volume.node_id is None or not can_have_pool(state, volume.node_id):
+        return
+    outside = [name for name in list_with_data(state, affected, volume.node_id) if not is_in_pool(state, name)]
+    apps = {short(task.app) for name in outside for task in list_active_users(state, name) if not task.run}
+    if apps:
+        names = ", ".join(sorted(apps))
+        yield f"the data moves into the storage pool of node {volume.node_id}, which restarts {names} once"

@@ -1,0 +1,57 @@
+"""What the copies of volumes on other nodes add to the storage that quotas count. Pure.
+
+The index of `consensus.store.tenancy` counts each volume once. The number of its copies also depends on the volumes
+that are mounted with it and on the cluster's default, so it is computed when it is needed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from consensus.model.tenant import NOTHING, Tenant, Use
+from consensus.queries.volume_groups import (
+    Mounted,
+    find_policy,
+    list_mounted,
+    make_default_policy,
+    map_companions,
+    select_local,
+)
+from consensus.store.state import State
+from consensus.store.tenancy import use_of_row, use_of_tenant
+
+
+def count_tenant_use(state: State, tenant: Tenant) -> Use:
+    """Return the numbers that a tenant's quotas are compared with, with each copy of a volume."""
+    further = NOTHING
+    for name, copies in map_copies(state, frozenset(tenant.namespaces)).items():
+        further += use_of_row(state, "volumes", name)[1].times(copies - 1)
+    return use_of_tenant(state, tenant) + further.with_defaults(tenant.defaults)
+
+
+def map_copies(state: State, namespaces: Collection[str]) -> dict[str, int]:
+    """Return the number of copies of each volume in `namespaces` that is to have several.
+
+    Unlike `count_copies`, this does not wait until the leader has formed the groups.
+    """
+    names = state.volumes if make_default_policy(state, "").copies > 1 else state.volume_policies
+    own = (name for name in names if state.volumes[name].namespace in namespaces)
+    asked = {name: copies for name in own if (copies := find_policy(state, name).copies) > 1}
+    if not asked:
+        return {}
+    companions = map_companions((*list_mounted(state, namespaces), *_list_coming(state, namespaces)))
+    counts: dict[str, int] = {}
+    for name, copies in asked.items():
+        if counts.get(name, 1) < copies:
+            counts.update(dict.fromkeys(companions.get(name, (name,)), copies))
+    return {name: copies for name, copies in counts.items() if state.volumes[name].namespace in namespaces}
+
+
+def _list_coming(state: State, namespaces: Collection[str]) -> Iterator[Mounted]:
+    """Yield what the new revisions of deployments mount. They count at once, since no later step is refused."""
+    for name in state.changing_apps:
+        app = state.apps[name]
+        deployment = state.find_deployment(app) if app.spec.namespace in namespaces else None
+        for revision in () if deployment is None else deployment.new_revisions:
+            if (spec := state.specs.get((name, revision))) is not None:
+                yield select_local(state, spec.of_slot(1))

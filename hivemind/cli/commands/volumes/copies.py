@@ -1,0 +1,134 @@
+"""``hivemind volume update`` and ``volume promote``, and the flags for the copies of volumes."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import Exit, explain_interrupt, print_remark
+from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.output.printing import print_warnings, show, warn
+from hivemind.cli.output.replication import describe_failover, format_copy
+from hivemind.cli.templates.rows import Row
+from hivemind.client.address import path_part
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+    from hivemind.client._async.requests import AsyncRequests
+
+add_policy_options = combine_options(
+    (
+        click.option("--copies", type=int, help="Number of nodes with the data, including the writer."),
+        click.option(
+            "--pooled/--no-pooled", default=None, help="Keep the data in the storage pool, also without further copies."
+        ),
+        click.option("--max-loss", metavar="DURATION", help="Greatest lag at which a copy takes over by itself."),
+        click.option(
+            "--failover",
+            type=click.Choice(["auto", "manual"]),
+            help="With manual, a copy takes over only by `volume promote`.",
+        ),
+    )
+)
+
+
+@click.command()
+@click.argument("name")
+@add_policy_options
+@click.option("--size", help="New limit of a volume in the storage pool, such as 20G; 0 for none.")
+@pass_session
+def update(session: Session, name: str, **options: Any) -> None:
+    """Change the copies, the failover or the size of a local volume.
+
+    Data that is not in the storage pool yet moves there, which restarts its apps once. Volumes that are mounted
+    together get the same number of copies. A lower number deletes copies.
+    """
+    path, body = f"/volumes/{path_part(name)}", {key: value for key, value in options.items() if value is not None}
+    if not body:
+        raise click.UsageError("expected --copies, --pooled, --max-loss, --failover or --size")
+    answer = session.ask(lambda client: change_own(client, path, lambda: client.patch(path, body)))
+    show(session.output, print_warnings(session.output, answer))
+
+
+@click.command()
+@click.argument("name")
+@click.argument("node", required=False)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--dry-run", is_flag=True, help="Only say what would be lost.")
+@click.option("--timeout", "timeout_s", type=Seconds(), default=120.0, show_default=True, help="Seconds to wait.")
+@pass_session
+def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: bool, timeout_s: float) -> None:
+    """Go on with a copy of a volume whose node is lost, or has lost the data.
+
+    The newest copy takes over, or that on NODE, and the volume's apps start there. They lack what was written after
+    the copy's time. If the old node returns, its data is a kept copy.
+    """
+    body = {} if node is None else {"node": node}
+
+    async def preview(client: AsyncRequests) -> Any:
+        path = f"/volumes/{path_part(name)}"
+        return await change_own(client, path, lambda: client.post(f"{path}/promote", {**body, "dry_run": True}))
+
+    plan = session.ask(preview)
+    if dry_run and session.output != "table":
+        show(session.output, plan)
+        return
+    for copy in plan["copies"]:
+        print_remark(f"{copy['role']} on {format_copy(copy)}")
+    print_remark(plan["loss"])
+    for text in plan["warnings"]:
+        warn(text)
+    if dry_run:
+        return
+    if not yes:
+        question = "Promote the newest copy?" if node is None else f"Promote the copy on node {node}?"
+        click.confirm(question, abort=True, err=True)
+    # With its namespace, the name means the volume of the plan.
+    path = "/volumes/" + path_part(f"{plan['namespace']}/{plan['name']}")
+    former = session.ask(lambda client: client.post(f"{path}/promote", body))["former_node_id"]
+    follow = f"`hivemind volume info {plan['name']} -n {plan['namespace']}` shows the result"
+    with explain_interrupt(f"The promotion goes on: {follow}"):
+        volume = session.run(lambda client: _wait(client, path, former, timeout_s))
+    if problem := _explain_failure(volume, former, follow):
+        print_remark(f"hivemind: {problem}")
+        sys.exit(Exit.GENERAL)
+    if session.output == "table":
+        last = (volume["replication"] or {}).get("last_failover")
+        result = "" if last is None else f": {describe_failover(last)}"
+        click.echo(f"Volume {plan['name']} is on node {volume['node_id']} now{result}")
+    else:
+        show(session.output, volume)
+
+
+async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row | None:
+    """Return the volume once the order is carried out or has lapsed; None if that takes longer than `timeout_s`."""
+    from hivemind.cli.waits.polling import look_until
+
+    result: Row | None = None
+
+    async def look() -> bool:
+        nonlocal result
+        volume = await client.get(path)
+        pending = (volume["replication"] or {}).get("pending_failover")
+        if volume["node_id"] != former or pending is None or not pending["ordered"]:
+            result = volume
+        return result is not None
+
+    await look_until(look, timeout_s)
+    return result
+
+
+def _explain_failure(volume: Row | None, former: str, follow: str) -> str:
+    """Return why the volume is not on another node; "" if it is."""
+    if volume is None:
+        return f"no copy has taken over yet, and the promotion goes on: {follow}"
+    if volume["node_id"] != former:
+        return ""
+    pending = (volume["replication"] or {}).get("pending_failover")
+    reason = f"node {former} is back" if pending is None else pending["problem"]
+    return f"no copy was promoted: {reason}"

@@ -1,0 +1,106 @@
+"""The copies of volumes as people read them. Pure. Servers of earlier versions answer none of these fields."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+_DEFAULTS = {"copies": 1, "pooled": False, "in_pool": False}
+_OF_COPIES = ("max_loss", "failover", "replication")
+_UNITS_S = (("d", 86400), ("h", 3600), ("m", 60))
+
+
+def format_lag(lag_s: float) -> str:
+    """Format seconds, as in ``1.4s`` or ``12m``."""
+    for unit, length_s in _UNITS_S:
+        if lag_s >= 2 * length_s:
+            return f"{lag_s // length_s:.0f}{unit}"
+    return f"{lag_s:.1f}s" if lag_s < 10 else f"{lag_s:.0f}s"
+
+
+def format_copy(copy: Mapping[str, Any]) -> str:
+    """Format the data on one node, as in ``node-2 (zone b): ready, 1.4s old``."""
+    zone = f" (zone {copy['zone']})" if copy["zone"] else ""
+    age = "" if copy["lag_s"] is None else f", {format_lag(copy['lag_s'])} old"
+    return f"{copy['node_id']}{zone}: {copy['state']}{age}"
+
+
+def add_copy_cells(row: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a volume with the cells `ready` and `lag` of a table, which are None if it has no copies."""
+    replication = row.get("replication")
+    if replication is None:
+        return {**row, "ready": None, "lag": None}
+    lags = [_format_lag_cell(copy) for copy in replication["copies"] if copy["role"] == "copy"]
+    return {**row, "ready": f"{replication['ready']}/{replication['wanted']}", "lag": lags}
+
+
+def _format_lag_cell(copy: Mapping[str, Any]) -> str:
+    words = [copy["node_id"], *([] if copy["lag_s"] is None else [format_lag(copy["lag_s"])])]
+    return " ".join(words if copy["state"] == "ready" else [*words, copy["state"]])
+
+
+def list_copy_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """Yield what a table of volumes does not show: moves, failovers, and why a volume needs a person for one."""
+    for row in rows:
+        if (replication := row.get("replication")) is None:
+            continue
+        notes = _describe_changes(replication)
+        if replication["wanted"] > 1 and replication["copies"] and not replication["auto_failover"]:
+            notes.setdefault("failing_over", f"does not fail over by itself: {replication['manual_because']}")
+        yield from (f"{row['name']}: {note}" for note in notes.values())
+
+
+def format_volume(row: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the details of a volume, with its copies in place of the fields that only programs need."""
+    shown = {key: value for key, value in row.items() if key not in _OF_COPIES and _DEFAULTS.get(key, ...) != value}
+    replication = row.get("replication")
+    if replication is None:
+        return shown
+    copies = [
+        {
+            **{key: copy[key] for key in ("node_id", "zone", "role", "state")},
+            "lag": None if copy["role"] == "writer" else _format_known_lag(copy["lag_s"]),
+            "data_at": copy["data_at"],
+        }
+        for copy in replication["copies"]
+    ]
+    automatic = f"automatic, if the lag is below {replication['max_loss']:g}s"
+    last = replication["last_failover"]
+    return {
+        **shown,
+        "copies": f"{replication['ready']} of {replication['wanted']} ready",
+        "nodes": copies,
+        "copied_with": replication["copied_with"],
+        "failover": automatic if replication["auto_failover"] else f"not automatic: {replication['manual_because']}",
+        **_describe_changes(replication),
+        "last_failover": last and f"at {last['at']} from {last['former_node_id']}: {describe_failover(last)}",
+    }
+
+
+def _format_known_lag(lag_s: float | None) -> str:
+    return "unknown" if lag_s is None else format_lag(lag_s)
+
+
+def describe_failover(last: Mapping[str, Any]) -> str:
+    """Say what a finished failover has lost."""
+    loss = f"up to {format_lag(last['lag_s'])} of writes were lost"
+    if last["most_lost_s"] > last["lag_s"]:
+        loss += f", or up to {format_lag(last['most_lost_s'])} if node {last['former_node_id']} was only cut off"
+    return f"the data is that of {last['data_at']}; {loss}"
+
+
+def _describe_changes(replication: Mapping[str, Any]) -> dict[str, str]:
+    """Return the move or the failover that is under way, and the move that has failed, by the name of a detail."""
+    changes = {}
+    if move := replication["move"]:
+        changes["moving"] = f"moves to {_name_goal(move)} since {move['since']} ({move['stage']})"
+    elif failed := replication["failed_move"]:
+        changes["failed_move"] = f"the move to {_name_goal(failed)} was given up at {failed['at']}: {failed['problem']}"
+    if pending := replication["pending_failover"]:
+        progress = f"no copy takes over: {pending['problem']}" if pending["problem"] else "a copy is about to take over"
+        changes["failing_over"] = f"the writer is lost since {pending['since']}, and {progress}"
+    return changes
+
+
+def _name_goal(move: Mapping[str, Any]) -> str:
+    return "the storage pool" if move["reason"] == "pool" else f"node {move['to']}"

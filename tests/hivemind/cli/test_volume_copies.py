@@ -1,0 +1,101 @@
+"""The commands for copies of volumes, against the real API."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+import trio
+from click.testing import CliRunner, Result
+
+from hivemind.cli.exits import Exit
+from hivemind.cli.main import cli
+from hivemind.cli.output.replication import list_copy_notes
+from tests.api.copied_volumes import CopyWorld
+from tests.hivemind.cli import test_namespaces
+
+bridge, hivemind = test_namespaces.bridge, test_namespaces.hivemind
+
+
+@pytest.fixture
+async def world() -> CopyWorld:
+    return await CopyWorld().start()
+
+
+async def test_flags_reach_the_policy_and_warnings_go_to_standard_error(world: Any, hivemind: Any) -> None:
+    created = await hivemind("volume", "create", "data", "--copies", "4", "--max-loss", "30s")
+    assert (created.exit_code, "only 3 nodes" in created.stderr, "only 3" in created.stdout) == (0, True, False)
+    updated = await hivemind("volume", "update", "data", "--copies", "2", "--failover", "manual", "--size", "2G")
+    assert (updated.exit_code, updated.stderr) == (0, "")
+    policy = world.fsm.state.volume_policies["data"]
+    assert (policy.copies, policy.max_loss_s, policy.failover, policy.pooled) == (2, 30, "manual", False)
+    for flags, field in (((), "--copies"), (("--copies", "0"), "copies"), (("--max-loss", "soon"), "max_loss")):
+        refused = await hivemind("volume", "update", "data", *flags)
+        assert (refused.exit_code, field in refused.stderr) == (Exit.USAGE, True)
+
+
+async def test_columns_and_details_of_copies_appear_only_with_copies(world: Any, hivemind: Any) -> None:
+    await world.fill("plain")
+    before = (await hivemind("volume", "ls")).stdout.splitlines()[0].split()
+    assert before == ["NAME", "TYPE", "SIZE", "NODE", "USED", "BY", "CREATED", "DATA"]
+    details = (await hivemind("volume", "info", "plain")).stdout
+    assert [word for word in ("copies", "pool", "max_loss", "failover") if word in details] == []
+
+    await world.copy("data", "wal", mirrors=("node-2", "node-3"), failover="manual")
+    del world.volumes.rounds["node-3"]
+    header, data, plain, _ = (await hivemind("volume", "ls")).stdout.splitlines()
+    assert header.split() == [*before, "COPIES", "LAG"]
+    assert (data.split(maxsplit=7)[7], plain.split()[7:]) == ("2/3     node-2 1.0s, node-3 unknown", ["-", "-"])
+    details = (await hivemind("volume", "info", "data")).stdout
+    assert details == (await hivemind("inspect", "data")).stdout
+    lines = [line.split() for line in details.splitlines()]
+    assert ["node-2", "zone1", "copy", "ready", "1.0s", "2025-06-15T15:06:39Z"] in lines
+    assert ["node-3", "zone1", "copy", "unknown", "unknown", "-"] in lines
+    assert ["copied_with", "wal"] in lines
+    assert "not automatic: failover is set to manual" in details
+    rows = json.loads((await hivemind("volume", "ls", "-o", "json")).stdout)
+    assert [note.partition(": failover")[0] for note in list_copy_notes(rows)] == [
+        f"{name}: does not fail over by itself" for name in ("data", "wal")
+    ]
+
+
+@pytest.mark.parametrize(("flags", "answer", "code"), [((), "n\n", 1), ((), "", 1), (("--dry-run",), "", 0)])
+async def test_nothing_is_promoted_without_a_yes(world: Any, hivemind: Any, flags: Any, answer: str, code: int) -> None:
+    await world.copy("data", unfenced="the cluster has fewer than 3 nodes")
+    await world.lose("node-1")
+    result = await trio.to_thread.run_sync(
+        lambda: CliRunner().invoke(cli, ["volume", "promote", "data", *flags], answer)
+    )
+    assert (result.exit_code, world.find_group("data").failover) == (code, None)
+    for text in ("copy on node-2 (zone zone1): ready, 1.0s old", "after 2025-06-15T15:06:39Z", "is not fenced"):
+        assert text in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("end", "code", "text"),
+    [
+        ("finish", 0, "is on node node-2 now: the data is that of 2025-06-15T15:06:39Z; up to 1.0s of writes"),
+        ("delay", Exit.GENERAL, "no copy was promoted: node node-2 has no complete copy"),
+        ("none", Exit.GENERAL, "the promotion goes on: `hivemind volume info data -n shop`"),
+    ],
+)
+async def test_a_promotion_waits_for_the_leader(world: Any, hivemind: Any, end: str, code: int, text: str) -> None:
+    await world.copy("shop/data")
+    await world.lose("node-1")
+    await world.delay_failover("shop/data", "an earlier problem")
+
+    async def lead() -> None:
+        while not world.find_group("shop/data").failover.ordered:
+            await world.fsm.watch.wait_past(world.fsm.index)
+        if end == "finish":
+            await world.finish_failover("shop/data", "node-2")
+        elif end == "delay":
+            await world.delay_failover("shop/data", "node node-2 has no complete copy")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(lead)
+        timeout = "0.2" if end == "none" else "60"
+        result: Result = await hivemind("volume", "promote", "data", "-n", "shop", "--yes", "--timeout", timeout)
+        nursery.cancel_scope.cancel()
+    assert (result.exit_code, text in result.output) == (code, True), result.output
