@@ -46,6 +46,8 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         offline_start_after_s: a daemon that finds no leader starts its tasks after this time, from its own replica.
         safe_mode: the daemon starts without its optional parts.
         reserved_memory: in bytes.
+        pool_dir: None leaves the storage pool where it is, at first in `data_dir`.
+        pool_max_size: in bytes; None lets the pool's file grow until its disk is nearly full.
         trivy: a name in PATH or a path; ``off``: this node scans no images.
         tls: ``optional``: TLS and plain HTTP; ``required``: plain HTTP only from this machine; ``auto``: only TLS;
             ``off``: only plain HTTP. With `tls_cert`, the port speaks only TLS.
@@ -66,6 +68,8 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     docker_host: str | None = None
     reserved_memory: int | Literal["auto", "off"] = "auto"
     reserved_pids: int | Literal["auto", "off"] = "auto"
+    pool_dir: Path | None = None
+    pool_max_size: int | None = None
     labels: Mapping[str, str] = {}
     credential_helpers: Mapping[str, str] = {}
     trivy: str = "trivy"

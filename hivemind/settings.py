@@ -74,6 +74,12 @@ def _size(value: str) -> int:
     return size
 
 
+def _pool_size(value: str) -> int:
+    if (size := memory_bytes(value)) < 256 << 20:
+        raise ValueError
+    return size
+
+
 def _address(value: str) -> str:
     return str(ipaddress.ip_address(value))
 
@@ -219,6 +225,13 @@ SETTINGS: tuple[Setting, ...] = (
         Path,
         "a directory",
         "Where this node keeps its state (default: /var/lib/hivemind, or ~/.local/state/hivemind without root).",
+    ),
+    Setting("pool_dir", Path, "a directory", "Where this node keeps its storage pool (default: the data directory)."),
+    Setting(
+        "pool_max_size",
+        _pool_size,
+        "a size of at least 256Mi, such as 100G",
+        "The size up to which the storage pool's file grows (default: until its disk is nearly full).",
     ),
     Setting("bind", _address, "an IP address", "The address to listen on."),
     Setting(

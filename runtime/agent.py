@@ -52,6 +52,7 @@ from runtime.tasks.status_reporter import StatusReporter
 from runtime.user_urls import UserUrls
 from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.cleaner import VolumeCleaner, records_of
+from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.scratch_keeper import ScratchKeeper
 from runtime.volumes.turns import VolumeTurns
@@ -103,6 +104,7 @@ class Agent:
         unseal: Callable[[bytes], bytes] | None = None,
         urls: UserUrls | None = None,
         drain: Callable[[str], Awaitable[None]] | None = None,
+        pool: StoragePool | None = None,
     ) -> None:
         self._drain = drain
         self._config = config or AgentConfig()
@@ -131,6 +133,7 @@ class Agent:
             mounts=self._mounts,
             unseal=unseal,
             urls=urls,
+            pool=pool,
         )
         self._anonymous = AnonymousVolumes(
             engine, self.volumes, fsm, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers

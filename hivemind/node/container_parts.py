@@ -34,6 +34,10 @@ from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.gateway import VolumeGateway
+from runtime.volumes.pool.growth import Growth
+from runtime.volumes.pool.place import find_directory
+from runtime.volumes.pool.pool import StoragePool
+from runtime.volumes.pool.report import make_pool_reporter
 from runtime.volumes.space import VolumeSpace
 
 
@@ -65,6 +69,11 @@ class ContainerParts:
             remote=not core.engine_is_local,
         )
 
+        self.pool = StoragePool(
+            find_directory(config.data_dir), growth=Growth(max_bytes=config.pool_max_size), docker_host=core.docker_host
+        )
+        self.pool_reporter = make_pool_reporter(node_id, core.boot_id, fsm, core.proposer, self.pool)
+
         def note_status(task_id: str, status: TaskStatus) -> None:
             network.packet_rules.note_report()
             tracing.containers.note(task_id, status)
@@ -88,6 +97,7 @@ class ContainerParts:
             unseal=keys.member_keys.unseal,
             urls=urls,
             drain=proxy.drain.wait,
+            pool=self.pool,
         )
         self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
         self.vitals = VitalsSampler(
@@ -115,12 +125,14 @@ class ContainerParts:
         )
         self.backup_runner = BackupRunner(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
-        space = VolumeSpace(core.engine, core.identity.cluster_id, node_id)
+        space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)
         self.volume_watch = VolumeWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None
 
     def list_parts(self) -> list[Part]:
         """Return the parts beside the agent."""
         return [
+            Part("storage-pool", self.pool.run),
+            Part("pool-reports", self.pool_reporter.run),
             Part("former-nodes", self.former_nodes.run),
             Part("vitals", self.vitals.run),
             Part("backups", self.backup_runner.run),

@@ -58,6 +58,11 @@ class NodeCore(Struct, frozen=True, kw_only=True):
         return self.identity.node_id
 
     @property
+    def docker_host(self) -> str:
+        """The address of Docker; "" for the embedded engine."""
+        return self.engine.networks.host if isinstance(self.engine, DockerEngine) else ""
+
+    @property
     def engine_is_local(self) -> bool:
         """Whether the engine runs on this machine, so that its disks can be watched."""
         return not isinstance(self.engine, DockerEngine) or self.engine.networks.host.startswith("unix:")

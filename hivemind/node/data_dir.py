@@ -14,6 +14,7 @@ from hivemind.lifecycle.errors import StartupError
 from hivemind.node import engine_memory
 from hivemind.peer import identity
 from runtime.registry.collection import sole_copies
+from runtime.volumes.pool import place
 
 log = structlog.get_logger()
 
@@ -34,6 +35,16 @@ def refuse_foreign_files(data_dir: Path) -> None:
         own = {"blobs", "uploads"} if name == "registry" else set()
         if folder.is_dir() and not set(os.listdir(folder)) <= own:
             raise StartupError(f"data_dir: expected a directory of its own; the files in {folder} would be deleted")
+
+
+def place_pool(data_dir: Path, pool_dir: Path | None) -> None:
+    """Put the storage pool where the setting says. Raises StartupError if that would leave a pool's data behind."""
+    try:
+        place.follow_setting(data_dir, pool_dir)
+    except place.PoolElsewhere as error:
+        raise StartupError(str(error)) from error
+    except OSError as error:
+        raise StartupError(f"pool_dir: {error}") from error
 
 
 def forget_cluster(data_dir: Path, state: State, node_id: str) -> None:

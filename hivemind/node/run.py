@@ -30,7 +30,7 @@ from hivemind.lifecycle.obtain import obtain_identity
 from hivemind.node import engine_memory, facts, heap, signals
 from hivemind.node.assembly import make_core
 from hivemind.node.daemon import Daemon
-from hivemind.node.data_dir import refuse_foreign_files
+from hivemind.node.data_dir import place_pool, refuse_foreign_files
 from hivemind.node.engine import EngineInUse, NodeEngine, find_engine
 from hivemind.node.lockfile import AlreadyRunning, locked
 from hivemind.observability import logs
@@ -111,6 +111,7 @@ async def _main(config: DaemonConfig, lag: LoopLag, reload: Callable[[], None]) 
     config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     refuse_foreign_files(config.data_dir)
     with locked(config.data_dir):
+        place_pool(config.data_dir, config.pool_dir)
         async with trio.open_nursery() as nursery:
             stop = trio.Event()
             await nursery.start(signals.watch, stop, nursery.cancel_scope, reload)

@@ -15,7 +15,7 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import live_id
+from consensus.model.volume_copy import is_pooled, live_id
 from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import find_live_copy, is_away, list_full_volumes
 from consensus.replica.proposer import Proposer
@@ -38,7 +38,9 @@ _KIND = AlertKind.VOLUME_FULL
 _USERS_NAMED = 3
 
 
-def describe_space(volume: Volume, node_id: str, users: Sequence[str], disk: Disk, *, raised: bool) -> Problem | None:
+def describe_space(
+    volume: Volume, node_id: str, users: Sequence[str], disk: Disk, *, raised: bool, pooled: bool = False
+) -> Problem | None:
     """Return the alert about a volume; None if it has room. `raised`: whether there is an alert already."""
     if disk.room >= (RECOVERED_ROOM if raised else NEARLY_FULL_ROOM):
         return None
@@ -49,6 +51,8 @@ def describe_space(volume: Volume, node_id: str, users: Sequence[str], disk: Dis
     # Without a quota the file system reports the whole disk. Quotas are rounded up to whole blocks.
     if volume.size_bytes is not None and abs(disk.total - volume.size_bytes) < 1 << 20:
         where, step = "within its size limit", "delete files in it, or restore a backup into a larger volume"
+    elif pooled:
+        where, step = "in the storage pool", "delete files or snapshots, free or enlarge its disk, or move the volume"
     elif volume.is_remote:
         where, step = "on its server", "delete files in it, or give it more space on the server"
     else:
@@ -76,7 +80,9 @@ def plan(
         alert, problem = state.alerts.get(_KIND.id_of(subject)), None
         if volume is not None and disk is not None:
             users = sorted({short(task.app) for task in writers.get(name, ())})
-            problem = describe_space(volume, node_id, users, disk, raised=alert is not None)
+            copy = find_live_copy(state, name, node_id)
+            pooled = copy is not None and is_pooled(copy.engine_name)
+            problem = describe_space(volume, node_id, users, disk, raised=alert is not None, pooled=pooled)
         is_news = alert is not None and problem is not None and _cut_figures(alert) != _cut_figures(problem)
         return update(state, _KIND, subject, problem, time.time(), refresh=refresh or is_news)
 

@@ -339,7 +339,7 @@ class VolumeState(Struct, frozen=True, kw_only=True):
     """A named volume.
 
     `path` is its directory on the engine's machine. If `on_demand`, a file system is mounted there only while a
-    container uses the volume.
+    container uses the volume. If `is_bound`, the volume only leads to `path`, which stays when the volume is removed.
     """
 
     name: str
@@ -348,6 +348,18 @@ class VolumeState(Struct, frozen=True, kw_only=True):
     path: str
     created_at_s: float | None
     on_demand: bool = False
+    is_bound: bool = False
+
+
+def make_bind_options(path: str) -> dict[str, str]:
+    """Return the options of a volume that leads to the directory `path`. No container starts without it."""
+    return {"type": "none", "o": "bind", "device": path}
+
+
+def find_bound_path(options: Mapping[str, str] | None) -> str:
+    """Return the path in options from `make_bind_options`; "" for all other options."""
+    path = (options or {}).get("device", "")
+    return path if options == make_bind_options(path) else ""
 
 
 class Engine(Protocol):

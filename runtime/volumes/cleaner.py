@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from consensus.commands import AnyCommand, ReportCopies
 from consensus.log.errors import ConsensusError
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id
+from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id, is_pooled
 from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import find_live_copy, records_copies
 from consensus.replica.proposer import Proposer
@@ -28,6 +28,7 @@ from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeInUse, VolumeNotFound
 from runtime.volumes.directories import remove_left_over
 from runtime.volumes.inventory import Findings, compare, is_former, report_of
+from runtime.volumes.pool.volumes import PoolFailed
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.sizes import measure
 from runtime.volumes.uses import ALIVE
@@ -88,16 +89,20 @@ class VolumeCleaner:
         """
         state = self._provider.state()
         await self._remove_mounts_of_servers()
-        volumes = await self._provider.local_volumes()
+        pooled = await self._provider.list_pooled()
+        volumes = {**await self._provider.list_plain(), **(pooled or {})}
         if self._inherited is None:
             self._inherited = frozenset(volumes)
         await self._tidy(state, volumes)
+        await self._provider.follow_sizes(pooled or {})
         if not records_copies(state):
             await self._clean_legacy(volumes)
             return
         findings = compare(
             state, volumes, cluster_id=self._provider.cluster_id, node_id=self._node_id, inherited=self._inherited
         )
+        if pooled is None:
+            findings.absent = [copy for copy in findings.absent if not is_pooled(copy.engine_name)]
         await self._remove_discarded(findings)
         for claim in findings.claims:
             await self._propose(claim)
@@ -178,13 +183,13 @@ class VolumeCleaner:
     async def _remove(self, engine_name: str, name: str) -> bool:
         """Remove an engine's volume, and return whether it is gone. A container may still have it."""
         try:
-            await self._engine.remove_volume(engine_name)
+            await self._provider.remove(engine_name)
         except VolumeNotFound:
             return True
         except VolumeInUse:
             return False
         except EngineError as error:
-            if error.temporary:
+            if error.temporary and not isinstance(error, PoolFailed):
                 raise
             log.warning("volume_not_removed", volume=name, reason=str(error))
             return False

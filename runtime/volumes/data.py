@@ -22,6 +22,7 @@ from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.directories import copy_contents, replace_contents
 from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.folder_sync import forget_base, sync_folder
+from runtime.volumes.pool.volumes import PoolFailed
 from runtime.volumes.provider import VolumeProvider, made_whole
 from runtime.volumes.results import (
     ArchiveRefused,
@@ -156,7 +157,7 @@ class VolumeData:
         """The live copy of the volume, or the copy `engine_name`."""
         with self._engine_errors():
             if engine_name:
-                found = (await self._provider.local_volumes()).get(engine_name)
+                found = await self._provider.find_copy(engine_name)
             else:
                 found = await self._provider.existing(name)
         if found is not None:
@@ -214,7 +215,7 @@ class VolumeData:
         with trio.move_on_after(_REMOVAL_TIMEOUT_S) as scope:
             scope.shield = True
             try:
-                await self._engine.remove_volume(engine_name)
+                await self._provider.remove(engine_name)
             except EngineError as error:
                 log.info("unfilled_copy_not_removed", volume=name, reason=str(error))
 
@@ -222,6 +223,8 @@ class VolumeData:
     def _engine_errors(self) -> Iterator[None]:
         try:
             yield
+        except PoolFailed as error:
+            raise VolumeUnreachable(f"on node {self._node_id}, {error}") from error
         except EngineError as error:
             raise VolumeUnreachable(f"the container engine of {self._node_id} has failed: {error}") from error
 

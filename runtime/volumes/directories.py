@@ -19,6 +19,7 @@ from typing import TypeVar
 
 from consensus import durable
 from runtime.trees import remove_tree
+from runtime.volumes.pool import btrfs, quotas
 from runtime.volumes.tree_copy import TreeCopy, describe
 
 T = TypeVar("T")
@@ -39,7 +40,7 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
     """
     remove_left_over(directory)
     undo_interrupted(directory)
-    new = _new_beside(directory)
+    new = _new_like(directory)
     try:
         # Archives that others made may have no entry for the directory itself.
         describe(str(new), directory.stat(), {})
@@ -49,7 +50,7 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
         _take_place(new, directory)
         durable.sync_directory(directory.parent)
     finally:
-        remove_tree(new)
+        _remove(new)
     return result
 
 
@@ -72,7 +73,7 @@ def undo_interrupted(directory: Path) -> None:
 def remove_left_over(directory: Path) -> None:
     """Remove what a killed daemon left beside a volume's directory, which may be as large as the volume. OSError."""
     for left_over in directory.parent.glob(f"{_PREFIX}*"):
-        remove_tree(left_over)
+        _remove(left_over)
 
 
 @contextmanager
@@ -153,6 +154,24 @@ def _new_beside(directory: Path) -> Path:
     new = _name_beside(directory)
     new.mkdir(mode=0o700)
     return new
+
+
+def _new_like(directory: Path) -> Path:
+    """A subvolume of the pool must stay one, with its limit."""
+    if not btrfs.is_subvolume(directory):
+        return _new_beside(directory)
+    new, usage = _name_beside(directory), quotas.read_usage(directory)
+    btrfs.create_subvolume(new)
+    if usage is not None:
+        quotas.set_limit(new, usage.limit_bytes)
+    return new
+
+
+def _remove(path: Path) -> None:
+    if btrfs.is_subvolume(path):
+        btrfs.delete_subvolume(path)
+    else:
+        remove_tree(path)
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from consensus.log.errors import ConsensusError
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, LiveCopy, legacy_name, unique_name
+from consensus.model.volume_copy import CopyName, LiveCopy, is_pooled, legacy_name, unique_name
 from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
 from consensus.replica.proposer import Proposer
@@ -31,6 +31,8 @@ from runtime.user_urls import UserUrls
 from runtime.volumes.directories import is_interrupted, undo_interrupted
 from runtime.volumes.inventory import CREATED, IDENTIFIED, NAMESPACE, is_legacy_data
 from runtime.volumes.mounts import driver_options, is_of_engine
+from runtime.volumes.pool.pool import StoragePool
+from runtime.volumes.pool.volumes import PooledVolumes, PoolFailed
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
 from runtime.volumes.uses import ALIVE, VolumeUses
 
@@ -48,6 +50,7 @@ class VolumeProvider:
         mounts: returns the names of the volumes that a task mounts.
         unseal: decrypts what is sealed for the cluster's members, and raises CryptoError if it cannot.
         urls: checks the servers of guarded volumes; by default no address of a node is allowed.
+        pool: has the copies whose names are pooled; None if this node has no pool.
 
     Attributes:
         uses: the uses of volumes on this node.
@@ -64,7 +67,9 @@ class VolumeProvider:
         mounts: Callable[[str], Collection[str]],
         unseal: Callable[[bytes], bytes] | None = None,
         urls: UserUrls | None = None,
+        pool: StoragePool | None = None,
     ) -> None:
+        self._pooled = None if pool is None else PooledVolumes(pool, engine)
         self._urls = urls or UserUrls()
         self._unseal = unseal
         self._engine = engine
@@ -93,7 +98,8 @@ class VolumeProvider:
 
         Raises:
             VolumeNotHere: the volume has had data here, which is missing. The message says how to go on.
-            VolumeBusy: the cluster cannot record a new copy now, or a container of another node writes to the data.
+            VolumeBusy: the cluster cannot record a new copy now, or a container of another node writes to the data,
+                or the storage pool is not available.
             InvalidSpec: the volume's size must be enforced, but cannot be, or its server is not allowed.
         """
         volume = self.find(name)
@@ -106,7 +112,10 @@ class VolumeProvider:
                 raise _changed(name)
             seed = f"{volume.created_at_s!r}@{address}" if address else repr(volume.created_at_s)
             return await self._create(name, self._unique_name(name, seed), address=address)
-        return await made_whole(name, await self._provide_copy(name))
+        try:
+            return await made_whole(name, await self._provide_copy(name))
+        except PoolFailed as error:
+            raise VolumeBusy(f"waits for volume {name!r}: {error}") from error
 
     async def check(self, engine_id: str, mounts: Iterable[VolumeMount]) -> None:
         """Check before a start that the container mounts the data of its local volumes.
@@ -129,7 +138,7 @@ class VolumeProvider:
         """The engine's volume with the volume's data on this node; None if there is none. Creates nothing."""
         copy = find_live_copy(self.state(), name, self.node_id)
         if copy is not None:
-            return (await self.local_volumes()).get(copy.engine_name)
+            return await self.find_copy(copy.engine_name)
         found = await self._legacy(name)
         if found is None or not records_copies(self.state()) or is_legacy_data(self.state(), found, self.node_id):
             return found
@@ -139,17 +148,61 @@ class VolumeProvider:
         """The engine's volumes with data of local volumes, of any node or cluster, by engine name.
 
         A volume that the engine has created by itself, or a person with `docker volume create`, lacks the labels.
+        The volumes of a pool that is not available are left out.
         """
-        volumes = [each for each in await self._engine.list_volumes({}) if labels.VOLUME in each.labels]
+        return {**await self.list_plain(), **(await self.list_pooled() or {})}
+
+    async def list_plain(self) -> Mapping[str, VolumeState]:
+        """Return those of `local_volumes` that are outside the pool."""
+        listed = await self._engine.list_volumes({})
+        volumes = [each for each in listed if labels.VOLUME in each.labels and not is_pooled(each.name)]
         return await trio.to_thread.run_sync(_with_data, volumes) if volumes else {}
 
-    def new_name(self, name: str) -> str:
+    async def list_pooled(self) -> Mapping[str, VolumeState] | None:
+        """Return those of `local_volumes` that are in the pool; None while the pool is not available."""
+        try:
+            return {} if self._pooled is None else await self._pooled.list()
+        except PoolFailed:
+            return None
+
+    async def find_copy(self, engine_name: str) -> VolumeState | None:
+        """Return the copy of that name; None if this node does not have it. Raises PoolFailed if it cannot tell."""
+        if is_pooled(engine_name) and self._pooled is not None:
+            return (await self._pooled.list()).get(engine_name)
+        return (await self.list_plain()).get(engine_name)
+
+    def new_name(self, name: str, *, pooled: bool = False) -> str:
         """The engine's name for a copy that is filled before the cluster has a record of it."""
-        return self._unique_name(name, secrets.token_hex(16))
+        return unique_name(self.cluster_id, self.node_id, name, secrets.token_hex(16), pooled=pooled)
 
     async def create_copy(self, name: str, engine_name: str, *, like: str) -> VolumeState:
         """Create the copy that `new_name` has named, with the settings of the volume `like`."""
         return await self._create(name, engine_name, like=like)
+
+    async def create_from(self, name: str, engine_name: str, source: Path, *, like: str) -> VolumeState:
+        """Create the pooled copy `engine_name` as a writable snapshot of the subvolume `source`.
+
+        It has the settings of the volume `like`, and is durable on return. An existing copy is returned as it is.
+        """
+        return await self._create_pooled(name, engine_name, like, source)
+
+    async def follow_sizes(self, pooled: Mapping[str, VolumeState]) -> None:
+        """Give the live copies among `pooled` the limits that their volumes have now."""
+        for found in pooled.values():
+            name = found.labels[labels.VOLUME]
+            volume, copy = self.find(name), find_live_copy(self.state(), name, self.node_id)
+            if volume is not None and copy is not None and copy.engine_name == found.name:
+                try:
+                    await self._require_pool().limit(found, volume.size_bytes)
+                except PoolFailed as error:
+                    log.warning("volume_not_limited", volume=name, reason=str(error))
+
+    async def remove(self, engine_name: str) -> None:
+        """Remove an engine's volume with its data. Raises VolumeInUse, and may raise VolumeNotFound."""
+        if is_pooled(engine_name):
+            await self._require_pool().remove(engine_name)
+        else:
+            await self._engine.remove_volume(engine_name)
 
     async def renew(self, name: str, found: VolumeState) -> None:
         """Have the cluster confirm that the copy is live, before its contents are replaced. Raises VolumeBusy."""
@@ -165,7 +218,9 @@ class VolumeProvider:
         if copy.status == "new":
             found: VolumeState | None = await self._create(name, copy.engine_name)
         else:
-            found = (await self.local_volumes()).get(copy.engine_name)
+            found = await self.find_copy(copy.engine_name)
+            if found is not None and is_pooled(found.name):
+                await self._require_pool().offer(found, self._volume(name).size_bytes)
         names = (CopyName(name, copy.engine_name),)
         if found is None:
             await self._report_missing(copy, names)
@@ -259,13 +314,11 @@ class VolumeProvider:
         self, name: str, engine_name: str, *, like: str = "", legacy: bool = False, address: str = ""
     ) -> VolumeState:
         """Create an engine's volume, or return the one of that name. `address`: see `driver_options`."""
-        volume, own = self.find(like or name), {**self._own, labels.VOLUME: name}
+        if is_pooled(engine_name):
+            return await self._create_pooled(name, engine_name, like)
+        volume, own = self.find(like or name), self._make_labels(name, like, legacy=legacy)
         if volume is not None and volume.is_guarded and not address:
             raise _changed(name)
-        if (itself := self.find(name)) is not None:
-            own[CREATED] = repr(itself.created_at_s)
-        if not legacy:
-            own |= {IDENTIFIED: "yes", NAMESPACE: split(name)[0] or (DEFAULT if volume is None else volume.namespace)}
         options = dict(driver_options(self._open_passwords(volume), address))
         try:
             return await self._engine.create_volume(engine_name, labels=own, options=options)
@@ -279,6 +332,25 @@ class VolumeProvider:
                 log.warning("volume_without_quota", volume=name, size_bytes=volume.size_bytes, reason=str(error))
         del options["size"]
         return await self._engine.create_volume(engine_name, labels=own, options=options)
+
+    async def _create_pooled(self, name: str, engine_name: str, like: str, source: Path | None = None) -> VolumeState:
+        pooled, volume = self._require_pool(), self.find(like or name)
+        found = await pooled.create(engine_name, self._make_labels(name, like), source)
+        await pooled.offer(found, None if volume is None else volume.size_bytes)
+        return found
+
+    def _require_pool(self) -> PooledVolumes:
+        if self._pooled is None:
+            raise PoolFailed("this node has no storage pool")
+        return self._pooled
+
+    def _make_labels(self, name: str, like: str, *, legacy: bool = False) -> dict[str, str]:
+        volume, own = self.find(like or name), {**self._own, labels.VOLUME: name}
+        if (itself := self.find(name)) is not None:
+            own[CREATED] = repr(itself.created_at_s)
+        if not legacy:
+            own |= {IDENTIFIED: "yes", NAMESPACE: split(name)[0] or (DEFAULT if volume is None else volume.namespace)}
+        return own
 
 
 async def made_whole(name: str, found: VolumeState) -> VolumeState:

@@ -1,7 +1,7 @@
 """Measures the free space of the volumes that this node's containers write to.
 
 It asks the file system (statvfs), and reads no directory. For a directory with a project quota, XFS and ext4 answer
-with the quota and what is left of it.
+with the quota and what is left of it. A volume in the pool has the space of the pool, or of its limit if that is less.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.node import disks
 from runtime.node.disks import Disk
+from runtime.volumes.pool import quotas
+from runtime.volumes.pool.pool import StoragePool
 
 log = structlog.get_logger()
 
@@ -42,8 +44,9 @@ class VolumeSpace:
             until its first measurement has ended.
     """
 
-    def __init__(self, engine: Engine, cluster_id: str, node_id: str) -> None:
+    def __init__(self, engine: Engine, cluster_id: str, node_id: str, pool: StoragePool | None = None) -> None:
         self._engine = engine
+        self._pool = pool
         self._cluster_id = cluster_id
         self._node_id = node_id
         self._paths: dict[str, list[Path]] = {}
@@ -62,7 +65,9 @@ class VolumeSpace:
         """Measure local volumes now, and the others in `nursery`, because their servers may never answer."""
         for name, paths in self._paths.items():
             volume = state.volumes.get(name)
-            if volume is None or volume.type == "local":
+            if self._pool is not None and paths and paths[0].is_relative_to(self._pool.root):
+                self.disks[name] = _measure_pooled(self._pool, paths[0])
+            elif volume is None or volume.type == "local":
                 self.disks[name] = _measure_first(paths, mounted=False)
             elif name not in self._asked:
                 self._asked.add(name)
@@ -88,6 +93,18 @@ class VolumeSpace:
             return [Path(each.path) for each in own if each.on_demand and each.labels.get(labels.VOLUME) == name]
         copy = find_live_copy(state, name, self._node_id)
         return [Path(found[copy.engine_name].path)] if copy is not None and copy.engine_name in found else []
+
+
+def _measure_pooled(pool: StoragePool, subvolume: Path) -> Disk | None:
+    try:
+        usage, disk = quotas.read_usage(subvolume), pool.measure()
+    except OSError as error:
+        log.debug("volume_not_measured", path=str(subvolume), reason=str(error))
+        return None
+    if usage is None:
+        return disk
+    limited = Disk(usage.limit_bytes, max(0, usage.limit_bytes - usage.used_bytes))
+    return min(limited, disk, key=lambda each: each.room)
 
 
 def _measure_first(paths: list[Path], *, mounted: bool) -> Disk | None:

@@ -107,6 +107,8 @@ def test_a_misspelt_variable_is_reported() -> None:
 _VALUES: dict[str, tuple[str, object]] = {
     "name": ("web-1", "web-1"),
     "data_dir": ("/srv/hivemind", Path("/srv/hivemind")),
+    "pool_dir": ("/srv/disk", Path("/srv/disk")),
+    "pool_max_size": ("20Gi", 20 << 30),
     "reserved_memory": ("512Mi", 512 << 20),
     "reserved_pids": ("off", "off"),
     "bind": ("127.0.0.9", "127.0.0.9"),

@@ -14,12 +14,13 @@ from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.engine.process.cpu_groups import CpuGroups
 from runtime.labels import NODE
 from tests.support.engine_api import EngineApi
+from tests.support.pools import remove_pools
 from tests.support.processes import end_processes_of
 
 
 def end_leftovers(folder: Path, docker_host: str = "", nodes: Iterable[str] = ()) -> None:
     """End the processes of the data directories in `folder`, and remove their control groups, and the containers and
-    volumes of `nodes`."""
+    volumes of `nodes`. Storage pools are unmounted and deleted."""
     end_processes_of(folder)
     groups = CpuGroups()
     for task in folder.glob("*/engine/tasks/*"):
@@ -33,6 +34,7 @@ def end_leftovers(folder: Path, docker_host: str = "", nodes: Iterable[str] = ()
     for node in nodes:
         for secrets in Path("/run/hivemind").glob(f"*-{node}"):
             MemoryFolder(secrets).remove()
+    remove_pools(folder)
 
 
 if __name__ == "__main__":

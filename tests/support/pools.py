@@ -51,6 +51,12 @@ def remove_pool(directory: Path) -> None:
     pool.file.unlink(missing_ok=True)
 
 
+def remove_pools(folder: Path) -> None:
+    """Remove the pools of the data directories in `folder`. Their mounts outlive the daemons."""
+    for file in (*folder.glob("*/pool/pool.img"), *folder.glob("*/*/pool/pool.img")):
+        remove_pool(file.parent)
+
+
 class PoolMaker:
     """The fixture `btrfs_pool`: `await btrfs_pool()` is a new open pool, and `btrfs_pool.closed()` an unopened one."""
 

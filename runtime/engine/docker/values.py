@@ -28,6 +28,7 @@ from runtime.engine.base import (
     LogRotation,
     Mount,
     VolumeState,
+    find_bound_path,
 )
 from runtime.engine.docker_api.answers import (
     Clock,
@@ -60,7 +61,7 @@ _STATUSES: Mapping[str, ContainerStatus] = {
 _PODMAN_ACTIONS = {"died": "die", "remove": "destroy"}
 _DEFAULT_LOG_DRIVER = "json-file"
 _ALL_PATHS = "systempaths=unconfined"
-_PART_OF_VOLUME = re.compile(r"/volumes/([^/]+)/_data/")
+_PART_OF_VOLUME = re.compile(r"/volumes/([^/]+)/_data/|/pool/root/volumes/([^/]+)/data/")
 _RANDOM_NAME = re.compile(r"[0-9a-f]{64}")
 _SHARES_PER_CORE = 1024
 _MIN_SHARES = 2
@@ -359,7 +360,7 @@ def _writes(mount: MountPoint) -> bool:
 def _source(mount: MountPoint) -> str:
     """The volume, also if only a directory of it is mounted (see `sub_paths`), or else the path."""
     part = _PART_OF_VOLUME.search(mount.source or "")
-    return mount.name or (part[1] if part else mount.source)
+    return mount.name or (part[1] or part[2] if part else mount.source)
 
 
 def _port(exposed: str) -> str:
@@ -478,11 +479,13 @@ def engine_event(document: Mapping[str, Any]) -> EngineEvent:
 
 
 def volume_state(volume: Volume) -> VolumeState:
+    bound = find_bound_path(volume.options)
     return VolumeState(
         name=volume.name,
         driver=volume.driver,
         labels=volume.labels or {},
-        path=volume.mountpoint,
+        path=bound or volume.mountpoint,
         created_at_s=_unix_seconds(volume.created_at),
-        on_demand="device" in (volume.options or {}),
+        on_demand="device" in (volume.options or {}) and not bound,
+        is_bound=bool(bound),
     )

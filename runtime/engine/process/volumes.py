@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from runtime.engine.base import Mount, VolumeState
+from runtime.engine.base import Mount, VolumeState, find_bound_path
 from runtime.engine.errors import InvalidSpec, PathNotFound, VolumeNotFound
 from runtime.engine.process.command import UserIds, inside
 from runtime.trees import remove_tree
@@ -30,12 +30,13 @@ _DISCARDED = "..discarded-"
 """No name begins with a dot, so the folder of a volume that is being created never has this prefix."""
 
 
-class VolumeFile(Struct, frozen=True, kw_only=True):
-    """The contents of volume.json."""
+class VolumeFile(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The contents of volume.json. `bound`: the directory to which `data` is a link, if the volume only leads there."""
 
     name: str
     labels: Mapping[str, str]
     created_at_s: float
+    bound: str = ""
 
 
 class Volumes:
@@ -53,14 +54,19 @@ class Volumes:
             raise InvalidSpec(f"volume {name}: the process engine has no volume driver {driver!r}, only 'local'")
         if "size" in options:
             raise InvalidSpec(f"volume {name}: the process engine has no quota for directories")
-        if options:
+        bound = find_bound_path(options)
+        if options and not bound:
             raise InvalidSpec(f"volume {name}: the process engine mounts no file systems ({options.get('type')})")
         folder = self._path(name)
         if not folder.exists():
             new = self._folder / f".{name}"
             shutil.rmtree(new, ignore_errors=True)
-            (new / "data").mkdir(parents=True)
-            document = VolumeFile(name=name, labels=labels, created_at_s=now_s)
+            new.mkdir(parents=True)
+            if bound:
+                (new / "data").symlink_to(bound)
+            else:
+                (new / "data").mkdir()
+            document = VolumeFile(name=name, labels=labels, created_at_s=now_s, bound=bound)
             (new / "volume.json").write_bytes(msgspec.json.encode(document))
             new.rename(folder)
         return self._state(folder)
@@ -103,7 +109,10 @@ class Volumes:
                     continue
                 _refuse_hiding(mount, target)
             if mount.kind == "volume":
-                source = Path(self.create(mount.source, {}, "local", now_s).path)
+                volume = self.create(mount.source, {}, "local", now_s)
+                source = Path(volume.path)
+                if volume.is_bound and not source.is_dir():
+                    raise PathNotFound(volume.path)
                 paths[mount.source] = source
                 if owner is not None:
                     os.chown(source, owner.uid, owner.gid)
@@ -147,8 +156,9 @@ class Volumes:
             name=document.name,
             driver="local",
             labels=document.labels,
-            path=str(folder / "data"),
+            path=document.bound or str(folder / "data"),
             created_at_s=document.created_at_s,
+            is_bound=bool(document.bound),
         )
 
 

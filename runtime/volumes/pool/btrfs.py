@@ -17,11 +17,14 @@ from uuid import UUID
 
 from msgspec import Struct
 
-_WRITE, _READ = 1, 2
+WRITE, READ = 1, 2
+"""The directions of an ioctl: its arguments go to the kernel, or come from it."""
 _SUPER_MAGIC = 0x9123683E
 _SUBVOLUME_INODE = 256
 _CREATE_READ_ONLY = 1 << 1
 _ROOT_READ_ONLY = 1 << 0
+_GLOBAL_RESERVE = 1 << 49
+_MOST_SPACES = 16
 _NAME_ARGS = struct.Struct("=q4088s")
 _SNAPSHOT_ARGS = struct.Struct("=qQQ32x4040s")
 _INFO = struct.Struct("=Q256x16xQQ16s16s16sQQ16x64x64x")
@@ -53,28 +56,28 @@ class SubvolumeInfo(Struct, frozen=True, kw_only=True):
 
 def create_subvolume(path: Path) -> None:
     """Create an empty subvolume. It is durable after `sync`."""
-    call(path.parent, _WRITE, 14, _NAME_ARGS.pack(0, _encode_name(path)), about=path)
+    call(path.parent, WRITE, 14, _NAME_ARGS.pack(0, _encode_name(path)), about=path)
 
 
 def snapshot(source: Path, target: Path, *, read_only: bool) -> None:
     """Create `target` as a snapshot of the subvolume `source`. It is durable on return."""
     with _open_directory(source) as descriptor:
         arguments = _SNAPSHOT_ARGS.pack(descriptor, 0, _CREATE_READ_ONLY if read_only else 0, _encode_name(target))
-        call(target.parent, _WRITE, 23, arguments, about=target)
+        call(target.parent, WRITE, 23, arguments, about=target)
 
 
 def delete_subvolume(path: Path) -> None:
     """Delete a subvolume with its files, and with the subvolumes in it. The kernel frees the space later."""
     arguments = _NAME_ARGS.pack(0, _encode_name(path))
     try:
-        call(path.parent, _WRITE, 15, arguments, about=path)
+        call(path.parent, WRITE, 15, arguments, about=path)
     except OSError as error:
         if error.errno != errno.ENOTEMPTY:
             raise
         # Any program that may write to a directory can create a subvolume in it.
         for nested in list(find_subvolumes(path)):
             delete_subvolume(nested)
-        call(path.parent, _WRITE, 15, arguments, about=path)
+        call(path.parent, WRITE, 15, arguments, about=path)
 
 
 def find_subvolumes(directory: Path) -> Iterator[Path]:
@@ -94,7 +97,7 @@ def read_info(path: Path) -> SubvolumeInfo:
     """Describe the subvolume at `path`. The error is EINVAL if `path` is a plain directory."""
     if os.lstat(path).st_ino != _SUBVOLUME_INODE:
         raise OSError(errno.EINVAL, "expected a subvolume", str(path))
-    answer = call(path, _READ, 60, bytes(_INFO.size))
+    answer = call(path, READ, 60, bytes(_INFO.size))
     number, generation, flags, own, parent, received, ctransid, otransid = _INFO.unpack(answer)
     return SubvolumeInfo(
         uuid=_format_uuid(own),
@@ -134,16 +137,24 @@ def sync(path: Path) -> None:
 
 def fill_device(path: Path) -> None:
     """Grow the file system of `path` to the size of its only device."""
-    call(path, _WRITE, 3, _NAME_ARGS.pack(0, b"max"))
+    call(path, WRITE, 3, _NAME_ARGS.pack(0, b"max"))
 
 
-def call(directory: Path, direction: int, number: int, arguments: bytes, *, about: Path | None = None) -> bytes:
+def count_allocated(path: Path) -> int:
+    """Return the bytes that the file system of `path` has set aside as chunks, for data or for metadata."""
+    answer = call(path, READ | WRITE, 20, struct.pack("=2Q", _MOST_SPACES, 0), tail_bytes=24 * _MOST_SPACES)
+    return sum(total for kind, total, _ in struct.iter_unpack("=3Q", answer[16:]) if not kind & _GLOBAL_RESERVE)
+
+
+def call(
+    directory: Path, direction: int, number: int, arguments: bytes, *, about: Path | None = None, tail_bytes: int = 0
+) -> bytes:
     """Run an ioctl of btrfs on `directory`, and return its arguments as the kernel left them.
 
-    `direction` has the bit 1 if the kernel reads the arguments, and 2 if it writes them. Errors name `about`.
+    Errors name `about`. `tail_bytes` is room for an array that the kernel writes after the arguments.
     """
     request = direction << 30 | len(arguments) << 16 | 0x94 << 8 | number
-    buffer = ctypes.create_string_buffer(arguments, len(arguments))
+    buffer = ctypes.create_string_buffer(arguments, len(arguments) + tail_bytes)
     # fcntl.ioctl keeps the interpreter's lock for arguments of more than 1024 bytes, and a snapshot may take seconds.
     with _open_directory(directory) as descriptor:
         if _libc.ioctl(descriptor, ctypes.c_ulong(request), buffer) < 0:

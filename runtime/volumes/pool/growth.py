@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from runtime.node.disks import MIN_FREE_BYTES, MIN_FREE_SHARE, RECOVERY_FACTOR, Disk
+
 _MIB = 1 << 20
 _GIB = 1 << 30
 SMALLEST_BYTES = 256 * _MIB
@@ -16,21 +18,30 @@ class Growth(Struct, frozen=True, kw_only=True):
 
     Attributes:
         headroom_bytes: the least free space that the pool keeps. It must last until the next look, a second later.
-        reserve_bytes: the space that the pool leaves on its disk, for the cluster's log, images and the system.
+        reserve_bytes: the least space that the pool leaves on its disk, for the cluster's log, images and the system.
+            It leaves more where the disk would otherwise count as full.
         max_bytes: the largest size; None if only the disk limits it.
     """
 
     headroom_bytes: int = _GIB
-    reserve_bytes: int = 2 * _GIB
+    reserve_bytes: int = _GIB
     max_bytes: int | None = None
 
-    def choose_size(self, *, size_bytes: int, free_bytes: int, disk_free_bytes: int, extra_bytes: int = 0) -> int:
+    def find_largest(self, size_bytes: int, disk: Disk) -> int:
+        """Return the size up to which a file of `size_bytes` may grow on `disk`."""
+        reserve = max(self.reserve_bytes, int(RECOVERY_FACTOR * min(MIN_FREE_SHARE * disk.total, MIN_FREE_BYTES)))
+        largest = size_bytes + disk.free - reserve
+        if self.max_bytes is not None:
+            largest = min(largest, self.max_bytes)
+        return max(size_bytes, _round_down(largest))
+
+    def choose_size(self, size_bytes: int, disk: Disk, *, free_bytes: int, extra_bytes: int = 0) -> int:
         """Return the file's next size, which is never below `size_bytes`.
 
         Args:
             size_bytes: the present size; 0 if there is no file yet.
+            disk: the disk that has the file.
             free_bytes: the free space in the pool.
-            disk_free_bytes: the free space on the disk that has the file.
             extra_bytes: what is about to be written.
         """
         # btrfs takes space in chunks of up to a tenth of its size, and needs one for data and one for metadata.
@@ -38,8 +49,9 @@ class Growth(Struct, frozen=True, kw_only=True):
         lacking = headroom + extra_bytes - free_bytes
         if lacking <= 0:
             return size_bytes
-        wanted = size_bytes + lacking + headroom // 2 + _STEP_BYTES
-        allowed = size_bytes + disk_free_bytes - self.reserve_bytes
-        if self.max_bytes is not None:
-            allowed = min(allowed, self.max_bytes)
-        return max(size_bytes, min(max(wanted, SMALLEST_BYTES), allowed) // _STEP_BYTES * _STEP_BYTES)
+        wanted = _round_down(size_bytes + lacking + headroom // 2) + _STEP_BYTES
+        return min(max(wanted, SMALLEST_BYTES), self.find_largest(size_bytes, disk))
+
+
+def _round_down(size_bytes: int) -> int:
+    return size_bytes // _STEP_BYTES * _STEP_BYTES

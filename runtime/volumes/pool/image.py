@@ -32,7 +32,7 @@ def create(file: Path, size_bytes: int) -> None:
 def mount(file: Path, target: Path) -> None:
     """Mount `file` at the directory `target`."""
     with loop.attach(file) as device:
-        _run("mount", "-t", "btrfs", "-o", f"{MOUNT_OPTIONS},X-fstrim.notrim", str(device), str(target))
+        _run("mount", "-t", "btrfs", "-o", MOUNT_OPTIONS, str(device), str(target))
 
 
 def unmount(target: Path) -> None:

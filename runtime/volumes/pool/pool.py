@@ -11,21 +11,32 @@ outlives the daemon, as the containers do. In `root` are:
 from __future__ import annotations
 
 import errno
+import itertools
 import os
-import shutil
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import structlog
 import trio
 
 from consensus.durable import sync_directory
-from runtime.volumes.pool import btrfs, image
+from runtime import trees
+from runtime.node import disks
+from runtime.node.disks import Disk
+from runtime.volumes.pool import btrfs, image, place, quotas, support
 from runtime.volumes.pool.growth import SMALLEST_BYTES, Growth
+from runtime.volumes.pool.support import Support
 
 log = structlog.get_logger()
 
 CHECK_S = 1.0
+RETRY_S = 5.0
+"""The pause after a failure to open the pool. Until its end, `open` raises the same error."""
+_UPKEEP_S = 60.0
+_MIB = 1 << 20
 _FOLDERS = ("volumes", "mirrors", "tmp")
+_READ_ONLY = "btrfs has made the pool read-only after an error: see `dmesg`, mend the disk, and restart the machine"
 
 
 class PoolUnavailable(Exception):
@@ -35,93 +46,187 @@ class PoolUnavailable(Exception):
 class StoragePool:
     """The pool in `directory`. Nothing is created before `open`.
 
+    Args:
+        docker_host: the address of the engine that must see the pool; "" for the process engine.
+
     Attributes:
         root: the top of the pool's files.
         file: the file that holds the pool; it does not exist on a disk with btrfs.
+        changed: set, and then replaced, when `examine` may have another answer.
     """
 
-    def __init__(self, directory: Path, *, growth: Growth | None = None) -> None:
+    def __init__(self, directory: Path, *, growth: Growth | None = None, docker_host: str = "") -> None:
         self.directory = directory.absolute()
-        self.root = self.directory / "root"
-        self.file = self.directory / "pool.img"
+        self.root = self.directory / place.ROOT
+        self.file = self.directory / place.FILE
+        self.changed = trio.Event()
         self._growth = growth or Growth()
+        self._docker_host = docker_host
         self._lock = trio.Lock()
-        self._opened = trio.Event()
+        self._quota_lock = trio.Lock()
+        self._device: int | None = None
+        self._failure = ""
+        self._retry_at_s = float("-inf")
+        self._needed = trio.Event()
 
     @property
     def is_open(self) -> bool:
-        """Whether `open` has succeeded."""
-        return self._opened.is_set()
+        """Whether `open` has succeeded, and nobody has unmounted the pool since."""
+        with suppress(OSError):
+            return self._device is not None and (self.root / "volumes").stat().st_dev == self._device
+        return False
 
     @property
     def exists(self) -> bool:
         """Whether the pool was ever created, so that it may hold data."""
-        return self.file.exists() or (self.root / "volumes").exists()
+        return place.may_have_data(self.directory)
+
+    def examine(self) -> Support:
+        """Say what pool this node has or can have."""
+        found = support.examine(self.directory, self._docker_host)
+        return found if found.problem or not self._failure else Support(problem=self._failure)
 
     async def open(self) -> None:
         """Create or mount the pool, unless it is open. Raises PoolUnavailable."""
         if self.is_open:
             return
+        self._needed.set()
         async with self._lock:
-            if not self._opened.is_set():
-                try:
-                    await trio.to_thread.run_sync(self._open)
-                except OSError as error:
-                    raise PoolUnavailable(f"the storage pool cannot be opened: {error}") from error
-                self._opened.set()
+            if not self.is_open and trio.current_time() >= self._retry_at_s:
+                await self._try_to_open()
+            if not self.is_open:
+                raise PoolUnavailable(self._failure)
 
     async def make_room(self, size_bytes: int) -> None:
         """Grow the open pool so that `size_bytes` more fit. Raises OSError, with ENOSPC if they do not."""
-        await self._grow(size_bytes)
-        if (free := shutil.disk_usage(self.root).free) < size_bytes:
-            raise OSError(errno.ENOSPC, f"the storage pool has room for {free} of {size_bytes} bytes, and cannot grow")
+        if size_bytes <= self.measure().free:
+            await self._grow(size_bytes)
+        if disks.measure(self.root).free < size_bytes:
+            raise OSError(errno.ENOSPC, f"the storage pool has {self.measure()}, and cannot grow")
+
+    def measure(self) -> Disk:
+        """Return the space of the open pool, with all that its file can still take from the disk. Raises OSError."""
+        inside = disks.measure(self.root)
+        if not self.file.exists():
+            return inside
+        size = self.file.stat().st_size
+        more = self._growth.find_largest(size, disks.measure(self.directory)) - size
+        return Disk(inside.total + more, inside.free + more)
+
+    async def set_limit(self, subvolume: Path, limit_bytes: int | None) -> None:
+        """Limit the size of a subvolume, or with None lift its limit. Raises OSError."""
+        async with self._quota_lock:
+            await trio.to_thread.run_sync(quotas.set_limit, subvolume, limit_bytes)
 
     async def run(self) -> None:
-        """Grow the pool ahead of need, from the time when it is opened."""
-        await self._opened.wait()
-        while True:
-            await self._grow(0)
+        """Mount an existing pool, and grow it ahead of need. Without a pool, wait until one is needed."""
+        if not self.exists:
+            await self._needed.wait()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keep_quotas)
+            await self._keep_room()
+
+    async def _keep_room(self) -> None:
+        last_error = ""
+        for turn in itertools.count():
+            try:
+                await self.open()
+                self._note_failure(_READ_ONLY if os.statvfs(self.root).f_flag & os.ST_RDONLY else "")
+                await self._grow(0, fill_holes=turn % int(_UPKEEP_S / CHECK_S) == 0)
+                last_error = ""
+            except PoolUnavailable:
+                await trio.sleep(RETRY_S)  # `open` has logged the reason, and `examine` has it.
+            except OSError as error:
+                if str(error) != last_error:
+                    log.warning("pool_not_grown", reason=str(error))
+                last_error = str(error)
             await trio.sleep(CHECK_S)
 
-    def _open(self) -> None:
-        self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    async def _keep_quotas(self) -> None:
+        while True:
+            await trio.sleep(_UPKEEP_S)
+            if self.is_open and not self._failure:
+                # On a disk with btrfs, others may need the quotas.
+                maintain = partial(quotas.maintain, self.root, may_disable=self.file.exists())
+                try:
+                    async with self._quota_lock:
+                        await trio.to_thread.run_sync(maintain)
+                except OSError as error:
+                    log.warning("pool_quotas_not_maintained", reason=str(error))
+
+    async def _try_to_open(self) -> None:
+        failure = support.examine(self.directory, self._docker_host).problem
+        if not failure:
+            try:
+                self._device = await trio.to_thread.run_sync(self._open)
+            except OSError as error:
+                failure = f"{error.filename}: {error.strerror}" if error.filename else error.strerror or str(error)
+        if failure:
+            self._retry_at_s = trio.current_time() + RETRY_S
+        self._note_failure(failure)
+
+    def _note_failure(self, failure: str) -> None:
+        if failure != self._failure:
+            if failure:
+                log.warning("pool_unavailable", reason=failure)
+            self._failure = failure
+            self.changed.set()
+            self.changed = trio.Event()
+
+    def _open(self) -> int:
+        """Return the device of the pool's folders."""
+        # Tasks of the process engine reach their volumes by this path, perhaps as another user.
+        self.directory.mkdir(mode=0o700 if self._docker_host else 0o711, parents=True, exist_ok=True)
         self.root.mkdir(exist_ok=True)
         if not self.file.exists() and not btrfs.is_btrfs(self.root):
-            free = shutil.disk_usage(self.directory).free
-            size = self._growth.choose_size(size_bytes=0, free_bytes=0, disk_free_bytes=free)
-            if size < SMALLEST_BYTES:
-                raise OSError(errno.ENOSPC, "the disk has too little free space", str(self.directory))
-            image.create(self.file, size)
-            sync_directory(self.directory.parent)
-            log.info("pool_created", file=str(self.file), size_bytes=size)
+            self._create_file()
         if self.file.exists() and not os.path.ismount(self.root):
             image.mount(self.file, self.root)
-        if (self.root / "tmp").exists():
-            remove_tree(self.root / "tmp")
+        # A full or read-only pool must open, so that its files can be deleted or saved.
+        if self._device is None and (self.root / "tmp").exists():
+            try:
+                for left_over in list((self.root / "tmp").iterdir()):
+                    remove_tree(left_over)
+            except OSError as error:
+                log.warning("pool_not_tidied", reason=str(error))
         for name in _FOLDERS:
             (self.root / name).mkdir(exist_ok=True)
+        return (self.root / "volumes").stat().st_dev
 
-    async def _grow(self, extra_bytes: int) -> None:
+    def _create_file(self) -> None:
+        if any(self.root.iterdir()):
+            # As after a copy of a pool from a disk with btrfs. A new pool would hide these files.
+            raise OSError(errno.ENOTEMPTY, f"has files, but is not btrfs, and has no {place.FILE}", str(self.root))
+        size = self._growth.choose_size(0, disks.measure(self.directory), free_bytes=0)
+        if size < SMALLEST_BYTES:
+            raise OSError(errno.ENOSPC, "the disk has too little free space for a pool", str(self.directory))
+        image.create(self.file, size)
+        sync_directory(self.directory.parent)
+        log.info("pool_created", file=str(self.file), size_bytes=size)
+
+    async def _grow(self, extra_bytes: int, *, fill_holes: bool = False) -> None:
         async with self._lock:
-            if not self.file.exists():
+            if not self.file.exists() or not self.is_open:
                 return
-            size = self.file.stat().st_size
+            # The file system is smaller than its file if a growth was interrupted.
+            inside, size = disks.measure(self.root), self.file.stat().st_size
+            # Free space in the chunks for data is of no use when metadata needs a new chunk.
+            free = min(inside.free, 2 * (inside.total - btrfs.count_allocated(self.root))) + size - inside.total
             wanted = self._growth.choose_size(
-                size_bytes=size,
-                free_bytes=shutil.disk_usage(self.root).free,
-                disk_free_bytes=shutil.disk_usage(self.directory).free,
-                extra_bytes=extra_bytes,
+                size, disks.measure(self.directory), free_bytes=free, extra_bytes=extra_bytes
             )
-            if wanted > size:
+            if wanted >= inside.total + _MIB or (fill_holes and image.has_holes(self.file)):
                 await trio.to_thread.run_sync(image.grow, self.file, self.root, wanted)
+            if wanted > size:
                 log.info("pool_grown", size_bytes=wanted)
 
 
-def remove_tree(directory: Path) -> None:
-    """Delete a directory or subvolume of the pool with all subvolumes in it. It blocks, and raises OSError."""
-    if btrfs.is_subvolume(directory):
-        btrfs.delete_subvolume(directory)
+def remove_tree(path: Path) -> None:
+    """Delete a file, directory or subvolume of the pool with all subvolumes in it. It blocks, and raises OSError."""
+    if btrfs.is_subvolume(path):
+        btrfs.delete_subvolume(path)
         return
-    for subvolume in list(btrfs.find_subvolumes(directory)):
-        btrfs.delete_subvolume(subvolume)
-    shutil.rmtree(directory)
+    if path.is_dir() and not path.is_symlink():
+        for subvolume in list(btrfs.find_subvolumes(path)):
+            btrfs.delete_subvolume(subvolume)
+    trees.remove_tree(path)

@@ -15,6 +15,7 @@ from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
+from consensus.model.volume_group import PoolReport
 from consensus.outcomes import Refusal
 from consensus.replica import snapshot
 from consensus.replica.proposer import Committed
@@ -24,8 +25,10 @@ from runtime import labels
 from runtime.engine.process.engine import ProcessEngine
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.data import VolumeData
+from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.provider import VolumeProvider
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.support.pools import SMALL
 
 
 class World:
@@ -51,12 +54,14 @@ class World:
     def accepts(self, command: c.AnyCommand) -> bool:
         return not isinstance(self.feed(command), Refusal)
 
-    def join(self, node_id: str, disk: str = "") -> Host:
+    def join(self, node_id: str, disk: str = "", pool: StoragePool | None = None) -> Host:
         """A machine joins. `disk` names its engine's directory, by default after the node."""
         self._joins += 1
         about = facts(self._joins, feature_level=LEVEL)
         self.feed.accepted(c.AddNode(node_id, about), c.StartNode(node_id, boot_id=f"boot-{self._joins}", facts=about))
-        return Host(self, node_id, self.folder / (disk or node_id))
+        if pool is not None:
+            self.feed.accepted(c.ReportPool(PoolReport(node_id=node_id, kind="file")))
+        return Host(self, node_id, self.folder / (disk or node_id), pool)
 
     def lose(self, node_id: str) -> None:
         self.feed.accepted(c.SetNodeStatus(node_id=node_id, expected=NodeStatus.READY, status=NodeStatus.LOST))
@@ -65,7 +70,7 @@ class World:
         """The daemon starts again, without what it had in memory."""
         about = self.state.nodes[host.node_id].facts
         self.feed.accepted(c.StartNode(host.node_id, boot_id="again", facts=about))
-        return Host(self, host.node_id, host.disk)
+        return Host(self, host.node_id, host.disk, host.pool and StoragePool(host.pool.directory, growth=SMALL))
 
     def backup(self) -> bytes:
         return self.feed.fsm.freeze()()
@@ -113,8 +118,8 @@ class World:
 class Host:
     """The volume parts of one run of a daemon."""
 
-    def __init__(self, world: World, node_id: str, disk: Path) -> None:
-        self.world, self.node_id, self.disk = world, node_id, disk
+    def __init__(self, world: World, node_id: str, disk: Path, pool: StoragePool | None = None) -> None:
+        self.world, self.node_id, self.disk, self.pool = world, node_id, disk, pool
         self.engine = ProcessEngine(disk, address="127.0.0.1")
         self.provider = VolumeProvider(
             self.engine,
@@ -123,6 +128,7 @@ class Host:
             state=lambda: world.state,
             proposer=world,
             mounts=lambda task_id: (),
+            pool=pool,
         )
         self.cleaner = VolumeCleaner(self.engine, self.provider, world)
         self.data = VolumeData(self.engine, self.provider, self.cleaner)

@@ -45,6 +45,7 @@ from runtime.data_mounts import memory_folder
 from tests.support import waiting
 from tests.support.addresses import free_addresses
 from tests.support.cluster import PROGRAM, Cluster, Node, clean_environment
+from tests.support.pools import remove_pools
 from tests.support.simulated.engine import SimulatedEngine
 from tests.support.simulated.loop import SimulatedLoop, open_loop
 from tests.support.simulated.programs import PROGRAMS, Process, Program
@@ -175,6 +176,7 @@ class SimulatedCluster(Cluster):
         _replace_machine(self._stack.enter_context(pytest.MonkeyPatch.context()), self.data_dir)
         self._stack.callback(structlog.configure, **structlog.get_config())
         structlog.configure(processors=[structlog.processors.format_exc_info, _log_at_node])
+        self._stack.callback(remove_pools, self.data_dir)
         self.loop = self._stack.enter_context(open_loop(self._addresses))
         for node in self.nodes:
             self._attach(self.node(node.number))

@@ -24,6 +24,7 @@ from runtime.engine.base import (
     ExecResult,
     LogFiles,
     VolumeState,
+    find_bound_path,
 )
 from runtime.engine.errors import ContainerNotRunning, InvalidSpec
 from runtime.engine.process.logs import record_of
@@ -111,13 +112,18 @@ class SimulatedEngine(FakeEngine):
         self, name: str, *, labels: Mapping[str, str], driver: str = "local", options: Mapping[str, str] | None = None
     ) -> VolumeState:
         volume = await super().create_volume(name, labels=labels, driver=driver, options=options)
+        if bound := find_bound_path(options):
+            self.volumes[name] = volume if volume.is_bound else replace(volume, path=bound, is_bound=True)
+            return self.volumes[name]
         self._find_volume(name).mkdir(parents=True, exist_ok=True)
         self.volumes[name] = replace(volume, path=str(self._find_volume(name)))
         return self.volumes[name]
 
     async def remove_volume(self, name: str, *, force: bool = False) -> None:
+        is_bound = name in self.volumes and self.volumes[name].is_bound
         await super().remove_volume(name, force=force)
-        shutil.rmtree(self._find_volume(name))
+        if not is_bound:
+            shutil.rmtree(self._find_volume(name))
 
     def log_files(self, engine_id: str) -> LogFiles:
         if (process := self.processes.get(engine_id)) is None:
@@ -161,7 +167,8 @@ class SimulatedEngine(FakeEngine):
         return open_log()
 
     def _find_volume(self, name: str) -> Path:
-        return self._folder / "volumes" / name
+        volume = self.volumes.get(name)
+        return Path(volume.path) if volume is not None and volume.is_bound else self._folder / "volumes" / name
 
     async def _get_running(self, method: str, engine_id: str) -> Process:
         await self._call(method, engine_id)

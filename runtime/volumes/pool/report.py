@@ -1,0 +1,45 @@
+"""Tells the cluster whether this node can have a storage pool."""
+
+from __future__ import annotations
+
+import trio
+
+from consensus.commands import ReportPool
+from consensus.log.features import COMMANDS_SINCE
+from consensus.model.node import Node
+from consensus.model.volume_group import PoolReport
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime.node.reporter import NodeReporter
+from runtime.volumes.pool.pool import StoragePool
+
+RECHECK_S = 15.0
+"""How soon a node without a pool notices that a person has removed the cause."""
+
+
+def make_pool_reporter(
+    node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, pool: StoragePool
+) -> NodeReporter:
+    """Return the reporter, which proposes only what the cluster's record lacks."""
+    changed, has_problem = pool.changed, False
+
+    def is_known_to_all() -> bool:
+        return fsm.state.feature_level >= COMMANDS_SINCE[ReportPool]
+
+    def find_due(_: Node) -> ReportPool | None:
+        nonlocal changed, has_problem
+        if not is_known_to_all():
+            return None
+        changed, found = pool.changed, pool.examine()
+        has_problem = bool(found.problem)
+        report = PoolReport(node_id=node_id, kind=found.kind, problem=found.problem)
+        return None if fsm.state.storage_pools.get(node_id) == report else ReportPool(report)
+
+    async def wait_for_change() -> None:
+        if not is_known_to_all():
+            await fsm.watch.wait_past(fsm.watch.index)
+            return
+        with trio.move_on_after(RECHECK_S if has_problem else float("inf")):
+            await changed.wait()
+
+    return NodeReporter(node_id, boot_id, fsm, proposer, what="pool", due=find_due, changed=wait_for_change)

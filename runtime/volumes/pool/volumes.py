@@ -1,0 +1,175 @@
+"""The volumes in the pool, and the engine's volumes that lead to them.
+
+The pool is the truth: each volume has its labels beside its subvolume. The engine's volume only says what to mount, so
+it is made again whenever it is missing, and a container cannot start while the pool is not mounted.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus import durable
+from consensus.model.volume_copy import is_pooled
+from runtime.engine.base import Engine, VolumeState, make_bind_options
+from runtime.engine.errors import EngineBusy, EngineError, VolumeInUse, VolumeNotFound
+from runtime.volumes.pool import btrfs
+from runtime.volumes.pool.pool import PoolUnavailable, StoragePool, remove_tree
+
+log = structlog.get_logger()
+
+_DATA, _RECORD = "data", "volume.json"
+
+
+class PoolFailed(EngineBusy):
+    """The pool cannot be opened, or has refused a change. To callers, the pool is a part of the engine."""
+
+
+class _Record(Struct, frozen=True):
+    labels: Mapping[str, str]
+    created_at_s: float
+
+
+class PooledVolumes:
+    """The pooled volumes of one node, by engine name. Methods raise EngineError, and PoolFailed for the pool's part."""
+
+    def __init__(self, pool: StoragePool, engine: Engine) -> None:
+        self._pool = pool
+        self._engine = engine
+        self._lock = trio.Lock()
+        self._damaged: set[str] = set()
+
+    async def list(self) -> dict[str, VolumeState]:
+        """Return the volumes in the pool. It mounts an existing pool, but creates none."""
+        if not self._pool.exists:
+            return {}
+        with _pool_errors():
+            await self._pool.open()
+            return await trio.to_thread.run_sync(self._read_all)
+
+    async def create(self, name: str, labels: Mapping[str, str], source: Path | None = None) -> VolumeState:
+        """Create a durable volume, or return the one of that name. It is empty, or a snapshot of `source`."""
+        with _pool_errors():
+            await self._pool.open()
+            async with self._lock:
+                return await trio.to_thread.run_sync(self._create, name, labels, source)
+
+    async def limit(self, volume: VolumeState, limit_bytes: int | None) -> None:
+        """Limit the volume's size, or with None lift its limit."""
+        with _pool_errors():
+            await self._pool.set_limit(Path(volume.path), limit_bytes)
+
+    async def offer(self, volume: VolumeState, limit_bytes: int | None) -> None:
+        """Make sure that containers can mount the volume by its name, and that it has its limit."""
+        await self.limit(volume, limit_bytes)
+        async with self._lock:
+            options = make_bind_options(volume.path)
+            found = await self._engine.create_volume(volume.name, labels=volume.labels, options=options)
+            if found.path == volume.path:
+                return
+            if not found.is_bound:
+                raise EngineError(
+                    f"the engine has a volume {volume.name} of its own, which hides the data in the storage pool:"
+                    " remove that volume, and the containers that use it"
+                )
+            # The data directory has moved.
+            try:
+                await self._engine.remove_volume(volume.name)
+            except VolumeInUse as error:
+                raise EngineError(
+                    f"the engine's volume {volume.name} leads to {found.path}, but the data is in {volume.path}:"
+                    " remove the containers that use it"
+                ) from error
+            await self._engine.create_volume(volume.name, labels=volume.labels, options=options)
+
+    async def remove(self, name: str) -> None:
+        """Delete a volume with everything in its folder; nothing is fine. Raises VolumeInUse, too."""
+        async with self._lock:
+            if self._pool.exists:
+                with _pool_errors():
+                    await self._pool.open()
+            # First, because the engine knows whether a container has the volume.
+            with suppress(VolumeNotFound):
+                await self._engine.remove_volume(name)
+            if self._pool.is_open:
+                with _pool_errors():
+                    await trio.to_thread.run_sync(self._remove, name)
+
+    def _find_folder(self, name: str) -> Path:
+        if not is_pooled(name) or "/" in name:
+            raise EngineError(f"expected the name of a volume in the storage pool, got {name!r}")
+        return self._pool.root / "volumes" / name
+
+    def _read_all(self) -> dict[str, VolumeState]:
+        found = {}
+        for folder in (self._pool.root / "volumes").iterdir():
+            try:
+                if is_pooled(folder.name) and (folder / _DATA).is_dir():
+                    found[folder.name] = _read(folder)
+            except (OSError, msgspec.DecodeError) as error:
+                if folder.exists() and folder.name not in self._damaged:
+                    self._damaged.add(folder.name)
+                    log.warning("pooled_volume_unreadable", folder=str(folder), reason=str(error))
+        return found
+
+    def _create(self, name: str, labels: Mapping[str, str], source: Path | None) -> VolumeState:
+        folder = self._find_folder(name)
+        if not folder.exists():
+            new = self._name_temporary()
+            new.mkdir()
+            try:
+                durable.write(new / _RECORD, msgspec.json.encode(_Record(labels, time.time())))
+                if source is None:
+                    btrfs.create_subvolume(new / _DATA)
+                    (new / _DATA).chmod(0o755)
+                else:
+                    btrfs.snapshot(source, new / _DATA, read_only=False)
+                new.rename(folder)
+            except OSError:
+                remove_tree(new)
+                raise
+        # Also for an existing volume: a daemon may have died before this line.
+        btrfs.sync(folder)
+        if not (folder / _DATA).is_dir():
+            raise EngineError(f"the data of {folder} is missing")
+        return _read(folder)
+
+    def _remove(self, name: str) -> None:
+        """Rename the folder first: half a volume must not be found after a crash."""
+        folder = self._find_folder(name)
+        if folder.exists():
+            remove_tree(folder.rename(self._name_temporary()))
+            btrfs.sync(self._pool.root)
+
+    def _name_temporary(self) -> Path:
+        return self._pool.root / "tmp" / f"volume-{secrets.token_hex(8)}"
+
+
+def _read(folder: Path) -> VolumeState:
+    record = msgspec.json.decode((folder / _RECORD).read_bytes(), type=_Record)
+    return VolumeState(
+        name=folder.name,
+        driver="local",
+        labels=record.labels,
+        path=str(folder / _DATA),
+        created_at_s=record.created_at_s,
+        is_bound=True,
+    )
+
+
+@contextmanager
+def _pool_errors() -> Iterator[None]:
+    try:
+        yield
+    except PoolUnavailable as error:
+        raise PoolFailed(f"the storage pool is not available: {error}") from error
+    except (OSError, msgspec.DecodeError) as error:
+        raise PoolFailed(f"the storage pool has failed: {error}") from error
