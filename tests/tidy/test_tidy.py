@@ -16,7 +16,12 @@ MAY_PRINT = (
     "runtime/engine/process/whoami.py",
 )
 """The command line, a part of the install script, and a program that runs as a task: its output is its log."""
-MAY_SLEEP = ("consensus/raft/durable_file.py", "hivemind/client/plain.py", "hivemind/machine/service.py")
+MAY_SLEEP = (
+    "runtime/volumes/pool/loop.py",
+    "consensus/raft/durable_file.py",
+    "hivemind/client/plain.py",
+    "hivemind/machine/service.py",
+)
 """In a worker thread, to give the interpreter back to the loop between the pieces of a snapshot; and in commands."""
 
 # In pieces, so that this file does not find itself.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from itertools import chain
 
 from msgspec import Struct
@@ -11,9 +12,12 @@ from consensus.log.features import GUARDED_PLACEMENT
 from consensus.model.app_spec import AppSpec
 from consensus.model.devices import DeviceNeed
 from consensus.model.engine_support import process_lacks
+from consensus.model.namespace import short
 from consensus.model.node import HostPort
 from consensus.model.workload import Toleration
 from consensus.queries.isolation_needs import name_required_guard
+from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.volume_groups import can_have_pool
 from consensus.store.state import State
 
 
@@ -33,6 +37,31 @@ def find_guard(state: State, owner: str, spec: AppSpec) -> Guard | None:
     """`Demand.guard` for the tasks of `owner` that have `spec`."""
     name = name_required_guard(state, owner, spec)
     return Guard(name, spec.namespace if state.feature_level >= GUARDED_PLACEMENT else "") if name else None
+
+
+class PoolNeed(Struct, frozen=True):
+    """A volume whose first data must go to a storage pool. `problems`: the ids of the nodes without one, and why."""
+
+    volume: str
+    problems: tuple[tuple[str, str], ...]
+
+
+def find_pool_need(state: State, volumes: Collection[str]) -> PoolNeed | None:
+    """`Demand.pool` for a task that mounts `volumes`.
+
+    A node that has the data already is never rejected, and the cluster's defaults keep no task from a node.
+    """
+    policies = (state.volume_policies.get(name) for name in sorted(volumes))
+    new = [each.volume for each in policies if each and each.needs_pool and state.volumes[each.volume].node_id is None]
+    for name in new:
+        problems = tuple(
+            (node_id, report.problem if (report := state.storage_pools.get(node_id)) else "it has not reported yet")
+            for node_id in sorted(state.nodes)
+            if not can_have_pool(state, node_id) and find_live_copy(state, name, node_id) is None
+        )
+        if problems:
+            return PoolNeed(short(name), problems)
+    return None
 
 
 class Demand(Struct, frozen=True):
@@ -56,6 +85,7 @@ class Demand(Struct, frozen=True):
         guard: the guard that a node without the overlay would not enforce; None if the task may run there.
         restricted: whether networks, its tenant or a policy restrict the task, so that broken packet rules expose it.
         confined_to: the namespace that a node with the process engine must trust; "" if it need not.
+        pool: None if no node is ruled out for its lack of a storage pool.
     """
 
     cpu: float = 0.0
@@ -79,6 +109,7 @@ class Demand(Struct, frozen=True):
     restricted: bool = False
     confined_to: str = ""
     devices: tuple[DeviceNeed, ...] = ()
+    pool: PoolNeed | None = None
 
     def hopeful(self) -> Demand:
         """The same, but nodes that have not looked for a path yet are taken to have it: they only look for the paths of

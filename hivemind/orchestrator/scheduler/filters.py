@@ -17,7 +17,7 @@ from consensus.model.quantity import size_text
 from consensus.model.workload import Toleration, intolerable
 from consensus.queries.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
 from hivemind.orchestrator.scheduler.capacity import Candidate, millis
-from hivemind.orchestrator.scheduler.demand import Demand, Guard
+from hivemind.orchestrator.scheduler.demand import Demand, Guard, PoolNeed
 
 _REPELLING = ("NoSchedule", "NoExecute")
 
@@ -263,6 +263,25 @@ class HasVolumes:
         return f"{count} without the data of volume {places}"
 
 
+class HasPool:
+    """Rejects nodes that cannot have the storage pool which a new volume asks for."""
+
+    def __init__(self, need: PoolNeed) -> None:
+        self._volume = need.volume
+        self._problems = dict(need.problems)
+
+    def check(self, candidate: Candidate) -> bool:
+        return candidate.node.id not in self._problems
+
+    def explain(self, count: int) -> str:
+        return f"{count} without the storage pool that volume {self._volume} needs"
+
+    def advise(self, node_ids: Sequence[str]) -> str:
+        """The reason of the first rejected node, and of those that share it."""
+        problem = self._problems[node_ids[0]]
+        return f"{name_nodes([each for each in node_ids if self._problems[each] == problem])}: {problem}"
+
+
 class HasPaths:
     """Rejects nodes that lack a path which the task mounts.
 
@@ -345,6 +364,8 @@ def lasting_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]
         filters.append(HasPaths(demand.host_paths, demand.volume_paths))
     if demand.foreign_volume:
         filters.append(TakesNoVolume(demand.foreign_volume))
+    if demand.pool is not None:
+        filters.append(HasPool(demand.pool))
     if demand.host_ports:
         filters.append(HasHostPorts(demand.host_ports))
     if demand.process_lacks:
@@ -384,7 +405,7 @@ def rejections(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> li
 
 def _word_reason(rule: Filter, node_ids: Sequence[str]) -> str:
     reason = rule.explain(len(node_ids))
-    return f"{reason} ({rule.advise(node_ids)})" if isinstance(rule, FiltersPackets) else reason
+    return f"{reason} ({rule.advise(node_ids)})" if isinstance(rule, FiltersPackets | HasPool) else reason
 
 
 def _rejected_by(candidate: Candidate, filters: Sequence[Filter]) -> int | None:

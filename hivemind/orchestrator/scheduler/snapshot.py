@@ -19,7 +19,7 @@ from consensus.queries.replica_volumes import find_foreign_volume
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import Reserved, ReservedCache
-from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
+from hivemind.orchestrator.scheduler.demand import Demand, find_guard, find_pool_need, taken_ports
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 
 
@@ -123,6 +123,7 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
                     demand,
                     foreign_volume=find_foreign_volume(state, spec, slot) if slot else "",
                     volume_paths=state.list_volume_paths(spec),
+                    pool=find_pool_need(state, demand.volumes),
                 )
         revision = task.revision if task.app in state.changing_apps else None
         pending.append((task, PendingTask(task.id, task.app, demand, revision, task.bound_to or None)))

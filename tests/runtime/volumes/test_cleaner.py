@@ -168,15 +168,15 @@ async def test_a_volume_created_while_the_engine_is_asked_is_not_missing(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one = world.join("n1")
-    look = one.provider.local_volumes
+    look = one.provider.list_plain
 
     async def slowly():
         volumes = await look()
-        monkeypatch.setattr(one.provider, "local_volumes", look)
+        monkeypatch.setattr(one.provider, "list_plain", look)
         await one.write("v", "row")
         return volumes
 
-    monkeypatch.setattr(one.provider, "local_volumes", slowly)
+    monkeypatch.setattr(one.provider, "list_plain", slowly)
     await one.cleaner.clean()
     assert (alerts(world), rows_on(one)) == ([], [["row"]])
 
