@@ -218,7 +218,7 @@ def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[Volume
     if not is_away(state, group.writer):
         return f"{loss} Node {group.writer} does not find the data."
     node = state.nodes.get(group.writer)
-    since = "has left the cluster" if node is None else f"is away since {format_utc(node.status_since_s)}"
+    since = "has left the cluster" if node is None else f"has been away since {format_utc(node.status_since_s)}"
     return f"{loss} Node {group.writer} {since}. If it returns, its data is a kept copy."
 
 

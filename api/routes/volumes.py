@@ -65,9 +65,9 @@ class DeleteBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def _make_item(context: ReadContext, key: str) -> VolumeItem:
-    state, volume = context.state, context.state.volumes[key]
-    replication = make_replication(state, volume, context.mirrors.read, with_zones=context.sees_nodes)
-    return volume_item(state, volume, context.volume_users.get(key, []), replication)
+    state, volume, users = context.state, context.state.volumes[key], context.volume_users
+    replication = make_replication(state, volume, users, context.mirrors.read, with_zones=context.sees_nodes)
+    return volume_item(state, volume, users.get(key, []), replication)
 
 
 VOLUME = Noun(

@@ -11,7 +11,7 @@ from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Failover, Handover, Promotion, Setback, VolumeGroup, VolumePolicy
 from consensus.queries.volume_copies import is_away
-from consensus.queries.volume_groups import find_group, find_zone, has_lost_writer, merge_policies
+from consensus.queries.volume_groups import explain_kept_apps, find_group, find_zone, has_lost_writer, merge_policies
 from consensus.store.state import State
 from runtime.volumes.mirrors.services import MirrorStatus
 
@@ -44,7 +44,7 @@ class OngoingMoveView(Struct, frozen=True, kw_only=True):
     """A planned move of a volume that is under way.
 
     Attributes:
-        reason: `move`, `drain`, or `pool` if the data goes into the storage pool of its own node.
+        reason: such as `move` or `drain`; `pool` if the data goes into the storage pool of its own node.
         stage: `copying` while the apps run, then `stopping`.
     """
 
@@ -55,7 +55,7 @@ class OngoingMoveView(Struct, frozen=True, kw_only=True):
 
 
 class FailedMoveView(Struct, frozen=True, kw_only=True):
-    """The last move of a volume, which was given up."""
+    """The last move of a volume, which was given up. `to` is empty if no node was found."""
 
     to: str
     reason: str
@@ -125,9 +125,12 @@ class ReplicationView(Struct, frozen=True, kw_only=True):
 
 
 def make_replication(
-    state: State, volume: Volume, read_rounds: ReadRounds, *, with_zones: bool
+    state: State, volume: Volume, users: Mapping[str, list[str]], read_rounds: ReadRounds, *, with_zones: bool
 ) -> ReplicationView | None:
-    """Return the copies of a volume; None if it has none, is to get none, and is not being moved."""
+    """Return the copies of a volume; None if it has none, is to get none, and is not being moved.
+
+    `users` has the ids of the tasks that mount each volume.
+    """
     group = find_group(state, volume.name)
     if group is None and (volume.type != "local" or volume.snapshot):
         return None
@@ -135,7 +138,8 @@ def make_replication(
     if group is None:
         return None if policy.copies == 1 else _make_uncopied(volume, policy)
     copies = list_copies(state, group, read_rounds, with_zones=with_zones)
-    obstacle = _explain_manual_failover(group, policy, copies)
+    tasks = (state.tasks[task_id] for name in group.volumes for task_id in users.get(name, ()))
+    obstacle = _explain_manual_failover(group, policy, copies) or explain_kept_apps(state, tasks)
     return ReplicationView(
         wanted=policy.copies,
         ready=sum(copy.state in ("writing", "ready") for copy in copies),

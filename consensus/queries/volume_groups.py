@@ -132,6 +132,13 @@ def explain_unfenceable(spec: WorkloadSpec) -> str:
     return ""
 
 
+def explain_kept_apps(state: State, tasks: Iterable[Task]) -> str:
+    """Return which app of `tasks` waits for a lost node however long it is away; "" if none does."""
+    apps = (state.apps.get(task.app) for task in tasks if not task.has_completed)
+    name = min((app.name for app in apps if app is not None and app.spec.keep_lost), default="")
+    return name and f"app {short(name)} has keep_lost"
+
+
 def find_promotable(state: State, volume: str, node_id: str) -> VolumeGroup | Refusal:
     """Return the volume's group if a user may order the promotion of its copy on `node_id`, or of any for ""."""
     name = short(volume)

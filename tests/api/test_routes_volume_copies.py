@@ -389,6 +389,25 @@ async def test_a_waiting_app_names_the_promotion_only_when_a_person_is_needed(ad
     assert all("start node node-2, which has a copy" in text and "promote" not in text for text in await read_advice())
 
 
+async def test_an_app_that_waits_for_its_node_rules_out_a_failover(admin: Any, world: Any) -> None:
+    await world.copy("data", "wal")
+    await world.deploy("db", replicas=1, volumes=mount("wal"), keep_lost=True)
+    shown = (await admin.get("/volumes/data"))["replication"]
+    assert (shown["auto_failover"], shown["manual_because"]) == (False, "app db has keep_lost")
+    await world.lose("node-1")
+    assert "`hivemind volume promote data" in (await admin.get("/volumes/data"))["message"]
+
+
+async def test_a_drained_node_names_one_move_for_volumes_in_the_pool(world: Any) -> None:
+    await world.fill("data", pooled=True)
+    await world.fill("wal", pooled=True)
+    (task_id,) = await world.deploy("db", replicas=1, volumes=mount("data", "wal"))
+    state = world.fsm.state
+    state = replace(state, nodes=state.nodes.set("node-1", replace(state.nodes["node-1"], maintenance=True)))
+    commands_named = describe_stranded(state, state.tasks[task_id]).split("`")[1::2]
+    assert commands_named == ["hivemind node activate node-1", "hivemind volume move data NODE -n default"]
+
+
 async def test_missing_data_names_the_promotion_first(admin: Any, world: Any) -> None:
     await world.copy("data")
     await world.do(commands.ReportCopies("node-1", absent=(world.name_copy("data"),)))

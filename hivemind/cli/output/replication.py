@@ -86,7 +86,7 @@ def describe_failover(last: Mapping[str, Any]) -> str:
     loss = f"up to {format_lag(last['lag_s'])} of writes were lost"
     if last["most_lost_s"] > last["lag_s"]:
         loss += f", or up to {format_lag(last['most_lost_s'])} if node {last['former_node_id']} was only cut off"
-    return f"the data is that of {last['data_at']}; {loss}"
+    return f"it has the data up to {last['data_at']}; {loss}"
 
 
 def _describe_changes(replication: Mapping[str, Any]) -> dict[str, str]:
@@ -95,12 +95,14 @@ def _describe_changes(replication: Mapping[str, Any]) -> dict[str, str]:
     if move := replication["move"]:
         changes["moving"] = f"moves to {_name_goal(move)} since {move['since']} ({move['stage']})"
     elif failed := replication["failed_move"]:
-        changes["failed_move"] = f"the move to {_name_goal(failed)} was given up at {failed['at']}: {failed['problem']}"
+        changes["failed_move"] = f"did not move to {_name_goal(failed)} at {failed['at']}: {failed['problem']}"
     if pending := replication["pending_failover"]:
         progress = f"no copy takes over: {pending['problem']}" if pending["problem"] else "a copy is about to take over"
-        changes["failing_over"] = f"the writer is lost since {pending['since']}, and {progress}"
+        changes["failing_over"] = f"the writer is lost, and {progress}"
     return changes
 
 
 def _name_goal(move: Mapping[str, Any]) -> str:
-    return "the storage pool" if move["reason"] == "pool" else f"node {move['to']}"
+    if move["reason"] == "pool":
+        return "the storage pool"
+    return f"node {move['to']}" if move["to"] else "another node"

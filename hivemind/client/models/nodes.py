@@ -71,7 +71,7 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True):
 
 
 class FailedMove(Struct, frozen=True, kw_only=True):
-    """The last move of a volume, which was given up."""
+    """The last move of a volume, which was given up. `to` is empty if no node was found."""
 
     to: str
     reason: str
@@ -100,7 +100,7 @@ class OngoingMove(Struct, frozen=True, kw_only=True):
     """A planned move of a volume that is under way.
 
     Attributes:
-        reason: `move`, `drain`, or `pool` if the data goes into the storage pool of its own node.
+        reason: such as `move` or `drain`; `pool` if the data goes into the storage pool of its own node.
         stage: `copying` while the apps run, then `stopping`.
     """
 

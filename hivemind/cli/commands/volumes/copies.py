@@ -94,8 +94,8 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
     follow = f"`hivemind volume info {plan['name']} -n {plan['namespace']}` shows the result"
     with explain_interrupt(f"The promotion goes on: {follow}"):
         volume = session.run(lambda client: _wait(client, path, former, timeout_s))
-    if problem := _explain_failure(volume, former, follow):
-        print_remark(f"hivemind: {problem}")
+    if volume is None or volume["node_id"] == former:
+        print_remark(f"hivemind: {_explain_failure(volume, former, follow)}")
         sys.exit(Exit.GENERAL)
     if session.output == "table":
         last = (volume["replication"] or {}).get("last_failover")
@@ -124,11 +124,9 @@ async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row
 
 
 def _explain_failure(volume: Row | None, former: str, follow: str) -> str:
-    """Return why the volume is not on another node; "" if it is."""
+    """Return why the volume is not on another node. None is a wait that timed out."""
     if volume is None:
         return f"no copy has taken over yet, and the promotion goes on: {follow}"
-    if volume["node_id"] != former:
-        return ""
     pending = (volume["replication"] or {}).get("pending_failover")
     reason = f"node {former} is back" if pending is None else pending["problem"]
     return f"no copy was promoted: {reason}"

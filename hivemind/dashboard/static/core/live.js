@@ -20,8 +20,10 @@ const PAGE = 1000;
  * @property {import("./api.js").ApiError | Error | null} error why there is no present answer
  */
 
+/** @typedef {number | ((data: any) => number | undefined)} Period seconds, or a function of the last answer that may return some */
+
 class Source {
-  /** @param {string} path @param {number} everyS */
+  /** @param {string} path @param {Period} everyS */
   constructor(path, everyS) {
     this.path = path;
     this.everyS = everyS;
@@ -80,7 +82,8 @@ class Source {
 
   /** @param {AbortSignal} signal */
   async ask(signal) {
-    const path = withQuery(this.path, this.index === null ? {} : { wait: this.index, timeout: `${this.everyS}s` });
+    const everyS = typeof this.everyS === "number" ? this.everyS : (this.everyS(this.live.data) ?? WAIT_S);
+    const path = withQuery(this.path, this.index === null ? {} : { wait: this.index, timeout: `${everyS}s` });
     const reply = await request("GET", path, { headers: this.tag ? { "if-none-match": this.tag } : {}, signal });
     this.index = reply.index;
     if (reply.status === 304) {
@@ -96,7 +99,7 @@ class Source {
 /** @type {Map<string, Source>} */
 const sources = new Map();
 
-/** @param {string} path @param {number} everyS */
+/** @param {string} path @param {Period} everyS */
 function sourceOf(path, everyS) {
   let source = sources.get(path);
   if (source) sources.delete(path);
@@ -123,7 +126,7 @@ greeting.watch((seen) => {
 /**
  * The present answer of `GET path`.
  * @param {string | null} path below /api, with the query; null: nothing is read
- * @param {{every?: number}} [options] `every`: seconds after which figures that change without an event, such as the load
+ * @param {{every?: Period}} [options] `every`: seconds after which figures that change without an event, such as the load
  *   of nodes, are read again
  * @returns {Live}
  */
@@ -166,7 +169,7 @@ class Pages {
 /**
  * All rows of a list, however many pages it has.
  * @param {string | null} path as in `useLive`
- * @param {{every?: number, fields?: string}} [options] `fields`: the fields that are needed, separated by commas
+ * @param {{every?: Period, fields?: string}} [options] `fields`: the fields that are needed, separated by commas
  * @returns {{rows: any[] | undefined, error: Live["error"]}}
  */
 export function useRows(path, { every = WAIT_S, fields } = {}) {

@@ -13,12 +13,13 @@ import { useFields } from "../parts/form.js";
 import { Page } from "../parts/page.js";
 import { Empty, Status } from "../parts/state.js";
 import { Table } from "../parts/table.js";
+import { COPIES, FOLLOW_LAGS, NO_POLICY, noteWarnings, policyFields, readChanges } from "./volumes/copies.js";
 import { KeptCopies } from "./volumes/kept.js";
 import { Schedules } from "./volumes/schedules.js";
 import { DataStatus, Volume, sizeOf } from "./volumes/volume.js";
 
 /** @type {import("../parts/table.js").Column[]} */
-export const COLUMNS = [
+const COLUMNS = [
   { title: "Volume", value: (volume) => volume.name, width: "24%" },
   { title: "Used by", value: (volume) => appsOf(volume.used_by).join(", "), show: (volume) => (volume.used_by.length ? html`<${AppLinks} names=${appsOf(volume.used_by)} namespace=${volume.namespace} />` : html`<${Status} of="unused" tone="quiet" />`) },
   { title: "Data", value: (volume) => volume.status, show: (volume) => html`<${DataStatus} volume=${volume} />` },
@@ -28,6 +29,11 @@ export const COLUMNS = [
   NAMESPACE,
   since("Created", "created_at"),
 ];
+
+const WITH_COPIES = [...COLUMNS.slice(0, 3), COPIES, ...COLUMNS.slice(3)];
+
+/** The columns of a list of volumes. @param {any[] | undefined} rows */
+export const columnsOf = (rows) => (rows?.some((volume) => volume.replication) ? WITH_COPIES : COLUMNS);
 
 const tabs = (/** @type {string} */ here) =>
   [
@@ -44,16 +50,16 @@ export const Backups = () => html`<${Page} title="Volumes" tabs=${tabs("backups"
 export const Kept = () => html`<${Page} title="Volumes" tabs=${tabs("kept-copies")} command=${["volume", "kept", "ls"]}><${KeptCopies} /><//>`;
 
 function List() {
-  const { rows, error } = useRows("/volumes");
+  const { rows, error } = useRows("/volumes", FOLLOW_LAGS);
   return html`<${Page} title="Volumes" tabs=${tabs("volumes")} actions=${html`<${NewVolume} />`} command=${["volume", "ls"]}>
-    <${Table} sorted label="volumes" rows=${rows?.filter((one) => !one.snapshot)} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ volume) => `${volume.namespace}/${volume.name}`}
+    <${Table} sorted label="volumes" rows=${rows?.filter((one) => !one.snapshot)} error=${error} columns=${columnsOf(rows)} id=${(/** @type {any} */ volume) => `${volume.namespace}/${volume.name}`}
       href=${(/** @type {any} */ volume) => to("volumes", volume.name, "", volume.namespace)}
       filters=${{ Node: (/** @type {any} */ volume) => volume.node_id, Namespace: (/** @type {any} */ volume) => volume.namespace, Type: (/** @type {any} */ volume) => volume.type }}
       empty=${html`<${Empty} title="No volumes yet."><p>A volume keeps files when the containers of an app are replaced. It is created when an app first mounts it.</p><//>`} />
   <//>`;
 }
 
-const FIRST = { name: "", namespace: "default", type: "local", size: "", node: "", path: "", server: "", filesystem: "" };
+const FIRST = { name: "", namespace: "default", type: "local", size: "", node: "", path: "", server: "", filesystem: "", ...NO_POLICY };
 const TYPES = /** @type {[string, string][]} */ ([
   ["local", "local: on one node"],
   ["hostpath", "hostpath: a directory on one node"],
@@ -68,16 +74,18 @@ function NewVolume() {
   const given = Object.fromEntries(
     Object.entries({ size: form.size, node: remote ? "" : form.node, path: form.type === "local" ? "" : form.path, server: remote ? form.server : "", filesystem: form.type === "network" ? form.filesystem : "" }).filter(([, value]) => value.trim()),
   );
+  const policy = readChanges(form.type === "local" ? form : NO_POLICY, NO_POLICY);
   const flags = /** @type {Record<string, string>} */ ({ server: "--from-server" });
-  const command = ["volume", "create", form.name || "NAME", ...(form.type === "local" ? [] : ["--type", form.type]), ...Object.entries(given).flatMap(([name, value]) => [flags[name] ?? `--${name}`, value]), ...inNamespace(form.namespace)];
+  const command = ["volume", "create", form.name || "NAME", ...(form.type === "local" ? [] : ["--type", form.type]), ...Object.entries(given).flatMap(([name, value]) => [flags[name] ?? `--${name}`, value]), ...policy.flags, ...inNamespace(form.namespace)];
   const create = async () => {
     const [name, namespace] = [form.name.trim(), form.namespace.trim()];
-    await goAfter(post("/volumes/create", { name, namespace, type: form.type, ...given }), to("volumes", name, "", namespace));
+    await goAfter(post("/volumes/create", { name, namespace, type: form.type, ...given, ...policy.body }).then(noteWarnings), to("volumes", name, "", namespace));
   };
   return html`<${Action} needs="POST /volumes/create" label="New volume" icon="deploy" kind="primary" command=${command} opened=${() => reset()} run=${create}>
     ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("type", "Type", { type: "choice", options: TYPES })}
     ${field("size", "Size", { hint: "Such as 10G. Leave empty for no limit." })}
     ${!remote && field("node", "Node", { hint: "Leave empty to use the node of the first app that mounts it." })}
+    ${form.type === "local" && policyFields(form, field)}
     ${remote && field("server", "Server", { required: true })} ${form.type === "network" && field("filesystem", "Filesystem", { required: true, hint: "Such as cifs." })}
     ${!["local", "ephemeral"].includes(form.type) && field("path", "Directory", { required: true, hint: remote ? "The path that the server exports." : "A path on the node." })}
     ${field("namespace", "Namespace", { required: true })}

@@ -11,7 +11,8 @@ import { Panel } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
 import { COLUMNS as APPS } from "../apps.js";
 import { COLUMNS as JOBS } from "../jobs.js";
-import { COLUMNS as VOLUMES } from "../volumes.js";
+import { columnsOf } from "../volumes.js";
+import { FOLLOW_LAGS } from "../volumes/copies.js";
 import { Schedules } from "../volumes/schedules.js";
 import { LastDeploy } from "./last-deploy.js";
 
@@ -19,7 +20,7 @@ import { LastDeploy } from "./last-deploy.js";
 export function Contents({ stack }) {
   const namespace = stack.name;
   const locate = (/** @type {string} */ path) => (may(`GET ${path}`, namespace) ? withQuery(path, { namespace }) : null);
-  const [volumes, jobs, alerts] = [useRows(locate("/volumes")), useRows(locate("/jobs")), useRows(locate("/alerts"))];
+  const [volumes, jobs, alerts] = [useRows(locate("/volumes"), FOLLOW_LAGS), useRows(locate("/jobs")), useRows(locate("/alerts"))];
   // The last deploy has the failed rollouts.
   const open = alerts.rows?.filter((alert) => alert.status !== "resolved" && alert.kind !== "rollout-failed") ?? [];
   const table = (/** @type {string} */ label, /** @type {string} */ page, /** @type {any[]} */ columns, /** @type {any} */ { rows, error }) =>
@@ -29,7 +30,7 @@ export function Contents({ stack }) {
     <${LastDeploy} stack=${stack} />
     ${open.length > 0 && html`<${Panel} title="Alerts" kind="warns"><${Alerts} rows=${open} /><//>`}
     <${Panel} title="Services">${table("services", "apps", APPS, { rows: stack.services })}<//>
-    ${locate("/volumes") && html`<${Panel} title="Volumes">${table("volumes", "volumes", VOLUMES, { ...volumes, rows: volumes.rows?.filter((one) => !one.snapshot) })}<//>`}
+    ${locate("/volumes") && html`<${Panel} title="Volumes">${table("volumes", "volumes", columnsOf(volumes.rows), { ...volumes, rows: volumes.rows?.filter((one) => !one.snapshot) })}<//>`}
     ${locate("/backup-schedules") && Boolean(volumes.rows?.length) && html`<${Panel} title="Backups"><${Schedules} namespace=${namespace} /><//>`}
     ${locate("/jobs") && html`<${Panel} title="Jobs">${table("jobs", "jobs", JOBS, jobs)}<//>`}
   `;

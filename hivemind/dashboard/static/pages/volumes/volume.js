@@ -14,6 +14,7 @@ import { Check, Field } from "../../parts/form.js";
 import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
 import { Ago, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
+import { Copies, EditCopies, FOLLOW_LAGS, Promote } from "./copies.js";
 import { KeptCopiesOf } from "./kept.js";
 import { NewSchedule, Schedules, restoreNote } from "./schedules.js";
 
@@ -27,7 +28,7 @@ export const DataStatus = ({ volume: { status } }) => status && html`<${Status} 
 export function Volume({ name }) {
   const namespace = useNamespace();
   const query = `?namespace=${part(namespace)}`;
-  const { data: volume, error } = useLive(`/volumes/${part(name)}${query}`);
+  const { data: volume, error } = useLive(`/volumes/${part(name)}${query}`, FOLLOW_LAGS);
   const up = /** @type {[string, string][]} */ ([["Volumes", "volumes"]]);
   if (!volume) return html`<${Waiting} title=${name} up=${up} error=${error} />`;
   const labels = Object.entries(volume.labels).map(([label, value]) => `${label}=${value}`);
@@ -39,7 +40,7 @@ export function Volume({ name }) {
         ["Status", volume.status && html`<${DataStatus} volume=${volume} />`],
         ["Data", volume.type === "local" && volume.node_id && !volume.message && may("GET /volumes/{volume_name}/usage", namespace) && html`<${Used} path=${`/volumes/${part(name)}/usage${query}`} />`],
         ["Size limit", sizeOf(volume)],
-        ["Type", volume.type],
+        ["Type", volume.in_pool ? "local, in the storage pool" : volume.type],
         ["Node", volume.node_id ? html`<a href=${to("nodes", volume.node_id)}>${volume.node_id}</a>` : volume.type === "local" && "not assigned until an app mounts it"],
         ["Server", volume.server],
         ["Directory", volume.path],
@@ -52,7 +53,7 @@ export function Volume({ name }) {
       ]} />
     <//>
     ${volume.type === "local" &&
-    html`<${KeptCopiesOf} volume=${volume} />
+    html`<${Copies} volume=${volume} /><${KeptCopiesOf} volume=${volume} />
       ${may("GET /backup-schedules", namespace) && html`<${Panel} title="Scheduled backups" actions=${html`<${NewSchedule} volume=${volume} />`}><${Schedules} volume=${volume} /><//>`}
       ${may("GET /volumes/{volume_name}/snapshots", namespace) && html`<${Snapshots} volume=${volume} />`}`}
   <//>`;
@@ -89,6 +90,7 @@ function Actions({ volume }) {
   const local = volume.type === "local";
   const used = inUse(volume);
   return html`
+    ${local && !volume.snapshot && html`<${Promote} volume=${volume} /><${EditCopies} volume=${volume} />`}
     ${local &&
     html`<${Action} needs="GET /volumes/{volume_name}/backup" namespace=${namespace} label="Download" title=${`Download ${name}`} command=${["volume", "backup", name, `${name}.backup`, ...where]}
         about="Downloads its files as a compressed tar archive, even while an app uses it. For a database, a dump may be safer." run=${() => download(`${path}/backup${query}`, `${name}.backup`)} done=${`${name} downloaded`} />

@@ -87,14 +87,14 @@ type VolumeCopy struct {
 // OngoingMove is a planned move of a volume that is under way.
 type OngoingMove struct {
 	To string `json:"to"`
-	// Reason: move, drain, or pool if the data goes into the storage pool of its own node.
+	// Reason: such as move or drain; pool if the data goes into the storage pool of its own node.
 	Reason string `json:"reason"`
 	// Stage: copying while the apps run, then stopping.
 	Stage string    `json:"stage"`
 	Since time.Time `json:"since"`
 }
 
-// FailedMove is the last move of a volume, which was given up.
+// FailedMove is the last move of a volume, which was given up. To is empty if no node was found.
 type FailedMove struct {
 	To      string    `json:"to"`
 	Reason  string    `json:"reason"`
