@@ -9,6 +9,7 @@ import msgspec
 from msgspec import inspect
 
 from api.views.namespace import NamespaceItem
+from api.views.replication import ReplicationView, VolumeCopyView
 from consensus.model.alert_receiver import AlertReceiver, Silence
 from consensus.model.app_spec import AppSpec
 from consensus.model.cloud_provider import CloudProvider
@@ -61,6 +62,8 @@ _BY_NAME: dict[str, Any] = {
     "storage_limit": "100G",
     "volume_size": "10G",
     "size": "10G",
+    "max_loss": "60s",
+    "failover": "auto",
     "command": "curl -f http://localhost/",
     "drain_timeout": "10s",
     "progress_deadline": "10m",
@@ -189,7 +192,25 @@ _EXCEPTION: dict[str, Any] = {
     "reason": "the affected function is not part of the package",
     "expires": "2027-06-30",
 }
+_COPIES: list[dict[str, Any]] = [
+    {"node_id": "node-1", "zone": "a", "role": "writer", "state": "writing", "lag_s": None, "data_at": None},
+    {"node_id": "node-2", "zone": "b", "role": "copy", "state": "ready", "lag_s": 1.4, "data_at": _TIME},
+]
+_REPLICATION: dict[str, Any] = {
+    "wanted": 2,
+    "ready": 2,
+    "writer": "node-1",
+    "copies": _COPIES,
+    "copied_with": ["uploads"],
+    "max_loss": 60.0,
+    "fenced": True,
+    "auto_failover": True,
+    "manual_because": "",
+    **dict.fromkeys(("move", "failed_move", "pending_failover", "last_failover")),
+}
 _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
+    ReplicationView: _REPLICATION,
+    VolumeCopyView: _COPIES[1],
     AppSpec: _APP,
     JobSpec: _JOB,
     PipelineSpec: _PIPELINE,

@@ -34,7 +34,7 @@ def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[st
     own = find_policy(state, volume.name)
     if volume.type != "local" or not (own.needs_pool or state.volume_policies):
         return []
-    mounted = list(list_mounted(state))
+    mounted = list(list_mounted(state, {volume.namespace}))
     companions = map_companions(mounted).get(volume.name, frozenset({volume.name}))
     merged = merge_policies(state, companions)
     if merged.copies == 1 and not own.pooled:

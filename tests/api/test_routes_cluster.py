@@ -137,6 +137,12 @@ async def test_volumes(admin: Any, world: Any) -> None:
         "snapshot": False,
         "status": "unknown",
         "message": "",
+        "copies": 1,
+        "pooled": False,
+        "max_loss": 60,
+        "failover": "auto",
+        "in_pool": False,
+        "replication": None,
     }
     assert made["name"] == "made-on-use"
     assert await admin.get("/volumes/data") == data

@@ -104,6 +104,19 @@ async def test_the_size_changes_only_in_the_pool(admin: Any, world: Any) -> None
         assert (await admin.get("/volumes/data"))["size"] == stored
 
 
+async def test_changes_at_the_same_time_do_not_undo_each_other(admin: Any, world: Any, monkeypatch: Any) -> None:
+    await world.fill("data", copies=2)
+    propose = world.proposer.propose
+
+    async def overtake(command: Any, **options: Any) -> Any:
+        await propose(commands.SetVolumePolicy(replace(world.fsm.state.volume_policies["data"], copies=3)))
+        return await propose(command, **options)
+
+    monkeypatch.setattr(world.proposer, "propose", overtake)
+    assert (await admin.send("PATCH", "/volumes/data", {"max_loss": 5}))[0] == 412
+    assert await read_policy(admin, "data") == (3, False, 60, "auto")
+
+
 async def test_a_policy_is_part_of_an_atomic_batch(admin: Any, world: Any) -> None:
     operations = [
         {"method": "POST", "path": "/volumes/create", "body": {"name": "data", "copies": 2}},
