@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from consensus.model.alert import Alert, AlertKind
 from consensus.model.cloud_machine import ZONE_LABEL
 from consensus.model.container_values import capability
 from consensus.model.namespace import short
@@ -155,6 +156,23 @@ def find_promotable(state: State, volume: str, node_id: str) -> VolumeGroup | Re
     if node_id and node_id not in group.mirror_ids:
         return invalid(f"node: expected one with a copy ({', '.join(group.mirror_ids)}), got {node_id[:70]!r}")
     return group
+
+
+def list_unwatched_copies(state: State) -> list[Alert]:
+    """Return the alerts about late copies that no writer will resolve, by id.
+
+    Their subjects are the `live_id` of the group's first volume and the mirror's node.
+    """
+
+    def is_watched(alert: Alert) -> bool:
+        volume, _, node_id = alert.subject.partition("@")
+        group = find_group(state, volume)
+        if group is None or group.volumes[0] != volume or node_id not in group.mirror_ids:
+            return False
+        return not is_away(state, node_id) and not has_lost_writer(state, group)
+
+    late = (alert for alert in state.alerts.values() if alert.kind is AlertKind.COPY_LATE)
+    return sorted((alert for alert in late if not is_watched(alert)), key=lambda alert: alert.id)
 
 
 def list_mounted(state: State, namespaces: Collection[str] | None = None) -> Iterator[Mounted]:

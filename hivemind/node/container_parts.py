@@ -7,6 +7,7 @@ from functools import partial
 
 from consensus.model.task import Task, TaskStatus
 from consensus.replica.state_machine import StateMachine
+from hivemind.node.copy_watch import CopyWatch
 from hivemind.node.core import NodeCore
 from hivemind.node.data_values import DataValues
 from hivemind.node.export_parts import Tracing
@@ -34,6 +35,7 @@ from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.gateway import VolumeGateway
+from runtime.volumes.mirrors.node import NodeMirrors
 from runtime.volumes.pool.growth import Growth
 from runtime.volumes.pool.place import find_directory
 from runtime.volumes.pool.pool import StoragePool
@@ -125,6 +127,18 @@ class ContainerParts:
         )
         self.backup_runner = BackupRunner(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
+        self.mirrors = NodeMirrors(
+            fsm=fsm,
+            proposer=core.proposer,
+            nodes=core.nodes,
+            engine=core.engine,
+            pool=self.pool,
+            provider=self.agent.volumes,
+            cleaner=self.agent.volume_cleaner,
+            pulls=images.pulls,
+            caught_up=caught_up,
+        )
+        self.copy_watch = CopyWatch(fsm, core.proposer, self.mirrors)
         space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)
         self.volume_watch = VolumeWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None
 
@@ -136,6 +150,8 @@ class ContainerParts:
             Part("former-nodes", self.former_nodes.run),
             Part("vitals", self.vitals.run),
             Part("backups", self.backup_runner.run),
+            Part("volume-copies", self.mirrors.run),
+            Part("copy-watch", self.copy_watch.run),
             Part("usage-history", self.usage.run),
             Part("kept-logs", self.kept_logs.run),
             *([] if self.volume_watch is None else [Part("volume-watch", self.volume_watch.run)]),

@@ -10,6 +10,7 @@ from hivemind.node.network_parts import NetworkParts
 from hivemind.node.proxy_parts import ProxyParts
 from hivemind.observability import gossip_metrics, metrics
 from hivemind.observability.container_metrics import of_usage
+from hivemind.observability.copy_metrics import collect_copy_metrics
 from hivemind.observability.dns_metrics import of_names
 from hivemind.observability.part_metrics import collect_part_metrics
 from hivemind.observability.request_metrics import of_requests
@@ -37,6 +38,7 @@ def make_metrics(
     figures.add("health", collect_part_metrics(cluster.failures))
     figures.add("node", metrics.of_vitals(lambda: containers.vitals.newest))
     figures.add("node", metrics.of_images(images.cleaner.counts))
+    figures.add("node", collect_copy_metrics(containers.mirrors.list_lags))
     figures.add("container", of_usage(lambda: containers.usage.newest))
     figures.add("container", of_requests(lambda: proxy.figures.totals.apps))
     figures.add("network", metrics.of_policies(lambda: network.packet_rules.counts))

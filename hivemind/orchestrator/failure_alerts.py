@@ -21,6 +21,7 @@ from consensus.model.task import Health, Task, TaskState
 from consensus.model.volume_copy import live_id
 from consensus.queries.drain import omit_waiting_successors
 from consensus.queries.volume_copies import is_away, list_full_volumes
+from consensus.queries.volume_groups import list_unwatched_copies
 from consensus.store.state import State
 from hivemind.orchestrator import job_alerts
 from hivemind.orchestrator.alerts import raise_alert
@@ -84,6 +85,7 @@ def plan(state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = Tr
     for volume, node_id in list_full_volumes(state):
         if is_away(state, node_id):
             commands.append(ResolveAlert(AlertKind.VOLUME_FULL.id_of(live_id(volume, node_id))))
+    commands += [ResolveAlert(alert.id) for alert in list_unwatched_copies(state)]
     return [*commands, *job_alerts.plan_deleted(state)]
 
 

@@ -10,6 +10,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.image import digest_in, pinned, repository
 from consensus.model.image_pin import images_of
 from consensus.model.job import JobSpec
+from consensus.queries.volume_groups import list_group_tasks
 from consensus.store.state import State
 from runtime.engine.base import StoredImage
 
@@ -18,8 +19,9 @@ class Needs(Struct, frozen=True):
     """The images that must stay on a node.
 
     Attributes:
-        now: the images of the node's tasks and of all jobs, by `reference`. Those that the cluster holds are also there
-            by their bare digests, because engines know them by the address of their node's registry.
+        now: the images of the node's tasks, of tasks whose volumes it has copies of, and of all jobs, by `reference`.
+            Those that the cluster holds are also there by their bare digests, because engines know them by the address
+            of their node's registry.
         again: the images of apps' kept revisions: reference → name and namespace. A rollback or a new replica pulls
             them again, so they must stay only if the registry does not have them.
     """
@@ -31,6 +33,9 @@ class Needs(Struct, frozen=True):
 def needs_of(state: State, node_id: str) -> Needs:
     """Takes a while if there are thousands of apps, so it should run in a thread."""
     specs: list[AppSpec | JobSpec] = [state.resolve_spec(task) for task in state.list_node_tasks(node_id)]
+    for group in state.volume_groups.values():
+        if node_id in group.mirror_ids:
+            specs += [state.resolve_spec(task) for task in list_group_tasks(state, group) if not task.ended]
     specs += [job.spec for job in state.jobs.values()]
     now = {(image, spec.namespace) for spec in specs for image in images_of(spec)}
     held = (state.find_held_image(image, namespace) for image, namespace in now)

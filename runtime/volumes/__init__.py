@@ -21,5 +21,6 @@ archive      packs a directory into a compressed tar, and unpacks it; `sealing` 
 attributes   extended attributes of files
 backups/     scheduled backups
 pool/        the storage pool: volumes with snapshots and size limits
+mirrors/     copies of volumes on other nodes
 gateway      access to volumes on any node
 """

@@ -55,6 +55,10 @@ class VolumeUses:
         finally:
             self._replaced.discard(name)
 
+    def is_replacing(self, name: str) -> bool:
+        """Whether something is within `replacing` for the volume."""
+        return name in self._replaced
+
     def note_sent(self, name: str, engine_name: str) -> None:
         """Note that a move has read the whole copy `engine_name` of a volume. Must be called within `replacing`."""
         self._sent[name] = engine_name

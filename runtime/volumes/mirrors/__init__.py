@@ -1,1 +1,28 @@
-"""Copies of volumes on other nodes. `services` has the calls between nodes."""
+"""Copies of volumes on other nodes. The words are those of `consensus.model.volume_group`.
+
+services   the calls between the leader, writers and mirrors
+node       puts the modules below together, and follows the state
+workers    a task for each wanted thing
+store      this node's snapshots, and its record of the complete ones
+
+On a group's writer:
+
+writer     runs the group's links and its handover
+rounds     takes the group's rounds, and deletes the snapshots that no mirror needs
+instants   snapshots of several volumes at one instant; `freezer` pauses containers if that keeps failing
+sender     the link that sends rounds to one mirror
+handover   the writer's steps of a planned move
+
+On a mirror:
+
+receiver   receives rounds
+promotion  reports rounds, and makes volumes of them
+stamps     the age of a round, by the mirror's own clocks
+images     pulls the images of the group's apps ahead
+cleaner    follows the orders to remove snapshots, and keeps those without a record
+
+Between the two:
+
+wire       the messages of a link, and the relay of their data
+programs   runs `btrfs send` and `btrfs receive`
+"""

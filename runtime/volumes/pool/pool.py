@@ -81,6 +81,10 @@ class StoragePool:
         """Whether the pool was ever created, so that it may hold data."""
         return place.may_have_data(self.directory)
 
+    def get_subvolume(self, engine_name: str) -> Path:
+        """Return where the data of a pooled volume is, without a look at the disk."""
+        return self.root / "volumes" / engine_name / "data"
+
     def examine(self) -> Support:
         """Say what pool this node has or can have."""
         found = support.examine(self.directory, self._docker_host)

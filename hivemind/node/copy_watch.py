@@ -1,0 +1,98 @@
+"""Keeps an alert raised for each copy that is late, of the volumes that this node writes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator
+
+import structlog
+import trio
+
+from consensus.commands import RaiseAlert, ResolveAlert
+from consensus.log.errors import ConsensusError
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.namespace import short
+from consensus.model.volume_copy import live_id
+from consensus.model.volume_group import Mirror, VolumeGroup
+from consensus.queries.volume_copies import is_away
+from consensus.queries.volume_groups import merge_policies
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.orchestrator.failure_alerts import Problem, update
+from runtime.volumes.mirrors.node import NodeMirrors
+from runtime.volumes.mirrors.sender import Link
+
+log = structlog.get_logger()
+
+CHECK_INTERVAL_S = 2.0
+REFRESH_S = 60.0
+"""How often the causes in raised alerts are updated. Each update is an entry of the cluster's log."""
+FAILING_S = 15.0
+"""How long a link may fail before the alert, whatever the `max_loss`. The restart of a daemon takes less."""
+LEAST_LATE_S = 10.0
+"""Under a shorter `max_loss`, single slow rounds would raise and resolve the alert."""
+_KIND = AlertKind.COPY_LATE
+
+
+def plan(
+    state: State, links: Iterable[tuple[VolumeGroup, Link]], now_s: float, *, refresh: bool
+) -> Iterator[RaiseAlert | ResolveAlert]:
+    """Make the alerts match the links. `now_s` is by their clock. The leader resolves those of former mirrors."""
+    for group, link in links:
+        if is_away(state, link.node_id) or any(name not in state.volumes for name in group.keys):
+            continue
+        limit_s = max(merge_policies(state, group.volumes).max_loss_s, LEAST_LATE_S)
+        cause = _find_cause(group, link, now_s, limit_s)
+        # A link that has only just begun has not shown yet that the copy has recovered.
+        if cause or (link.delivered is not None and not link.problem):
+            problem = _describe(group, link.node_id, cause) if cause else None
+            yield from update(
+                state, _KIND, live_id(group.volumes[0], link.node_id), problem, time.time(), refresh=refresh
+            )
+
+
+def _find_cause(group: VolumeGroup, link: Link, now_s: float, limit_s: float) -> str:
+    """Return why the copy is late; "" if it is not."""
+    is_behind = now_s - (link.began_s if link.delivered is None else link.delivered.at_s) > limit_s
+    if link.problem:
+        return link.problem if is_behind or now_s - link.failing_s > FAILING_S else ""
+    if now_s - link.heard_at_s > limit_s:
+        return f"node {link.node_id} has not answered for more than {limit_s:g} s"
+    # A first copy takes as long as it takes.
+    if is_behind and Mirror(link.node_id, current=True) in group.mirrors:
+        return f"it is more than {limit_s:g} s behind, because the data changes faster than it can be sent"
+    return ""
+
+
+def _describe(group: VolumeGroup, node_id: str, cause: str) -> Problem:
+    names = ", ".join(f"{group.namespace}/{short(name)}" for name in group.volumes[:3])
+    more = f" and {len(group.keys) - 3} more" if len(group.keys) > 3 else ""
+    message = (
+        f"the copy of volume{'s' * (len(group.keys) > 1)} {names}{more} on node {node_id} is late: {cause}."
+        f" If node {group.writer} is lost now, the newer data is lost with it (`hivemind help volume-copies`)"
+    )
+    return Problem(Severity.WARNING, f"volume/{group.volumes[0]}", message)
+
+
+class CopyWatch:
+    def __init__(self, fsm: StateMachine, proposer: Proposer, mirrors: NodeMirrors) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._mirrors = mirrors
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        refresh_at_s = -float("inf")
+        while True:
+            await self._mirrors.wait_for_groups()
+            await trio.sleep(CHECK_INTERVAL_S)
+            now_s = trio.current_time()
+            commands = list(plan(self._fsm.state, self._mirrors.list_links(), now_s, refresh=now_s >= refresh_at_s))
+            if commands:
+                refresh_at_s = now_s + REFRESH_S
+            try:
+                for command in commands:
+                    await self._proposer.propose(command)
+            except ConsensusError as error:
+                log.info("volume_alert_delayed", reason=str(error))

@@ -1,0 +1,28 @@
+"""The metrics of the copies that this node has of other nodes' volumes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.metrics_core import Metric
+
+from consensus.model.namespace import DEFAULT, short, split
+from hivemind.observability.metrics import Source
+
+
+def collect_copy_metrics(list_lags: Callable[[], Iterable[tuple[str, float]]]) -> Source:
+    """`list_lags` returns volumes, each with the age of its copy in seconds."""
+
+    def collect() -> Iterator[Metric]:
+        lags = GaugeMetricFamily(
+            "hivemind_volume_copy_lag_seconds",
+            "Age of the data in this node's copy of a volume",
+            labels=["namespace", "volume"],
+        )
+        for volume, lag_s in list_lags():
+            lags.add_metric([split(volume)[0] or DEFAULT, short(volume)], lag_s)
+        if lags.samples:
+            yield lags
+
+    return collect

@@ -1,0 +1,82 @@
+"""Follows the orders to remove this node's snapshots, and deals with those that the cluster has no record of.
+
+A received round may be all that is left of a volume. Without a record and an order it becomes a volume of the engine,
+which the cleaner of volumes reports as a kept copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import structlog
+
+from consensus.commands import ForgetMirrors
+from consensus.log.errors import ConsensusError
+from consensus.model.volume_group import mirror_id
+from consensus.replica.proposer import Proposer
+from consensus.store.state import State
+from runtime.supervision.containment import contained
+from runtime.volumes.mirrors.promotion import Promoter
+from runtime.volumes.mirrors.store import MirrorStore
+
+log = structlog.get_logger()
+
+_PER_REPORT = 200
+
+
+def list_used_keys(state: State, node_id: str) -> set[str]:
+    """Return the keys of the volumes for which the node is the writer or a mirror."""
+    groups = (group for group in state.volume_groups.values() if node_id in (group.writer, *group.mirror_ids))
+    return {key for group in groups for key in group.keys.values()}
+
+
+def list_ordered_keys(state: State, node_id: str) -> set[str]:
+    """Return the keys whose snapshots the node is to remove."""
+    return {order.key for order in state.mirror_discards.values() if order.node_id == node_id}
+
+
+class MirrorCleaner:
+    """`state` returns the present state of this node's replica, which must have caught up."""
+
+    def __init__(
+        self, node_id: str, state: Callable[[], State], proposer: Proposer, store: MirrorStore, promoter: Promoter
+    ) -> None:
+        self._node_id = node_id
+        self._state = state
+        self._proposer = proposer
+        self._store = store
+        self._promoter = promoter
+
+    async def clean(self) -> bool:
+        """Look once, and return whether nothing is left to do. Raises OSError and PoolUnavailable."""
+        ordered = list_ordered_keys(self._state(), self._node_id)
+        found: list[str] = []
+        if self._store.pool.exists:
+            await self._store.open()
+            found = await self._store.list_keys()
+        left = set(found) - list_used_keys(self._state(), self._node_id)
+        for key in sorted(left):
+            with contained(f"copy {key}"):
+                async with self._store.hold([key]):
+                    if await self._remove(key):
+                        left.remove(key)
+        done = sorted(ordered - left - list_used_keys(self._state(), self._node_id))
+        try:
+            for start in range(0, len(done), _PER_REPORT):
+                await self._proposer.propose(ForgetMirrors(self._node_id, tuple(done[start : start + _PER_REPORT])))
+        except ConsensusError as error:
+            log.info("copies_not_reported", reason=str(error))
+            return False
+        return not left
+
+    async def _remove(self, key: str) -> bool:
+        if key in list_used_keys(self._state(), self._node_id):
+            return True
+        held = self._store.get_round(key)
+        if held is not None and mirror_id(key, self._node_id) not in self._state().mirror_discards:
+            engine_name = await self._promoter.create_volume(key, held, "without a record")
+            log.warning("copy_kept", volume=held.volume, engine_name=engine_name)
+        is_gone = await self._store.remove(key)
+        if is_gone:
+            log.info("copy_removed", key=key, volume="" if held is None else held.volume)
+        return is_gone

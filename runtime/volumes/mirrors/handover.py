@@ -1,0 +1,197 @@
+"""The writer's steps of a planned move. The state has the stage, so a new daemon goes on where the last one ended."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+
+import structlog
+import trio
+
+from consensus.commands import AnyCommand, CancelHandover, FinishHandover, StopForHandover
+from consensus.log.errors import ConsensusError
+from consensus.model.volume_group import Handover, VolumeGroup
+from consensus.outcomes import Refusal
+from consensus.queries.volume_groups import list_placed_users
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime.backoff import Backoff
+from runtime.peers.nodes import Nodes
+from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.mirrors.images import PULL_IMAGES
+from runtime.volumes.mirrors.sender import Delivery, Link
+from runtime.volumes.mirrors.services import PREPARE, PrepareRequest
+from runtime.volumes.results import VolumeBusy, VolumeError
+from runtime.volumes.uses import VolumeUses
+from runtime.waiting import wait_first
+
+log = structlog.get_logger()
+
+QUICK_S = 1.0
+"""The apps are stopped after a round that took no longer: the last one will then be about as short."""
+MOST_ROUNDS = 8
+"""If the apps write as fast as the link carries, rounds never get quick, and the apps are stopped after so many."""
+COPYING_PATIENCE_S = 120.0
+"""How long failures may last before the move is given up."""
+STOPPING_PATIENCE_S = 15.0
+"""The same while the apps are stopped."""
+_RETRY_S = 0.25
+
+
+class _GivenUp(Exception):
+    """The move cannot succeed. The message says why."""
+
+
+class HandoverSteps:
+    """Moves `group` by its `handover` over `link`. `engine_names` are those of the live copies, by volume."""
+
+    def __init__(
+        self,
+        group: VolumeGroup,
+        handover: Handover,
+        link: Link,
+        engine_names: Mapping[str, str],
+        *,
+        fsm: StateMachine,
+        proposer: Proposer,
+        nodes: Nodes,
+        uses: VolumeUses,
+        cleaner: VolumeCleaner,
+    ) -> None:
+        self._group = group
+        self._handover = handover
+        self._link = link
+        self._engine_names = engine_names
+        self._fsm = fsm
+        self._proposer = proposer
+        self._nodes = nodes
+        self._uses = uses
+        self._cleaner = cleaner
+
+    async def run(self) -> None:
+        """Finish or cancel the move. The caller cancels this when the state no longer has it."""
+        try:
+            if not self._is_stopping():
+                await self._copy()
+            await self._wait_for_tasks()
+            await self._finish()
+        except _GivenUp as error:
+            log.warning("move_given_up", volumes=self._group.volumes, to=self._handover.to, reason=str(error))
+            cancel = CancelHandover(self._group.volumes[0], self._handover.since_s, str(error))
+            while await self._propose(cancel):  # noqa: ASYNC110 (a leader may appear at any time)
+                await trio.sleep(_RETRY_S)
+
+    def _is_stopping(self) -> bool:
+        group = self._fsm.state.volume_groups.get(self._group.id)
+        return group is not None and group.is_stopping
+
+    async def _copy(self) -> None:
+        """Bring images and data to the target, and have the tasks stopped."""
+        await self._pull_images()
+        stop = StopForHandover(self._group.id, self._group.epoch, self._handover.since_s)
+        reported = ""
+        while not self._is_stopping():
+            for _ in range(MOST_ROUNDS):
+                if (await self._deliver(COPYING_PATIENCE_S)).duration_s <= QUICK_S:
+                    break
+            # An update may have brought other images during a long first copy.
+            await self._pull_images()
+            if problem := await self._propose(stop):
+                if problem != reported:
+                    log.info("move_waits", volumes=self._group.volumes, reason=problem)
+                reported = problem
+                await self._wait_for_runs()
+
+    async def _wait_for_runs(self) -> None:
+        await trio.sleep(QUICK_S)
+        while any(task.run for task in list_placed_users(self._fsm.state, self._group)):
+            await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    async def _pull_images(self) -> None:
+        give_up_s = trio.current_time() + COPYING_PATIENCE_S
+        pauses = Backoff(first_s=_RETRY_S, last_s=COPYING_PATIENCE_S / 4)
+        while True:
+            try:
+                return await self._nodes.call(self._handover.to, PULL_IMAGES, self._group.id)
+            except VolumeError as error:
+                if trio.current_time() >= give_up_s:
+                    raise _GivenUp(str(error)) from error
+            await trio.sleep(pauses.next_s())
+
+    async def _deliver(self, patience_s: float) -> Delivery:
+        """Send a round with all writes up to now. Raises _GivenUp if the link fails or is silent for `patience_s`."""
+        link, began_s = self._link, trio.current_time()
+        delivered: list[Delivery] = []
+
+        async def deliver() -> None:
+            delivered.append(await link.deliver())
+
+        async def lose_patience() -> None:
+            while True:
+                since_s = max(began_s, link.failing_s if link.problem else link.heard_at_s)
+                if trio.current_time() >= since_s + patience_s:
+                    return
+                with trio.move_on_at(since_s + patience_s):
+                    await link.wait_changed()
+
+        await wait_first(deliver, lose_patience)
+        if not delivered:
+            raise _GivenUp(link.problem or f"node {link.node_id} has not answered for {patience_s:g} s")
+        return delivered[0]
+
+    async def _wait_for_tasks(self) -> None:
+        """The tasks have their own time to stop, which may be long for a database."""
+        while list_placed_users(self._fsm.state, self._group):
+            await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    async def _finish(self) -> None:
+        give_up_s = trio.current_time() + STOPPING_PATIENCE_S
+        while True:
+            try:
+                with self._lock_volumes():
+                    problem = await self._try_to_finish()
+            except VolumeError as error:
+                problem = str(error)
+            if not problem:
+                return
+            if trio.current_time() >= give_up_s:
+                raise _GivenUp(problem)
+            await trio.sleep(_RETRY_S)
+
+    @contextmanager
+    def _lock_volumes(self) -> Iterator[None]:
+        """Keep containers and restores from the volumes. Raises VolumeBusy."""
+        volumes = self._group.volumes
+        if busy := [name for name in volumes if self._uses.is_replacing(name)]:
+            raise VolumeBusy(f"volume {busy[0]!r} is being restored")
+        with ExitStack() as stack:
+            for name in volumes:
+                stack.enter_context(self._uses.replacing(name))
+            self._cleaner.in_use.update(volumes)
+            try:
+                yield
+            finally:
+                self._cleaner.in_use -= Counter(volumes)
+
+    async def _try_to_finish(self) -> str:
+        """Return why the target has not become the writer; "" if it has. Raises VolumeError, too."""
+        group = self._group
+        for name in group.volumes:
+            await self._uses.refuse_users(name)
+            # Before the round, so that a write which begins during it keeps this copy from being removed.
+            self._uses.note_sent(name, self._engine_names[name])
+        last = await self._deliver(STOPPING_PATIENCE_S)
+        if (await self._deliver(STOPPING_PATIENCE_S)).round != last.round:
+            return f"a program on node {group.writer} still writes to the volumes, although their apps are stopped"
+        request = PrepareRequest(group=group.id, epoch=group.epoch, rounds=dict.fromkeys(group.keys, last.round))
+        engine_names = await self._nodes.call(self._handover.to, PREPARE, request)
+        return await self._propose(FinishHandover(group.id, group.epoch, self._handover.since_s, engine_names))
+
+    async def _propose(self, command: AnyCommand) -> str:
+        """Return why the command had no effect, or may have had none; "" if it had."""
+        try:
+            outcome = (await self._proposer.propose(command)).outcome
+        except ConsensusError as error:
+            return str(error)
+        return outcome.message if isinstance(outcome, Refusal) else ""

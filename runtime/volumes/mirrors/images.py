@@ -1,0 +1,76 @@
+"""Pulls the images of a group's apps on its mirrors, so that a move or a failover need not wait for a registry."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import structlog
+import trio
+
+from consensus.model.image import pinned
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries.volume_groups import list_group_tasks
+from consensus.store.state import State
+from runtime.engine.errors import EngineError
+from runtime.peers.nodes import NOTHING, Service
+from runtime.tasks.image_pulls import ImagePulls, ImageRequest
+from runtime.volumes.gateway import VOLUME_ERRORS
+from runtime.volumes.results import VolumeError
+
+log = structlog.get_logger()
+
+PULL_IMAGES = Service("volume.pull_images", str, NOTHING, 3600.0, VOLUME_ERRORS)
+"""Takes the id of a group, and returns when the node has the images of the group's tasks."""
+_LOOK_S = 10.0
+_AGAIN_S = 300.0
+"""How long the outcome of a pull stands. A person may delete an image, and a registry may come back."""
+
+
+def list_images(state: State, group: VolumeGroup) -> set[ImageRequest]:
+    """Return what the group's tasks need to start."""
+    specs = (state.resolve_spec(task) for task in list_group_tasks(state, group) if not task.ended)
+    return {
+        ImageRequest(image, spec.namespace, "never" if spec.pull_policy == "never" else "missing")
+        for spec in specs
+        for image in (spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers))
+    }
+
+
+class MirrorImages:
+    """`state` returns the present state of this node's replica."""
+
+    def __init__(self, node_id: str, state: Callable[[], State], pulls: ImagePulls) -> None:
+        self._node_id = node_id
+        self._state = state
+        self._pulls = pulls
+
+    async def pull(self, group_id: str) -> None:
+        """Handle PULL_IMAGES."""
+        state = self._state()
+        group = state.volume_groups.get(group_id)
+        for request in () if group is None else list_images(state, group):
+            await self._pull(request)
+
+    async def run(self) -> None:
+        """Keep the images of all groups for which this node is a mirror, until cancelled."""
+        due_s: dict[ImageRequest, float] = {}
+        while True:
+            wanted = await trio.to_thread.run_sync(self._list_wanted, self._state())
+            due_s = {request: due_s.get(request, trio.current_time()) for request in wanted}
+            for request in [request for request in wanted if due_s[request] <= trio.current_time()]:
+                try:
+                    await self._pull(request)
+                except VolumeError as error:
+                    log.warning("image_not_pulled_ahead", reason=str(error))
+                due_s[request] = trio.current_time() + _AGAIN_S
+            await trio.sleep(_LOOK_S)
+
+    def _list_wanted(self, state: State) -> set[ImageRequest]:
+        groups = (group for group in state.volume_groups.values() if self._node_id in group.mirror_ids)
+        return {request for group in groups for request in list_images(state, group)}
+
+    async def _pull(self, request: ImageRequest) -> None:
+        try:
+            await self._pulls.ensure(request, lambda _: None)
+        except EngineError as error:
+            raise VolumeError(f"node {self._node_id} cannot get image {request.image}: {error}") from error

@@ -1,0 +1,131 @@
+"""Takes read-only snapshots of several subvolumes that show one instant, while programs write to them.
+
+btrfs creates a snapshot when it commits a transaction, and the snapshot has what a power cut would leave then. So
+snapshots of one transaction are of one instant, and a subvolume that has not changed since its snapshot fits any
+later one. The functions block, and raise OSError.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import secrets
+import threading
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from msgspec import Struct
+
+from runtime.volumes.pool import btrfs
+
+_START_SYNC = 24
+_GET_ROOT_REFERENCES = 61
+_ROOT_REFERENCES_BYTES = 4096
+_COUNT_OFFSET = 4088
+"""Of `num_items` in btrfs_ioctl_get_subvol_rootref_args."""
+_READ, _READ_WRITE = 2, 3
+
+
+class Source(Struct, frozen=True):
+    """A subvolume, and the directory for its snapshots. No two sources may share a directory: the kernel locks it."""
+
+    subvolume: Path
+    folder: Path
+
+
+class Snapshot(Struct, frozen=True):
+    """A read-only snapshot. Its name is random, and the same on all nodes that receive it."""
+
+    path: Path
+    info: btrfs.SubvolumeInfo
+
+
+class NestedSubvolume(OSError):
+    """A subvolume has another one inside, which snapshots leave out."""
+
+
+def is_unchanged(source: Source, snapshot: Snapshot) -> bool:
+    """Whether the source, as of the last transaction, is what `snapshot` shows.
+
+    The replay of the log after a crash changes files without a trace, so `snapshot` must be of this boot.
+    """
+    info = btrfs.read_info(source.subvolume)
+    return (info.uuid, info.ctransid) == (snapshot.info.parent_uuid, snapshot.info.ctransid)
+
+
+def try_instant(sources: Mapping[str, Source], unchanged: Mapping[str, Snapshot]) -> dict[str, Snapshot] | None:
+    """Return a snapshot of each source, all of one instant; None if writes came in between, so try again.
+
+    Args:
+        unchanged: earlier snapshots that are used if their sources still match them. The caller must have synced the
+            file system, or writes that are only in memory would be missed.
+
+    Raises:
+        NestedSubvolume: a snapshot would lack files.
+    """
+    name = secrets.token_hex(8)
+    wanted = {key: source for key, source in sources.items() if key not in unchanged}
+    is_kept = False
+    try:
+        for source in wanted.values():
+            _refuse_nested(source.subvolume)
+        _snapshot_together(list(wanted.values()), name)
+        taken = {key: Snapshot(each.folder / name, btrfs.read_info(each.folder / name)) for key, each in wanted.items()}
+        for source in wanted.values():
+            # Again, since one may have been created meanwhile.
+            _refuse_nested(source.subvolume)
+        snapshots = {**unchanged, **taken}
+        last = max(snapshot.info.otransid for snapshot in snapshots.values())
+        is_kept = all(
+            (key in taken and snapshot.info.otransid == last) or is_unchanged(sources[key], snapshot)
+            for key, snapshot in snapshots.items()
+        )
+        return snapshots if is_kept else None
+    finally:
+        if not is_kept:
+            for source in wanted.values():
+                if (source.folder / name).exists():
+                    btrfs.delete_subvolume(source.folder / name)
+
+
+def _snapshot_together(sources: list[Source], name: str) -> None:
+    if len(sources) < 2:
+        for source in sources:
+            btrfs.snapshot(source.subvolume, source.folder / name, read_only=True)
+        return
+    go = threading.Event()
+
+    def take(source: Source) -> None:
+        go.wait()
+        btrfs.snapshot(source.subvolume, source.folder / name, read_only=True)
+
+    with ThreadPoolExecutor(len(sources), thread_name_prefix="snapshot") as threads:
+        try:
+            futures = [threads.submit(take, source) for source in sources]
+            # Each snapshot begins a commit at once, so they rarely share one by luck. But while an earlier commit
+            # is being written, all of them gather in the next. The new time makes sure that there is one to write.
+            os.utime(sources[0].folder)
+            btrfs.call(sources[0].folder, _READ, _START_SYNC, bytes(8))
+        finally:
+            go.set()
+    for future in futures:
+        future.result()
+
+
+def _refuse_nested(subvolume: Path) -> None:
+    if not btrfs.is_subvolume(subvolume):
+        raise OSError(f"the data is missing: {subvolume} is no btrfs subvolume")
+    try:
+        answer = btrfs.call(subvolume, _READ_WRITE, _GET_ROOT_REFERENCES, bytes(_ROOT_REFERENCES_BYTES))
+    except OSError as error:
+        # There are more of them than fit into the answer.
+        if error.errno != errno.EOVERFLOW:
+            raise
+    else:
+        if not answer[_COUNT_OFFSET]:
+            return
+    inner = next(btrfs.find_subvolumes(subvolume), subvolume)
+    raise NestedSubvolume(
+        f"{inner} is a btrfs subvolume, which copies would lack: replace it by a plain directory, or delete it"
+    )

@@ -1,0 +1,146 @@
+"""This node's share in the copies of volumes, as a writer and as a mirror. Without any, nothing here wakes."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Hashable, Iterator
+
+import structlog
+import trio
+
+from consensus.model.volume_group import VolumeGroup
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from runtime.engine.base import Engine
+from runtime.peers.nodes import Nodes
+from runtime.tasks.image_pulls import ImagePulls
+from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_ordered_keys, list_used_keys
+from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImages
+from runtime.volumes.mirrors.promotion import Promoter
+from runtime.volumes.mirrors.receiver import Receiver
+from runtime.volumes.mirrors.sender import PERIOD_S, Link
+from runtime.volumes.mirrors.services import MIRROR_STATUS, PREPARE
+from runtime.volumes.mirrors.stamps import measure_age, read_stamp
+from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.mirrors.wire import SERVICE
+from runtime.volumes.mirrors.workers import Work, Workers
+from runtime.volumes.mirrors.writer import GroupWriter, WriterDeps, map_live_copies
+from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
+from runtime.volumes.provider import VolumeProvider
+
+log = structlog.get_logger()
+
+_CLEAN_AGAIN_S = 10.0
+
+
+class NodeMirrors:
+    """Serves the calls of mirrors from its creation on. `caught_up` returns once the replica has caught up."""
+
+    def __init__(
+        self,
+        *,
+        fsm: StateMachine,
+        proposer: Proposer,
+        nodes: Nodes,
+        engine: Engine,
+        pool: StoragePool,
+        provider: VolumeProvider,
+        cleaner: VolumeCleaner,
+        pulls: ImagePulls,
+        caught_up: Callable[[], Awaitable[None]],
+        period_s: float = PERIOD_S,
+    ) -> None:
+        self._node_id = node_id = nodes.node_id
+        self._fsm = fsm
+        self._caught_up = caught_up
+        self._store = store = MirrorStore(pool)
+        self._deps = WriterDeps(
+            fsm=fsm,
+            proposer=proposer,
+            nodes=nodes,
+            engine=engine,
+            store=store,
+            uses=provider.uses,
+            cleaner=cleaner,
+            period_s=period_s,
+        )
+        self._writers: dict[Hashable, GroupWriter] = {}
+        self._images = MirrorImages(node_id, provider.state, pulls)
+        self._has_groups = trio.Event()
+        promoter = Promoter(store, provider, cleaner)
+        self._cleaner = MirrorCleaner(node_id, provider.state, proposer, store, promoter)
+        nodes.serve(MIRROR_STATUS, promoter.report)
+        nodes.serve(PREPARE, promoter.prepare)
+        nodes.serve(PULL_IMAGES, self._images.pull)
+        nodes.serve_stream(SERVICE, Receiver(node_id, provider.state, store).serve)
+
+    def list_links(self) -> list[tuple[VolumeGroup, Link]]:
+        """Return the links of the groups that this node writes."""
+        return [(writer.group, link) for writer in self._writers.values() for link in writer.links.values()]
+
+    async def wait_for_groups(self) -> None:
+        """Return once this node writes a group."""
+        await self._has_groups.wait()
+
+    def list_lags(self) -> Iterator[tuple[str, float]]:
+        """Yield the volumes that this node has as a mirror, each with the age of its data in seconds."""
+        for group in self._fsm.state.volume_groups.values():
+            for volume, key in group.keys.items() if self._node_id in group.mirror_ids else ():
+                if (held := self._store.get_round(key)) is not None:
+                    yield volume, measure_age(held.since, read_stamp())
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        # A replica that is behind may show this node as the writer of a group that it has since received.
+        await self._caught_up()
+        changed, seen = trio.Event(), _select_tables(self._fsm.state)
+
+        def note_entry(_: object) -> None:
+            if any(new is not old for new, old in zip(_select_tables(self._fsm.state), seen, strict=True)):
+                changed.set()
+
+        self._fsm.on_write(note_entry)
+        try:
+            async with trio.open_nursery() as nursery:
+                workers = Workers(nursery)
+                while True:
+                    changed, seen = trio.Event(), _select_tables(self._fsm.state)
+                    workers.update(self._plan(self._fsm.state))
+                    await changed.wait()
+        finally:
+            self._fsm.off_write(note_entry)
+            self._writers = {}
+
+    def _plan(self, state: State) -> dict[Hashable, tuple[str, Work]]:
+        earlier, self._writers = self._writers, {}
+        wanted: dict[Hashable, tuple[str, Work]] = {}
+        for group in state.volume_groups.values():
+            if self._node_id in group.mirror_ids:
+                wanted["images"] = "images for copies", self._images.run
+            elif group.writer == self._node_id and group.mirrors and (names := map_live_copies(state, group)):
+                identity = (group.id, group.epoch, frozenset(group.keys.items()), frozenset(names.items()))
+                writer = self._writers[identity] = earlier.get(identity) or GroupWriter(group, names, self._deps)
+                writer.update(group)
+                wanted[writer] = f"volume {group.volumes[0]}", writer.run
+        if self._writers:
+            self._has_groups.set()
+        elif self._has_groups.is_set():
+            self._has_groups = trio.Event()
+        duties = frozenset(list_used_keys(state, self._node_id)), frozenset(list_ordered_keys(state, self._node_id))
+        wanted[duties] = "unused copies", self._clean
+        return wanted
+
+    async def _clean(self) -> None:
+        while True:
+            try:
+                if await self._cleaner.clean():
+                    return
+            except (OSError, PoolUnavailable) as error:
+                log.warning("copies_not_cleaned", reason=str(error))
+            await trio.sleep(_CLEAN_AGAIN_S)
+
+
+def _select_tables(state: State) -> tuple[object, ...]:
+    """Return the parts of the state that decide this node's work; compare them by identity."""
+    return state.volume_groups, state.mirror_discards, state.live_copies if state.volume_groups else None

@@ -1,0 +1,89 @@
+"""Runs `btrfs send` and `btrfs receive`, each with a socket for its stream."""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+from typing import IO
+
+import trio
+
+from runtime.system_calls import create_memory_file
+
+_BUFFER_BYTES = 1 << 20
+_MESSAGE_BYTES = 400
+_PASSING = ("No space left on device", "Disk quota exceeded", "Read-only file system", "Cannot allocate memory")
+"""Errors that a full copy would meet, too."""
+
+
+class ProgramFailed(OSError):
+    """`btrfs` has failed. If `blames_stream`, a full copy may succeed where this increment did not."""
+
+    def __init__(self, message: str, *, blames_stream: bool) -> None:
+        super().__init__(message)
+        self.blames_stream = blames_stream
+
+
+class Program:
+    """A running `btrfs`. `socket` is the daemon's end of its stream."""
+
+    def __init__(self, verb: str, process: trio.Process, stream: trio.socket.SocketType, errors: IO[bytes]) -> None:
+        self.socket = stream
+        self._verb = verb
+        self._process = process
+        self._errors = errors
+
+    async def finish(self) -> None:
+        """End the stream, and wait for the program's end. Raises ProgramFailed."""
+        self.socket.close()
+        if not (status := await self._process.wait()):
+            return
+        if status < 0:
+            raise ProgramFailed(f"`btrfs {self._verb}` was ended by signal {-status}", blames_stream=False)
+        self._errors.seek(0)
+        lines = self._errors.read().decode(errors="replace").splitlines()
+        text = "; ".join(line.removeprefix("ERROR: ") for line in lines if line and not line.startswith("Chroot to"))
+        raise ProgramFailed(
+            f"`btrfs {self._verb}` has failed: {text[-_MESSAGE_BYTES:] or f'status {status}'}",
+            blames_stream=not any(words in text for words in _PASSING),
+        )
+
+
+def start_send(snapshot: Path, parent: Path | None) -> AbstractAsyncContextManager[Program]:
+    """Start to write a snapshot, or its difference from `parent`, to the socket. Raises OSError."""
+    return _start("send", [*(() if parent is None else ("-p", str(parent))), str(snapshot)])
+
+
+def start_receive(folder: Path, lock: int) -> AbstractAsyncContextManager[Program]:
+    """Start to create the socket's snapshot in `folder`. The program inherits the descriptor `lock`. Raises OSError."""
+    # The stream has paths and links that apps have chosen, and the program runs as root.
+    return _start("receive", ["--chroot", str(folder)], inherited=(lock,))
+
+
+@asynccontextmanager
+async def _start(verb: str, arguments: Sequence[str], *, inherited: Sequence[int] = ()) -> AsyncIterator[Program]:
+    ours, theirs = socket.socketpair()
+    with trio.socket.from_stdlib_socket(ours) as stream, os.fdopen(create_memory_file("btrfs"), "rb") as errors:
+        with theirs:
+            for end in (ours, theirs):
+                end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
+            process = await trio.lowlevel.open_process(
+                ["btrfs", verb, "-q", *arguments],
+                stdin=theirs if verb == "receive" else subprocess.DEVNULL,
+                stdout=theirs if verb == "send" else subprocess.DEVNULL,
+                stderr=errors,
+                pass_fds=inherited,
+                env={"PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin", "LC_ALL": "C"},
+            )
+        try:
+            yield Program(verb, process, stream, errors)
+        finally:
+            if process.returncode is None:
+                process.kill()
+                # Its snapshot cannot be deleted before.
+                with trio.CancelScope(shield=True):
+                    await process.wait()

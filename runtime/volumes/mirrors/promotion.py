@@ -1,0 +1,84 @@
+"""Reports the rounds that this node has as a mirror, and makes volumes of them. Methods raise VolumeError."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import trio
+
+from consensus.model.volume_copy import unique_name
+from runtime.engine.errors import EngineError
+from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.mirrors.services import MirrorStatus, PrepareRequest
+from runtime.volumes.mirrors.stamps import measure_age, read_stamp
+from runtime.volumes.mirrors.store import HeldRound, MirrorStore
+from runtime.volumes.pool.pool import PoolUnavailable
+from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
+
+
+class Promoter:
+    def __init__(self, store: MirrorStore, provider: VolumeProvider, cleaner: VolumeCleaner) -> None:
+        self._store = store
+        self._provider = provider
+        self._cleaner = cleaner
+        self._one_at_a_time = trio.Lock()
+
+    async def report(self, keys: list[str]) -> dict[str, MirrorStatus]:
+        """Handle MIRROR_STATUS."""
+        await self._open()
+        now, rounds = read_stamp(), {key: self._store.get_round(key) for key in keys}
+        return {
+            key: MirrorStatus(
+                round=held.id, epoch=held.epoch, data_at_s=held.data_at_s, age_s=measure_age(held.since, now)
+            )
+            for key, held in rounds.items()
+            if held is not None
+        }
+
+    async def prepare(self, request: PrepareRequest) -> dict[str, str]:
+        """Handle PREPARE."""
+        await self._open()
+        group, node_id = self._provider.state().volume_groups.get(request.group), self._provider.node_id
+        if group is None or group.epoch != request.epoch or node_id not in group.mirror_ids:
+            raise VolumeBusy(f"node {node_id} is not to have a copy of the volumes any more")
+        rounds: dict[str, HeldRound] = {}
+        for volume, key in group.keys.items():
+            held = self._store.get_round(key)
+            if held is None or held.id != request.rounds.get(volume):
+                raise VolumeNotHere(f"node {node_id} does not have that state of volume {volume!r}")
+            rounds[key] = held
+        # A user may delete the copies of an attempt that was given up, so the next attempt needs other names.
+        attempt = f"{group.epoch} {group.failover and group.failover.id} {group.handover and group.handover.since_s}"
+        with self._store.pin(self._store.get_folder(key) / held.snapshot for key, held in rounds.items()):
+            return {held.volume: await self.create_volume(key, held, attempt) for key, held in rounds.items()}
+
+    async def create_volume(self, key: str, held: HeldRound, occasion: str) -> str:
+        """Create an engine's volume from a round, and return its name. The same arguments get the same volume.
+
+        Unless the cluster records the volume soon, it becomes a kept copy.
+        """
+        provider, seed = self._provider, f"{key} {held.snapshot} {occasion}"
+        name = unique_name(provider.cluster_id, provider.node_id, held.volume, seed, pooled=True)
+        async with self._one_at_a_time:
+            self._cleaner.filling(name)
+            try:
+                with self._translate_errors():
+                    source = self._store.get_folder(key) / held.snapshot
+                    await provider.create_from(held.volume, name, source, like=held.volume)
+            finally:
+                self._cleaner.filled(name)
+        return name
+
+    async def _open(self) -> None:
+        if self._store.pool.exists:
+            with self._translate_errors():
+                await self._store.open()
+
+    @contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (OSError, PoolUnavailable, EngineError) as error:
+            raise VolumeError(f"on node {self._provider.node_id}: {error}") from error

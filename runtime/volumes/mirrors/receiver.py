@@ -1,0 +1,155 @@
+"""Receives the rounds of the groups for which this node is a mirror."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+import structlog
+import trio
+
+from consensus.store.state import State
+from runtime.peers.channel import PeerStream
+from runtime.peers.errors import PeerError
+from runtime.peers.framing import FrameError
+from runtime.volumes.mirrors.programs import ProgramFailed, start_receive
+from runtime.volumes.mirrors.stamps import advance, read_stamp
+from runtime.volumes.mirrors.store import HeldRound, MirrorStore, lock_folder
+from runtime.volumes.mirrors.wire import SLICE_BYTES, Follow, Offer, Part, Reply, SliceEnd, Wire
+from runtime.volumes.pool import btrfs
+from runtime.volumes.pool.pool import PoolUnavailable
+
+log = structlog.get_logger()
+
+_ROOM_BYTES = 2 * SLICE_BYTES
+"""What must be free before each slice. A copy must not take the last space from the volumes that are written here."""
+
+
+class _Refused(Exception):
+    """The sender is not the group's writer as this node knows it, or its round cannot be used."""
+
+
+class Receiver:
+    """`state` returns the present state of this node's replica."""
+
+    def __init__(self, node_id: str, state: Callable[[], State], store: MirrorStore) -> None:
+        self._node_id = node_id
+        self._state = state
+        self._store = store
+
+    async def serve(self, peer: str, body: Any, stream: PeerStream) -> None:
+        """Handle a stream of `wire.SERVICE` until it ends, or another one for the same volumes begins."""
+        wire = Wire(stream)
+        # The writer notices a broken connection by itself, and reports it.
+        with suppress(PeerError, FrameError):
+            try:
+                follow = msgspec.convert(body, Follow)
+                self._check_writer(peer, follow)
+                async with self._store.hold(follow.keys.values()):
+                    await self._receive_rounds(peer, follow, wire)
+            except (_Refused, OSError, PoolUnavailable, msgspec.ValidationError) as error:
+                blames_stream = isinstance(error, ProgramFailed) and error.blames_stream
+                await wire.send(Reply(stamp=read_stamp(), problem=str(error), blames_stream=blames_stream))
+
+    def _check_writer(self, peer: str, follow: Follow) -> None:
+        group = self._state().volume_groups.get(follow.group)
+        if group is None or (group.writer, group.epoch, group.keys) != (peer, follow.epoch, follow.keys):
+            raise _Refused(f"node {peer} is not known as the writer of these volumes")
+        if self._node_id not in group.mirror_ids:
+            raise _Refused("this node is not to have a copy")
+
+    async def _receive_rounds(self, peer: str, follow: Follow, wire: Wire) -> None:
+        self._check_writer(peer, follow)
+        await self._store.open()
+        held = {key: await self._store.list_whole(key) for key in follow.keys.values()}
+        while True:
+            rounds = [self._store.get_round(key) for key in held]
+            is_current = all(each is not None and each.epoch == follow.epoch for each in rounds)
+            await wire.send(Reply(stamp=read_stamp(), held=held, is_current=is_current))
+            offer = await wire.receive(Offer)
+            self._check_writer(peer, follow)
+            try:
+                await self._receive_snapshots(offer, held, wire)
+                self._check_writer(peer, follow)
+                held = await self._record(follow, offer, held)
+            except Exception:
+                await self._remove_unfinished(follow)
+                raise
+
+    async def _receive_snapshots(self, offer: Offer, held: dict[str, list[str]], wire: Wire) -> None:
+        if sorted(part.key for part in offer.parts) != sorted(held):
+            raise _Refused("the round has other volumes than the group")
+        if any(part.is_sent == (part.snapshot in held[part.key]) for part in offer.parts):
+            raise _Refused("the writer expects other snapshots on this node")
+        sent = [part for part in offer.parts if part.is_sent]
+        for part in sent:
+            await self._receive_snapshot(part, wire)
+        if sent:
+            await self._store.sync(trio.current_time())
+
+    async def _receive_snapshot(self, part: Part, wire: Wire) -> None:
+        folder = self._store.get_folder(part.key)
+        with lock_folder(folder) as lock:
+            async with start_receive(folder, lock) as program:
+                is_last = False
+                while not is_last:
+                    lack = await self._make_room()
+                    if lack is not None:
+                        # The slice is on its way, and the writer listens only after it.
+                        program.socket.shutdown(trio.socket.SHUT_WR)
+                    took_all = await wire.receive_slice(program.socket)
+                    is_last = (await wire.receive(SliceEnd)).is_last
+                    if lack is not None:
+                        raise lack
+                    if is_last or not took_all:
+                        await program.finish()
+                        info = await trio.to_thread.run_sync(btrfs.read_info, folder / part.snapshot)
+                        if not (is_last and info.read_only and info.received_uuid == part.uuid):
+                            raise _Refused("`btrfs receive` has ended without the whole snapshot")
+                    await wire.send(Reply(stamp=read_stamp()))
+
+    async def _make_room(self) -> OSError | None:
+        """Return why the pool has no room for a slice; None if it has."""
+        try:
+            await self._store.pool.make_room(_ROOM_BYTES)
+        except OSError as error:
+            return error
+        return None
+
+    async def _record(self, follow: Follow, offer: Offer, held: dict[str, list[str]]) -> dict[str, list[str]]:
+        """Record a round whose snapshots are durable, and delete what it replaces. Returns the remaining snapshots."""
+        volumes = {key: volume for volume, key in follow.keys.items()}
+        since = advance(offer.stamp, offer.after_s)
+        rounds = {
+            part.key: HeldRound(
+                volume=volumes[part.key],
+                epoch=follow.epoch,
+                id=offer.round,
+                snapshot=part.snapshot,
+                since=since,
+                data_at_s=offer.data_at_s,
+            )
+            for part in offer.parts
+        }
+        earlier = [self._store.get_round(key) for key in rounds]
+        if all(each is not None and (each.id, each.epoch) == (offer.round, follow.epoch) for each in earlier):
+            self._store.refresh(rounds)
+            return held
+        kept = {
+            key: [*(name for name in held[key] if name in offer.keep and name != new.snapshot), new.snapshot]
+            for key, new in rounds.items()
+        }
+        await self._store.record(rounds, kept)
+        for key, names in kept.items():
+            await self._store.prune(key, names)
+        return kept
+
+    async def _remove_unfinished(self, follow: Follow) -> None:
+        """Free the space of a round that has failed. The writer may not come back, and the pool may be full."""
+        try:
+            for key in follow.keys.values():
+                await self._store.list_whole(key)
+        except OSError as error:
+            log.warning("unfinished_copy_not_removed", volumes=sorted(follow.keys), reason=str(error))

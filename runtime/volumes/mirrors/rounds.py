@@ -1,0 +1,183 @@
+"""Takes the rounds of a group on its writer, and keeps the snapshots that mirrors need as parents.
+
+Rounds are taken when a link asks for one, so a mirror that is dead or busy causes no snapshots.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import time
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from pathlib import Path
+
+import structlog
+import trio
+from msgspec import Struct
+
+from runtime.volumes.mirrors.freezer import freeze
+from runtime.volumes.mirrors.instants import Snapshot, Source, is_unchanged, try_instant
+from runtime.volumes.mirrors.store import MirrorStore
+
+log = structlog.get_logger()
+
+_FREE_ATTEMPTS = 6
+"""How often an instant is tried before the containers are frozen for it."""
+_FROZEN_ATTEMPTS = 3
+MOST_INHERITED = 6
+"""Of the snapshots that a writer finds at its start, so many wait for mirrors that have not said what they have."""
+
+
+class Round(Struct, frozen=True, kw_only=True):
+    """Snapshots of one instant, by key.
+
+    Attributes:
+        id: stays the same while no volume changes.
+        at_s: the snapshots have all that was written before this time, by trio's clock.
+        data_at_s: the same in Unix seconds.
+    """
+
+    id: str
+    snapshots: Mapping[str, Snapshot]
+    at_s: float
+    data_at_s: float
+
+    @property
+    def names(self) -> set[str]:
+        return {snapshot.path.name for snapshot in self.snapshots.values()}
+
+
+class Rounds:
+    """The caller must hold the keys. Methods raise OSError, and PoolUnavailable.
+
+    Args:
+        subvolumes: the live data, by key.
+        list_mirrors: returns the nodes that are the group's mirrors now.
+        find_switches: returns the files that freeze the group's containers.
+    """
+
+    def __init__(
+        self,
+        store: MirrorStore,
+        subvolumes: Mapping[str, Path],
+        list_mirrors: Callable[[], Collection[str]],
+        find_switches: Callable[[], Awaitable[Sequence[Path]]],
+    ) -> None:
+        self._store = store
+        self._sources = {key: Source(path, store.get_folder(key)) for key, path in subvolumes.items()}
+        self._list_mirrors = list_mirrors
+        self._find_switches = find_switches
+        self._lock = trio.Lock()
+        self._newest: Round | None = None
+        self._are_all_changing = True
+        self._held: dict[str, list[str]] = {}
+        """By key, the names of the snapshots that can be parents, oldest first."""
+        self._inherited: set[str] = set()
+        self._needs_pruning = False
+        self._pins: dict[str, set[str]] = {}
+        """By mirror, the snapshots that it has last received, and those on their way to it."""
+        self._on_mirror: dict[str, Mapping[str, Sequence[str]]] = {}
+
+    async def open(self) -> None:
+        """Find the snapshots of earlier runs and epochs, unless that was done."""
+        async with self._lock:
+            if not self._held:
+                await self._store.open()
+                await self._store.drop_rounds(self._sources)
+                self._held = {key: await self._store.list_whole(key) for key in self._sources}
+                # A mirror that is away has an old one, and the others one of the last two.
+                self._inherited = {
+                    name for names in self._held.values() for name in (*names[: MOST_INHERITED - 2], *names[-2:])
+                }
+
+    def note_held(self, node_id: str, held: Mapping[str, Sequence[str]]) -> None:
+        """Note the snapshots that a mirror has by key, oldest first, while nothing is on its way to it."""
+        self._on_mirror[node_id] = held
+        self._pins[node_id] = {name for key in self._sources if (name := self.find_parent(node_id, key))}
+
+    def has_snapshot(self, node_id: str, key: str, name: str) -> bool:
+        return name in self._on_mirror[node_id].get(key, ())
+
+    def find_parent(self, node_id: str, key: str) -> str:
+        """Return the newest snapshot that the writer and a mirror have in common; "" if there is none."""
+        return next((name for name in reversed(self._held[key]) if self.has_snapshot(node_id, key, name)), "")
+
+    def list_shared(self, node_id: str) -> frozenset[str]:
+        """Return what a mirror should keep, to exchange increments with the others if the writer is lost."""
+        shared: set[str] = set()
+        for other in set(self._list_mirrors()) - {node_id}:
+            shared |= self._pins.get(other, set())
+            for key, names in self._on_mirror[node_id].items():
+                if other in self._on_mirror:
+                    shared.update([name for name in names if self.has_snapshot(other, key, name)][-1:])
+                else:
+                    shared.update(names[:1])
+        return frozenset(shared)
+
+    async def take(self, node_id: str, not_before_s: float) -> Round:
+        """Return a round with all writes before a time of trio's clock. It stays until the next `note_held`."""
+        async with self._lock:
+            if self._newest is None or self._newest.at_s < not_before_s:
+                # Before the snapshots, whose commit then serves for the deletions, too.
+                await self._prune()
+                self._newest = await self._take(not_before_s)
+            self._pins[node_id] |= self._newest.names
+            return self._newest
+
+    async def _take(self, not_before_s: float) -> Round:
+        for attempt in range(_FREE_ATTEMPTS + _FROZEN_ATTEMPTS):
+            switches = await self._find_switches() if attempt >= _FREE_ATTEMPTS else ()
+            async with freeze(switches):
+                taken = await self._try(trio.current_time() if attempt else not_before_s)
+            if taken is not None:
+                if switches:
+                    log.info("containers_frozen_for_round", containers=len(switches))
+                return taken
+            self._are_all_changing = False
+        raise OSError("the volumes change too fast to be copied at one instant")
+
+    async def _try(self, not_before_s: float) -> Round | None:
+        earlier = {} if self._newest is None else self._newest.snapshots
+        at_s, unchanged = trio.current_time(), dict[str, Snapshot]()
+        # Only a commit shows changes. Volumes that keep changing get by with that of their snapshots.
+        if not self._are_all_changing:
+            at_s = await self._store.sync(not_before_s)
+            unchanged = await trio.to_thread.run_sync(self._select_unchanged, earlier)
+        data_at_s = time.time() - (trio.current_time() - at_s)
+        snapshots: Mapping[str, Snapshot] | None = unchanged
+        if len(unchanged) < len(self._sources):
+            snapshots = await trio.to_thread.run_sync(try_instant, self._sources, unchanged)
+        if snapshots is None:
+            return None
+        self._needs_pruning |= any(_is_repetition(snapshots[key], earlier[key]) for key in earlier.keys() - unchanged)
+        changed = {key: new for key, new in snapshots.items() if not _is_repetition(new, earlier.get(key))}
+        self._are_all_changing = len(changed) == len(self._sources)
+        for key, new in changed.items():
+            self._held[key].append(new.path.name)
+        snapshots = {**earlier, **changed}
+        names = " ".join(snapshots[key].path.name for key in sorted(snapshots))
+        round_id = hashlib.sha256(names.encode()).hexdigest()[:16]
+        return Round(id=round_id, snapshots=snapshots, at_s=at_s, data_at_s=data_at_s)
+
+    def _select_unchanged(self, snapshots: Mapping[str, Snapshot]) -> dict[str, Snapshot]:
+        return {key: snapshot for key, snapshot in snapshots.items() if is_unchanged(self._sources[key], snapshot)}
+
+    async def _prune(self) -> None:
+        mirrors = self._list_mirrors()
+        for gone in self._pins.keys() - set(mirrors):
+            del self._pins[gone], self._on_mirror[gone]
+        if all(node_id in self._pins for node_id in mirrors):
+            self._inherited = set()
+        needed = self._inherited.union(*self._pins.values(), () if self._newest is None else self._newest.names)
+        held = {key: [name for name in names if name in needed] for key, names in self._held.items()}
+        if held != self._held or self._needs_pruning:
+            self._held, self._needs_pruning = held, True
+            for key, names in held.items():
+                await self._store.prune(key, names)
+            self._needs_pruning = False
+
+
+def _is_repetition(new: Snapshot, earlier: Snapshot | None) -> bool:
+    """Whether both snapshots show the same state of the same subvolume."""
+    if earlier is None:
+        return False
+    return (new.info.parent_uuid, new.info.ctransid) == (earlier.info.parent_uuid, earlier.info.ctransid)

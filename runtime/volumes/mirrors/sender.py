@@ -1,0 +1,208 @@
+"""Sends the rounds of a group to one mirror. Each link has its own connection and pace, so none delays another."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from typing import NoReturn
+
+import structlog
+import trio
+from msgspec import Struct
+
+from runtime.backoff import Backoff
+from runtime.peers.errors import PeerError
+from runtime.peers.framing import FrameError
+from runtime.peers.nodes import Nodes
+from runtime.volumes.mirrors.instants import Snapshot
+from runtime.volumes.mirrors.programs import ProgramFailed, start_send
+from runtime.volumes.mirrors.rounds import Round, Rounds
+from runtime.volumes.mirrors.stamps import Stamp
+from runtime.volumes.mirrors.wire import IDLE_S, SERVICE, Follow, Offer, Part, Reply, SliceEnd, Wire
+from runtime.volumes.pool.pool import PoolUnavailable
+
+log = structlog.get_logger()
+
+PERIOD_S = 2.0
+"""Rounds of all groups begin at multiples of this, so that they share commits."""
+_RECORD_S = 600.0
+"""How long a mirror may take to bring a round to its disk. After a first copy, that can be gigabytes."""
+_FIRST_PAUSE_S = 0.25
+_LONGEST_PAUSE_S = 4.0
+_LONGEST_PAUSE_AFTER_DATA_S = 300.0
+_BYTES_PER_SECOND_OF_PAUSE = 16 << 20
+"""A large transfer that fails is repeated later than a small one, so that it does not occupy the network all day."""
+_FAILURES_BEFORE_FULL_COPY = 2
+
+
+class Delivery(Struct, frozen=True, kw_only=True):
+    """A round that the mirror has recorded. `at_s` is that of the Round, and `duration_s` counts from then."""
+
+    round: str
+    at_s: float
+    duration_s: float
+    size_bytes: int
+    is_full: bool
+
+
+class _MirrorFailed(Exception):
+    def __init__(self, reply: Reply) -> None:
+        super().__init__(reply.problem)
+        self.blames_stream = reply.blames_stream
+
+
+class Link:
+    """The connection to the mirror on `node_id`. Times are by trio's clock.
+
+    Attributes:
+        delivered: the last round; None before the first of this link.
+        is_current: whether the mirror has a round of this epoch; None until it has said so.
+        problem: why the last attempt failed; "" once a round has arrived. There have been problems since `failing_s`.
+        heard_at_s: when the mirror last answered, or else the link began.
+    """
+
+    def __init__(self, nodes: Nodes, node_id: str, follow: Follow, rounds: Rounds, period_s: float = PERIOD_S) -> None:
+        self.node_id = node_id
+        self.delivered: Delivery | None = None
+        self.is_current: bool | None = None
+        self.problem = ""
+        self.began_s = self.heard_at_s = self.failing_s = trio.current_time()
+        self._nodes = nodes
+        self._follow = follow
+        self._rounds = rounds
+        self._period_s = period_s
+        self._wanted_s = -math.inf
+        self._hurry = trio.Event()
+        self._changed = trio.Event()
+        self._stamps: deque[tuple[float, Stamp]] = deque()
+        """The mirror's stamps of this connection, with the times of their arrival."""
+        self._bad_streams = 0
+        self._sent_bytes = 0
+        """Since the last round that arrived."""
+
+    async def wait_changed(self) -> None:
+        """Return after the next round, failure or greeting of the mirror."""
+        await self._changed.wait()
+
+    async def deliver(self) -> Delivery:
+        """Send a round with all writes up to now without waiting for the period, and return when it has arrived."""
+        self._wanted_s = wanted_s = trio.current_time()
+        self._hurry.set()
+        while self.delivered is None or self.delivered.at_s < wanted_s:
+            await self.wait_changed()
+        return self.delivered
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        pauses = Backoff(first_s=_FIRST_PAUSE_S, last_s=_LONGEST_PAUSE_S)
+        while True:
+            before, self._sent_bytes = self.delivered, 0
+            problem = await self._attempt()
+            if problem != self.problem:
+                log.warning("copy_delayed", volumes=sorted(self._follow.keys), node=self.node_id, reason=problem)
+            if not self.problem:
+                self.failing_s = trio.current_time()
+            self.problem = problem
+            self._notify()
+            if self.delivered is not before:
+                pauses.reset()
+            wasted_s = min(self._sent_bytes / _BYTES_PER_SECOND_OF_PAUSE, _LONGEST_PAUSE_AFTER_DATA_S)
+            await trio.sleep(max(pauses.next_s(), wasted_s))
+
+    async def _attempt(self) -> str:
+        """Send rounds over one connection, and return why it has ended."""
+        try:
+            await self._rounds.open()
+            async with self._nodes.open_stream(self.node_id, SERVICE, self._follow) as stream:
+                await self._send_rounds(Wire(stream))
+        except _MirrorFailed as error:
+            self._bad_streams += error.blames_stream
+            return f"on node {self.node_id}: {error}"
+        except (OSError, PoolUnavailable) as error:
+            self._bad_streams += isinstance(error, ProgramFailed) and error.blames_stream
+            return f"on node {self._nodes.node_id}: {error}"
+        except trio.TooSlowError:
+            return f"node {self.node_id} takes no data"
+        except (PeerError, FrameError) as error:
+            return f"node {self.node_id} does not answer: {error}"
+
+    async def _send_rounds(self, wire: Wire) -> NoReturn:
+        self._stamps.clear()
+        self._note_holdings(await self._read_reply(wire, IDLE_S))
+        self._notify()
+        while True:
+            self._hurry = trio.Event()
+            tick_s = trio.current_time() // self._period_s * self._period_s
+            taken = await self._rounds.take(self.node_id, max(tick_s, self._wanted_s, self._stamps[0][0]))
+            await self._send_round(wire, taken)
+            if taken.at_s >= self._wanted_s:
+                with trio.move_on_at((taken.at_s // self._period_s + 1) * self._period_s):
+                    await self._hurry.wait()
+
+    async def _send_round(self, wire: Wire, taken: Round) -> None:
+        offer = self._make_offer(taken)
+        await wire.send(offer)
+        is_full = False
+        for part in offer.parts:
+            if part.is_sent:
+                trusts_parent = self._bad_streams < _FAILURES_BEFORE_FULL_COPY
+                parent = self._rounds.find_parent(self.node_id, part.key) if trusts_parent else ""
+                is_full |= not parent
+                await self._send_snapshot(wire, taken.snapshots[part.key], parent)
+        self._note_holdings(await self._read_reply(wire, _RECORD_S if self._sent_bytes else IDLE_S))
+        duration_s = trio.current_time() - taken.at_s
+        if self.problem or self.delivered is None or is_full:
+            volumes = sorted(self._follow.keys)
+            log.info("copy_current", volumes=volumes, node=self.node_id, full=is_full, size_bytes=self._sent_bytes)
+        self.delivered = Delivery(
+            round=taken.id, at_s=taken.at_s, duration_s=duration_s, size_bytes=self._sent_bytes, is_full=is_full
+        )
+        self.problem, self._bad_streams, self._sent_bytes = "", 0, 0
+        self._notify()
+
+    def _make_offer(self, taken: Round) -> Offer:
+        # Only a stamp that arrived before the round was taken is certainly older than its data.
+        while len(self._stamps) > 1 and self._stamps[1][0] <= taken.at_s:
+            self._stamps.popleft()
+        arrived_s, stamp = self._stamps[0]
+        parts = (
+            Part(key, each.path.name, each.info.uuid, not self._rounds.has_snapshot(self.node_id, key, each.path.name))
+            for key, each in sorted(taken.snapshots.items())
+        )
+        return Offer(
+            round=taken.id,
+            parts=tuple(parts),
+            stamp=stamp,
+            after_s=taken.at_s - arrived_s,
+            data_at_s=taken.data_at_s,
+            keep=self._rounds.list_shared(self.node_id),
+        )
+
+    async def _send_snapshot(self, wire: Wire, snapshot: Snapshot, parent: str) -> None:
+        async with start_send(snapshot.path, snapshot.path.with_name(parent) if parent else None) as program:
+            is_last = False
+            while not is_last:
+                size_bytes, is_last = await wire.send_slice(program.socket)
+                self._sent_bytes += size_bytes
+                if is_last:
+                    # The stream of a program that has failed also ends, and must not count as whole.
+                    await program.finish()
+                await wire.send(SliceEnd(is_last))
+                await self._read_reply(wire, _RECORD_S)
+
+    async def _read_reply(self, wire: Wire, timeout_s: float) -> Reply:
+        with trio.fail_after(timeout_s):
+            reply = await wire.receive(Reply)
+        self.heard_at_s = trio.current_time()
+        if reply.problem:
+            raise _MirrorFailed(reply)
+        return reply
+
+    def _note_holdings(self, reply: Reply) -> None:
+        self._stamps.append((trio.current_time(), reply.stamp))
+        self._rounds.note_held(self.node_id, reply.held)
+        self.is_current = reply.is_current
+
+    def _notify(self) -> None:
+        self._changed.set()
+        self._changed = trio.Event()

@@ -1,0 +1,143 @@
+"""The work of a group's writer in one epoch: a link to each mirror, the reports about them, and the handover."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus.commands import ReportMirror
+from consensus.log.errors import ConsensusError
+from consensus.model.volume_copy import is_pooled
+from consensus.model.volume_group import Handover, Mirror, VolumeGroup
+from consensus.queries.volume_copies import find_live_copy
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from runtime.engine.base import Engine
+from runtime.engine.errors import EngineError
+from runtime.peers.nodes import Nodes
+from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.mirrors.freezer import find_switches
+from runtime.volumes.mirrors.handover import HandoverSteps
+from runtime.volumes.mirrors.rounds import Rounds
+from runtime.volumes.mirrors.sender import Link
+from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.mirrors.wire import Follow
+from runtime.volumes.mirrors.workers import Work, Workers
+from runtime.volumes.uses import VolumeUses
+
+log = structlog.get_logger()
+
+
+class WriterDeps(Struct, frozen=True, kw_only=True):
+    """What the writers of all groups on a node share. `period_s` is the time between rounds."""
+
+    fsm: StateMachine
+    proposer: Proposer
+    nodes: Nodes
+    engine: Engine
+    store: MirrorStore
+    uses: VolumeUses
+    cleaner: VolumeCleaner
+    period_s: float
+
+
+def map_live_copies(state: State, group: VolumeGroup) -> dict[str, str] | None:
+    """Return the engine's names of the group's data by volume; None unless all of it is in the writer's pool."""
+    copies = [find_live_copy(state, name, group.writer) for name in group.volumes]
+    names = {
+        each.volume: each.engine_name
+        for each in copies
+        if each and each.status == "present" and is_pooled(each.engine_name)
+    }
+    return names if len(names) == len(copies) else None
+
+
+class GroupWriter:
+    """Lasts while the epoch, the keys and `engine_names` of `group` stay the same.
+
+    Attributes:
+        group: the row as of the last `update`.
+        links: by the node of their mirror.
+    """
+
+    def __init__(self, group: VolumeGroup, engine_names: Mapping[str, str], deps: WriterDeps) -> None:
+        self.group = group
+        self.links: dict[str, Link] = {}
+        self._engine_names = engine_names
+        self._deps = deps
+        self._changed = trio.Event()
+
+    def update(self, group: VolumeGroup) -> None:
+        """Follow a change of the mirrors or the handover."""
+        if group != self.group:
+            self.group = group
+            self._changed.set()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        store, keys = self._deps.store, self.group.keys
+        subvolumes = {key: store.pool.get_subvolume(self._engine_names[name]) for name, key in keys.items()}
+        # The block ends if another holder, which acts on an older state, takes a key.
+        while True:
+            async with store.hold(subvolumes), trio.open_nursery() as nursery:
+                rounds = Rounds(store, subvolumes, lambda: self.group.mirror_ids, self._find_switches)
+                workers, self.links = Workers(nursery), {}
+                while True:
+                    self._changed = trio.Event()
+                    workers.update(self._plan(rounds))
+                    await self._changed.wait()
+            await trio.sleep(self._deps.period_s)
+
+    def _plan(self, rounds: Rounds) -> dict[Hashable, tuple[str, Work]]:
+        group, deps = self.group, self._deps
+        follow, unit = Follow(group.id, group.epoch, group.keys), f"volume {group.volumes[0]}"
+        self.links = {
+            node_id: self.links.get(node_id) or Link(deps.nodes, node_id, follow, rounds, deps.period_s)
+            for node_id in group.mirror_ids
+        }
+        wanted: dict[Hashable, tuple[str, Work]] = {}
+        for link in self.links.values():
+            wanted[link, "rounds"] = unit, link.run
+            wanted[link, "reports"] = unit, partial(self._report, link)
+        if (handover := group.handover) is not None and handover.to in self.links:
+            link = self.links[handover.to]
+            wanted[link, handover.since_s] = unit, partial(self._hand_over, handover, link)
+        return wanted
+
+    async def _report(self, link: Link) -> None:
+        """Keep the state's record of a mirror true. A report that fails is made again after the next round."""
+        while True:
+            await link.wait_changed()
+            group, is_current = self.group, link.is_current
+            if is_current is not None and Mirror(link.node_id, not is_current) in group.mirrors:
+                try:
+                    await self._deps.proposer.propose(ReportMirror(group.id, group.epoch, link.node_id, is_current))
+                except ConsensusError as error:
+                    log.info("copies_not_reported", reason=str(error))
+
+    async def _hand_over(self, handover: Handover, link: Link) -> None:
+        deps = self._deps
+        await HandoverSteps(
+            self.group,
+            handover,
+            link,
+            self._engine_names,
+            fsm=deps.fsm,
+            proposer=deps.proposer,
+            nodes=deps.nodes,
+            uses=deps.uses,
+            cleaner=deps.cleaner,
+        ).run()
+
+    async def _find_switches(self) -> Sequence[Path]:
+        try:
+            containers = await self._deps.engine.list({})
+        except EngineError as error:
+            raise OSError(f"the container engine does not answer: {error}") from error
+        return await trio.to_thread.run_sync(find_switches, containers, set(self._engine_names.values()))
