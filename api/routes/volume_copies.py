@@ -210,7 +210,7 @@ async def promote_volume(call: Call) -> Response:
 
 
 def _find_newest(copies: Sequence[VolumeCopyView]) -> VolumeCopyView | None:
-    return min((copy for copy in copies if copy.lag_s is not None), key=lambda copy: copy.lag_s or 0.0, default=None)
+    return max((copy for copy in copies if copy.data_at), key=lambda copy: copy.data_at or "", default=None)
 
 
 def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[VolumeCopyView]) -> str:

@@ -14,6 +14,7 @@ from consensus.queries.volume_copies import is_away
 from consensus.queries.volume_groups import explain_kept_apps, find_group, find_zone, has_lost_writer, merge_policies
 from consensus.store.state import State
 from runtime.volumes.mirrors.services import MirrorStatus
+from runtime.volumes.mirrors.stamps import UNKNOWN_AGE_S
 
 ReadRounds = Callable[[VolumeGroup], Mapping[str, Mapping[str, MirrorStatus]]]
 """Returns the newest rounds of a group by node and key. Nodes that have not answered are left out."""
@@ -28,8 +29,9 @@ class VolumeCopyView(Struct, frozen=True, kw_only=True):
         state: the writer is `writing`, or its data is `missing`. A copy is `ready`, `late` if its lag is above
             `max_loss`, `syncing` until it has all data of the present writer, or `unknown` if its node did not answer.
             Both are `unreachable` while their node is away.
-        lag_s: how old the copy's data is at most; null for the writer, and if the node has not said so.
-        data_at: up to which time the copy has the data; null as `lag_s`.
+        lag_s: how old the copy's data is at most; null for the writer, and if the node has not said so or
+            cannot tell.
+        data_at: up to which time the copy has the data; null if the node has not said so.
     """
 
     node_id: str
@@ -207,7 +209,7 @@ def list_copies(state: State, group: VolumeGroup, read_rounds: ReadRounds, *, wi
                 zone=show_zone(node_id),
                 role="copy",
                 state=word,
-                lag_s=None if status is None else round(status.age_s, 3),
+                lag_s=None if status is None or status.age_s >= UNKNOWN_AGE_S else round(status.age_s, 3),
                 data_at=None if status is None else format_utc(status.data_at_s),
             )
         )

@@ -13,6 +13,7 @@ from consensus import commands
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PoolReport
 from consensus.queries.stranded import describe_stranded
+from runtime.volumes.mirrors.stamps import UNKNOWN_AGE_S
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
 from tests.api.test_scopes import scoped
@@ -211,6 +212,7 @@ async def test_a_lag_that_was_not_observed_is_null(admin: Any, world: Any) -> No
         ({data: status, wal: replace(status, age_s=61.0)}, "late", 61.0, "above max_loss (60 s)"),
         (dict.fromkeys((data, wal), replace(status, epoch=group.epoch - 1)), "syncing", 1.0, "no copy is complete"),
         ({data: status, wal: replace(status, round="other")}, "syncing", None, "no copy is complete"),
+        ({data: status, wal: replace(status, age_s=UNKNOWN_AGE_S)}, "late", None, "above max_loss"),
         ({data: status}, "syncing", None, "no copy is complete"),
     ]
     for answer, word, lag_s, reason in cases:

@@ -78,9 +78,9 @@ type VolumeCopy struct {
 	// until it has all data of the present writer, or unknown if its node did not answer. Both are unreachable while
 	// their node is away.
 	State string `json:"state"`
-	// LagS: how old the copy's data is at most; null for the writer, and if the node has not said so.
+	// LagS: how old the copy's data is at most; null for the writer, and if the node has not said so or cannot tell.
 	LagS *float64 `json:"lag_s"`
-	// DataAt: up to which time the copy has the data; null as LagS.
+	// DataAt: up to which time the copy has the data; null if the node has not said so.
 	DataAt *time.Time `json:"data_at"`
 }
 
