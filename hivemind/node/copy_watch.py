@@ -56,7 +56,7 @@ def _find_cause(group: VolumeGroup, link: Link, now_s: float, limit_s: float) ->
     """Return why the copy is late; "" if it is not."""
     is_behind = now_s - (link.began_s if link.delivered is None else link.delivered.at_s) > limit_s
     if link.problem:
-        return link.problem if is_behind or now_s - link.failing_s > FAILING_S else ""
+        return link.problem if is_behind or link.failed_s - link.failing_s > FAILING_S else ""
     if now_s - link.heard_at_s > limit_s:
         return f"node {link.node_id} has not answered for more than {limit_s:g} s"
     # A first copy takes as long as it takes.

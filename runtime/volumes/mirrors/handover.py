@@ -22,6 +22,7 @@ from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.mirrors.images import PULL_IMAGES
 from runtime.volumes.mirrors.sender import Delivery, Link
 from runtime.volumes.mirrors.services import PREPARE, PrepareRequest
+from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.results import VolumeBusy, VolumeError
 from runtime.volumes.uses import VolumeUses
 from runtime.waiting import wait_first
@@ -58,6 +59,7 @@ class HandoverSteps:
         nodes: Nodes,
         uses: VolumeUses,
         cleaner: VolumeCleaner,
+        store: MirrorStore,
     ) -> None:
         self._group = group
         self._handover = handover
@@ -68,6 +70,7 @@ class HandoverSteps:
         self._nodes = nodes
         self._uses = uses
         self._cleaner = cleaner
+        self._store = store
 
     async def run(self) -> None:
         """Finish or cancel the move. The caller cancels this when the state no longer has it."""
@@ -128,11 +131,12 @@ class HandoverSteps:
             delivered.append(await link.deliver())
 
         async def lose_patience() -> None:
-            while True:
-                since_s = max(began_s, link.failing_s if link.problem else link.heard_at_s)
-                if trio.current_time() >= since_s + patience_s:
+            # Only a further failure counts: after an earlier one, a large copy may be well on its way.
+            while not link.problem or link.failed_s < max(began_s, link.failing_s) + patience_s:
+                silent_s = max(began_s, link.heard_at_s) + patience_s
+                if trio.current_time() >= silent_s:
                     return
-                with trio.move_on_at(since_s + patience_s):
+                with trio.move_on_at(silent_s):
                     await link.wait_changed()
 
         await wait_first(deliver, lose_patience)
@@ -151,7 +155,7 @@ class HandoverSteps:
             try:
                 with self._lock_volumes():
                     problem = await self._try_to_finish()
-            except VolumeError as error:
+            except (VolumeError, OSError) as error:
                 problem = str(error)
             if not problem:
                 return
@@ -175,12 +179,14 @@ class HandoverSteps:
                 self._cleaner.in_use -= Counter(volumes)
 
     async def _try_to_finish(self) -> str:
-        """Return why the target has not become the writer; "" if it has. Raises VolumeError, too."""
+        """Return why the target has not become the writer; "" if it has. Raises VolumeError and OSError, too."""
         group = self._group
         for name in group.volumes:
             await self._uses.refuse_users(name)
             # Before the round, so that a write which begins during it keeps this copy from being removed.
             self._uses.note_sent(name, self._engine_names[name])
+        # A snapshot may leave out a page that was written again while the kernel was writing it back.
+        await self._store.sync(trio.current_time())
         last = await self._deliver(STOPPING_PATIENCE_S)
         if (await self._deliver(STOPPING_PATIENCE_S)).round != last.round:
             return f"a program on node {group.writer} still writes to the volumes, although their apps are stopped"

@@ -25,6 +25,8 @@ log = structlog.get_logger()
 
 _ROOM_BYTES = 2 * SLICE_BYTES
 """What must be free before each slice. A copy must not take the last space from the volumes that are written here."""
+_MOST_UNSYNCED_SLICES = 8
+"""Bounds the dirty pages of a large copy, behind which the syncs of Raft and of apps would wait."""
 
 
 class _Refused(Exception):
@@ -38,6 +40,7 @@ class Receiver:
         self._node_id = node_id
         self._state = state
         self._store = store
+        self._unsynced_slices = 0
 
     async def serve(self, peer: str, body: Any, stream: PeerStream) -> None:
         """Handle a stream of `wire.SERVICE` until it ends, or another one for the same volumes begins."""
@@ -87,7 +90,12 @@ class Receiver:
         for part in sent:
             await self._receive_snapshot(part, wire)
         if sent:
-            await self._store.sync(trio.current_time())
+            await self._sync()
+
+    async def _sync(self) -> None:
+        slices = self._unsynced_slices
+        await self._store.sync(trio.current_time())
+        self._unsynced_slices = max(0, self._unsynced_slices - slices)
 
     async def _receive_snapshot(self, part: Part, wire: Wire) -> None:
         folder = self._store.get_folder(part.key)
@@ -96,6 +104,7 @@ class Receiver:
                 is_last = False
                 while not is_last:
                     lack = await self._make_room()
+                    self._unsynced_slices += 1
                     if lack is not None:
                         # The slice is on its way, and the writer listens only after it.
                         program.socket.shutdown(trio.socket.SHUT_WR)
@@ -105,14 +114,20 @@ class Receiver:
                         raise lack
                     if is_last or not took_all:
                         await program.finish()
-                        info = await trio.to_thread.run_sync(btrfs.read_info, folder / part.snapshot)
+                        info = await self._store.run_blocking(btrfs.read_info, folder / part.snapshot)
                         if not (is_last and info.read_only and info.received_uuid == part.uuid):
                             raise _Refused("`btrfs receive` has ended without the whole snapshot")
                     await wire.send(Reply(stamp=read_stamp()))
 
     async def _make_room(self) -> OSError | None:
         """Return why the pool has no room for a slice; None if it has."""
+        # btrfs counts data as used only after a commit.
+        if self._unsynced_slices < _MOST_UNSYNCED_SLICES:
+            with suppress(OSError):
+                await self._store.pool.make_room(_ROOM_BYTES + self._unsynced_slices * SLICE_BYTES)
+                return None
         try:
+            await self._sync()
             await self._store.pool.make_room(_ROOM_BYTES)
         except OSError as error:
             return error

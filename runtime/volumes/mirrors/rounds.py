@@ -23,6 +23,8 @@ log = structlog.get_logger()
 _FREE_ATTEMPTS = 6
 """How often an instant is tried before the containers are frozen for it."""
 _FROZEN_ATTEMPTS = 3
+_SHORT_ROOM = 1.0
+"""The `Disk.room` below which snapshots give way to apps: 5 % free, and at most 5 GiB."""
 MOST_INHERITED = 6
 """Of the snapshots that a writer finds at its start, so many wait for mirrors that have not said what they have."""
 
@@ -123,6 +125,20 @@ class Rounds:
             self._pins[node_id] |= self._newest.names
             return self._newest
 
+    async def give_way(self, node_id: str) -> None:
+        """If the pool is nearly full, delete the snapshots that wait for a mirror which is away.
+
+        They hold all that was overwritten since, and the apps need the space more. The mirror then gets a full copy.
+        """
+        async with self._lock:
+            if self._pins.get(node_id) == set() or self._store.pool.measure().room >= _SHORT_ROOM:
+                return
+            log.warning("copy_base_dropped", node=node_id, reason="the storage pool is nearly full")
+            self.note_held(node_id, {})
+            if self._newest is not None and not any(self._newest.names <= pins for pins in self._pins.values()):
+                self._newest = None
+            await self._prune()
+
     async def _take(self, not_before_s: float) -> Round:
         for attempt in range(_FREE_ATTEMPTS + _FROZEN_ATTEMPTS):
             switches = await self._find_switches() if attempt >= _FREE_ATTEMPTS else ()
@@ -141,11 +157,11 @@ class Rounds:
         # Only a commit shows changes. Volumes that keep changing get by with that of their snapshots.
         if not self._are_all_changing:
             at_s = await self._store.sync(not_before_s)
-            unchanged = await trio.to_thread.run_sync(self._select_unchanged, earlier)
+            unchanged = await self._store.run_blocking(self._select_unchanged, earlier)
         data_at_s = time.time() - (trio.current_time() - at_s)
         snapshots: Mapping[str, Snapshot] | None = unchanged
         if len(unchanged) < len(self._sources):
-            snapshots = await trio.to_thread.run_sync(try_instant, self._sources, unchanged)
+            snapshots = await self._store.run_blocking(try_instant, self._sources, unchanged)
         if snapshots is None:
             return None
         self._needs_pruning |= any(_is_repetition(snapshots[key], earlier[key]) for key in earlier.keys() - unchanged)

@@ -33,6 +33,9 @@ _LONGEST_PAUSE_AFTER_DATA_S = 300.0
 _BYTES_PER_SECOND_OF_PAUSE = 16 << 20
 """A large transfer that fails is repeated later than a small one, so that it does not occupy the network all day."""
 _FAILURES_BEFORE_FULL_COPY = 2
+_LOG_AGAIN_S = 60.0
+AWAY_S = 30.0
+"""How long a mirror fails before its snapshots may give way to the apps."""
 
 
 class Delivery(Struct, frozen=True, kw_only=True):
@@ -57,7 +60,8 @@ class Link:
     Attributes:
         delivered: the last round; None before the first of this link.
         is_current: whether the mirror has a round of this epoch; None until it has said so.
-        problem: why the last attempt failed; "" once a round has arrived. There have been problems since `failing_s`.
+        problem: why the last attempt failed; "" once a round has arrived.
+        failing_s, failed_s: the first and the last failure since a round arrived.
         heard_at_s: when the mirror last answered, or else the link began.
     """
 
@@ -66,7 +70,8 @@ class Link:
         self.delivered: Delivery | None = None
         self.is_current: bool | None = None
         self.problem = ""
-        self.began_s = self.heard_at_s = self.failing_s = trio.current_time()
+        self.began_s = self.heard_at_s = self.failing_s = self.failed_s = trio.current_time()
+        self._logged_at_s = -math.inf
         self._nodes = nodes
         self._follow = follow
         self._rounds = rounds
@@ -97,34 +102,41 @@ class Link:
         pauses = Backoff(first_s=_FIRST_PAUSE_S, last_s=_LONGEST_PAUSE_S)
         while True:
             before, self._sent_bytes = self.delivered, 0
-            problem = await self._attempt()
-            if problem != self.problem:
-                log.warning("copy_delayed", volumes=sorted(self._follow.keys), node=self.node_id, reason=problem)
-            if not self.problem:
-                self.failing_s = trio.current_time()
-            self.problem = problem
-            self._notify()
+            try:
+                await self._attempt()
+            except (OSError, PoolUnavailable) as error:
+                self._bad_streams += isinstance(error, ProgramFailed) and error.blames_stream
+                self._note_failure(f"on node {self._nodes.node_id}: {error}")
             if self.delivered is not before:
                 pauses.reset()
             wasted_s = min(self._sent_bytes / _BYTES_PER_SECOND_OF_PAUSE, _LONGEST_PAUSE_AFTER_DATA_S)
             await trio.sleep(max(pauses.next_s(), wasted_s))
 
-    async def _attempt(self) -> str:
-        """Send rounds over one connection, and return why it has ended."""
+    async def _attempt(self) -> None:
+        """Send rounds over one connection, until the mirror fails. Raises the errors of this node's pool."""
+        await self._rounds.open()
         try:
-            await self._rounds.open()
             async with self._nodes.open_stream(self.node_id, SERVICE, self._follow) as stream:
                 await self._send_rounds(Wire(stream))
         except _MirrorFailed as error:
             self._bad_streams += error.blames_stream
-            return f"on node {self.node_id}: {error}"
-        except (OSError, PoolUnavailable) as error:
-            self._bad_streams += isinstance(error, ProgramFailed) and error.blames_stream
-            return f"on node {self._nodes.node_id}: {error}"
+            self._note_failure(f"on node {self.node_id}: {error}")
         except trio.TooSlowError:
-            return f"node {self.node_id} takes no data"
+            self._note_failure(f"node {self.node_id} takes no data")
         except (PeerError, FrameError) as error:
-            return f"node {self.node_id} does not answer: {error}"
+            self._note_failure(f"node {self.node_id} does not answer: {error}")
+        if self.failed_s - self.failing_s >= AWAY_S:
+            await self._rounds.give_way(self.node_id)
+
+    def _note_failure(self, problem: str) -> None:
+        self.failed_s = now_s = trio.current_time()
+        if not self.problem:
+            self.failing_s = now_s
+        if not self.problem or (problem != self.problem and now_s >= self._logged_at_s + _LOG_AGAIN_S):
+            log.warning("copy_delayed", volumes=sorted(self._follow.keys), node=self.node_id, reason=problem)
+            self._logged_at_s = now_s
+        self.problem = problem
+        self._notify()
 
     async def _send_rounds(self, wire: Wire) -> NoReturn:
         self._stamps.clear()

@@ -13,9 +13,10 @@ import errno
 import fcntl
 import os
 from collections import Counter
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
+from typing import TypeVar, TypeVarTuple
 
 import msgspec
 import trio
@@ -26,7 +27,11 @@ from runtime.volumes.mirrors.stamps import Stamp
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import StoragePool
 
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
 _RECORD = ".record"
+_THREADS = 16
 
 
 class HeldRound(Struct, frozen=True, kw_only=True):
@@ -69,6 +74,7 @@ class MirrorStore:
         self.pool = pool
         self.received: Mapping[str, Received] = {}
         self._is_open = False
+        self._threads = trio.CapacityLimiter(_THREADS)
         self._record_lock = trio.Lock()
         self._sync_lock = trio.Lock()
         self._synced_at_s = -float("inf")
@@ -82,8 +88,12 @@ class MirrorStore:
         await self.pool.open()
         async with self._record_lock:
             if not self._is_open:
-                self.received = await trio.to_thread.run_sync(_read_record, self.get_folder(_RECORD))
+                self.received = await self.run_blocking(_read_record, self.get_folder(_RECORD))
                 self._is_open = True
+
+    async def run_blocking(self, function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+        """Call a function in a thread. Many groups on a slow disk must not take the threads that Raft syncs with."""
+        return await trio.to_thread.run_sync(function, *arguments, limiter=self._threads)
 
     def get_folder(self, key: str) -> Path:
         return self.pool.root / "mirrors" / key
@@ -93,7 +103,7 @@ class MirrorStore:
 
     async def list_keys(self) -> list[str]:
         """Return the keys that have a directory."""
-        names = await trio.to_thread.run_sync(os.listdir, self.get_folder(""))
+        names = await self.run_blocking(os.listdir, self.get_folder(""))
         return sorted(name for name in names if not name.startswith("."))
 
     @asynccontextmanager
@@ -130,14 +140,17 @@ class MirrorStore:
         async with self._sync_lock:
             if self._synced_at_s < not_before_s:
                 began_s = trio.current_time()
-                await trio.to_thread.run_sync(btrfs.sync, self.pool.root)
+                await self.run_blocking(btrfs.sync, self.pool.root)
                 self._synced_at_s = began_s
             return self._synced_at_s
 
     async def list_whole(self, key: str) -> list[str]:
         """Delete what was half received, and return the names of the other snapshots, oldest first."""
-        recorded = self.received.get(key, Received()).snapshots
-        return await trio.to_thread.run_sync(_remove_unfinished, self.get_folder(key), recorded)
+        folder, entry = self.get_folder(key), self.received.get(key, Received())
+        pinned = [path.name for path in self._pins if path.parent == folder]
+        whole = await self.run_blocking(_remove_unfinished, folder, (*entry.snapshots, *pinned))
+        await self._forget(key, set(entry.snapshots) - set(whole))
+        return whole
 
     async def record(self, rounds: Mapping[str, HeldRound], kept: Mapping[str, Collection[str]]) -> None:
         """Record a round by its volumes' keys. Its snapshots must be durable. Of earlier ones, `kept` stay recorded."""
@@ -161,15 +174,12 @@ class MirrorStore:
     async def prune(self, key: str, kept: Collection[str]) -> None:
         """Delete all snapshots but `kept`, the pinned ones, and the recorded round."""
         folder, held = self.get_folder(key), self.get_round(key)
-        names = await trio.to_thread.run_sync(os.listdir, folder)
+        names = await self.run_blocking(os.listdir, folder)
         spared = {*kept, *([] if held is None else [held.snapshot])}
         doomed = [name for name in names if name not in spared and not self._pins[folder / name]]
-        entry = self.received.get(key, Received())
-        if not set(entry.snapshots).isdisjoint(doomed):
-            # First, or a snapshot of that name that arrives later would count as whole.
-            await self._write({key: Received(tuple(name for name in entry.snapshots if name not in doomed), held)})
+        await self._forget(key, doomed)
         for name in doomed:
-            await trio.to_thread.run_sync(btrfs.delete_subvolume, folder / name)
+            await self.run_blocking(btrfs.delete_subvolume, folder / name)
 
     async def remove(self, key: str) -> bool:
         """Delete all that this node has under a key. Returns False, and changes nothing, while a snapshot is pinned."""
@@ -180,15 +190,22 @@ class MirrorStore:
             # PREPARE must not begin while the record is written.
             self.received = {**self.received, key: Received()}
             await self._write({key: None})
-        await trio.to_thread.run_sync(_remove_folder, folder)
+        await self.run_blocking(_remove_folder, folder)
         return True
+
+    async def _forget(self, key: str, names: Collection[str]) -> None:
+        """Take snapshots off the record. One of the same name may arrive later, and must not count as whole at once."""
+        entry = self.received.get(key, Received())
+        if any(name in names for name in entry.snapshots):
+            held = None if entry.round is None or entry.round.snapshot in names else entry.round
+            await self._write({key: Received(tuple(name for name in entry.snapshots if name not in names), held)})
 
     async def _write(self, changes: Mapping[str, Received | None]) -> None:
         def merge() -> dict[str, Received]:
             return {key: entry for key, entry in {**self.received, **changes}.items() if entry is not None}
 
         async with self._record_lock:
-            await trio.to_thread.run_sync(durable.write, self.get_folder(_RECORD), msgspec.json.encode(merge()))
+            await self.run_blocking(durable.write, self.get_folder(_RECORD), msgspec.json.encode(merge()))
             self.received = merge()
 
 

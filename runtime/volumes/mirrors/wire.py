@@ -15,6 +15,7 @@ room as the data comes, and say why it has failed while the writer listens.
 from __future__ import annotations
 
 import os
+import time
 from typing import Annotated, TypeVar
 
 import msgspec
@@ -30,6 +31,8 @@ T = TypeVar("T")
 
 SERVICE = "volume.rounds"
 SLICE_BYTES = 32 << 20
+_SLICE_S = 2.0
+"""A slice also ends after this time, so that a slow mirror is told from a silent one."""
 IDLE_S = 120.0
 """How long the writer waits for a mirror that takes no data."""
 _PIECE_BYTES = 512 << 10
@@ -139,12 +142,12 @@ class Wire:
 
     def _send_slice(self, source: trio.socket.SocketType) -> Steps[tuple[int, bool]]:
         frame = memoryview(bytearray(_LENGTH_BYTES + _PIECE_BYTES))
-        total, has_ended = 0, False
-        while total < SLICE_BYTES and not has_ended:
-            yield Wait(source)
+        total, has_ended, end_s = 0, False, time.monotonic() + _SLICE_S
+        while total < SLICE_BYTES and not has_ended and time.monotonic() < end_s:
             try:
+                yield Wait(source, idle_s=_SLICE_S)
                 size = os.readv(source.fileno(), [frame[_LENGTH_BYTES:]])
-            except BlockingIOError:
+            except (BlockingIOError, trio.TooSlowError):
                 continue
             total, has_ended = total + size, not size
             if size:

@@ -133,6 +133,7 @@ class GroupWriter:
             nodes=deps.nodes,
             uses=deps.uses,
             cleaner=deps.cleaner,
+            store=deps.store,
         ).run()
 
     async def _find_switches(self) -> Sequence[Path]:
@@ -140,4 +141,4 @@ class GroupWriter:
             containers = await self._deps.engine.list({})
         except EngineError as error:
             raise OSError(f"the container engine does not answer: {error}") from error
-        return await trio.to_thread.run_sync(find_switches, containers, set(self._engine_names.values()))
+        return await self._deps.store.run_blocking(find_switches, containers, set(self._engine_names.values()))

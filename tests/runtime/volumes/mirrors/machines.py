@@ -6,7 +6,6 @@ import hashlib
 import os
 import stat
 import subprocess
-from collections import Counter
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -18,7 +17,6 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume_group import Promotion, VolumePolicy
 from consensus.queries.volume_groups import find_group
-from runtime.peers.errors import PeerError
 from runtime.peers.nodes import Nodes
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.volumes.mirrors.node import NodeMirrors
@@ -31,7 +29,7 @@ from tests.support.pools import SMALL
 
 NEVER_S = 1e6
 """A period with which rounds are taken only when a link begins, or when the test asks for one."""
-PATIENCE_S = 60
+PATIENCE_S = 90
 
 
 class Line(FakeStream):
@@ -69,11 +67,14 @@ class Channel(FakeChannel):
 
 
 class Machine:
-    """`before_data` is awaited with all bytes that writers send to this machine. It may raise PeerError."""
+    """`before_data` is awaited with all bytes that writers send to this machine. It may raise PeerError.
+
+    With `own_state`, the machine judges senders by another state than all others.
+    """
 
     def __init__(self, site, host, growth):
         self.site, self.host, self.growth, self.node_id = site, host, growth, host.node_id
-        self.scopes = []
+        self.scopes, self.own_state = [], None
         self.before_data = self.pass_data
 
     async def pass_data(self, data):
@@ -87,6 +88,7 @@ class Machine:
         """Start a daemon, which has nothing of the last one's memory."""
         site, pool = self.site, StoragePool(self.host.pool.directory, growth=self.growth)
         self.host = host = Host(site.world, self.node_id, self.host.disk, pool)
+        host.provider.state = lambda: self.own_state or site.world.state
         site.net.channels[self.node_id] = channel = Channel(self.node_id, site)
         self.nodes: Nodes = channel.nodes
         self.mirrors = NodeMirrors(
@@ -211,18 +213,6 @@ async def until(find):
     while not (found := find()):  # noqa: ASYNC110
         await trio.sleep(0.005)
     return found
-
-
-def cut_after(size_bytes):
-    """Return a `before_data` that breaks all connections once so many bytes have passed."""
-    counts = Counter()
-
-    async def before_data(data):
-        counts["bytes"] += len(data)
-        if counts["bytes"] > size_bytes:
-            raise PeerError("the line is cut")
-
-    return before_data
 
 
 def read_tree(top: Path):
