@@ -56,6 +56,7 @@ from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.scratch_keeper import ScratchKeeper
 from runtime.volumes.turns import VolumeTurns
+from runtime.volumes.update_snapshots import SnapshotTaker
 
 log = structlog.get_logger()
 
@@ -141,6 +142,7 @@ class Agent:
         self.scratch = ScratchKeeper(
             engine, cluster_id=cluster_id, node_id=node_id, is_here=self._is_here, is_adopted=self._anonymous.is_adopted
         )
+        self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
         self._operations = Operations(
             engine,
             self._config,
@@ -149,6 +151,7 @@ class Agent:
             volumes=self.volumes,
             scratch=self.scratch,
             anonymous=self._anonymous,
+            snapshots=SnapshotTaker(self.volumes, self.volume_cleaner),
             container=self.container,
             now_s=now_s,
             attach=attach,
@@ -162,7 +165,6 @@ class Agent:
             find_holding=self._find_holding,
         )
         self._data = data
-        self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
         self._tasks: TaskDriver | None = None
         self._known: dict[str, Task] = {}
         self._changed: dict[str, None] | None = None

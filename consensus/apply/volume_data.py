@@ -42,6 +42,8 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
     if command.engine_name and copy_id(command.engine_name) in state.discarded_copies:
         return conflict(f"the new data of volume {volume.name!r} was deleted meanwhile")
     volume_group.leave_group(draft, volume.name)
+    if volume.node_id is None:
+        volume_group.set_default_policy(draft, volume.name)
     source = find_live_copy(state, volume.name, volume.node_id)
     if command.moved and command.engine_name and source is not None and source.status == "present":
         volume_copy.discard(draft, volume, source, moved=True)

@@ -40,6 +40,7 @@ from runtime.volumes.pool.growth import Growth
 from runtime.volumes.pool.place import find_directory
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.report import make_pool_reporter
+from runtime.volumes.pool_moves import PoolMoves
 from runtime.volumes.space import VolumeSpace
 
 
@@ -119,6 +120,16 @@ class ContainerParts:
         self.gateway = ContainerGateway(core.nodes, self.local)
 
         volume_data = VolumeData(core.engine, self.agent.volumes, self.agent.volume_cleaner)
+        self.pool_moves = PoolMoves(
+            core.engine,
+            self.agent.volumes,
+            self.agent.volume_cleaner,
+            volume_data,
+            pool=self.pool,
+            fsm=fsm,
+            proposer=core.proposer,
+            caught_up=caught_up,
+        )
         backups = VolumeBackups(
             volume_data,
             state=lambda: fsm.state,
@@ -149,6 +160,7 @@ class ContainerParts:
             Part("pool-reports", self.pool_reporter.run),
             Part("former-nodes", self.former_nodes.run),
             Part("vitals", self.vitals.run),
+            Part("pool-moves", self.pool_moves.run),
             Part("backups", self.backup_runner.run),
             Part("volume-copies", self.mirrors.run),
             Part("copy-watch", self.copy_watch.run),

@@ -40,6 +40,7 @@ from runtime.volumes.container_files import ContainerFiles
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
 from runtime.volumes.scratch_keeper import ScratchKeeper
+from runtime.volumes.update_snapshots import SnapshotTaker
 
 _MEBIBYTE = 1024 * 1024
 
@@ -70,6 +71,7 @@ class Operations:
         volumes: VolumeProvider,
         scratch: ScratchKeeper,
         anonymous: AnonymousVolumes,
+        snapshots: SnapshotTaker,
         now_s: Callable[[], float],
         container: Callable[[str], ContainerState | None],
         attach: Attach,
@@ -92,6 +94,7 @@ class Operations:
         self._engine = engine
         self._volumes = volumes
         self._scratch = scratch
+        self._snapshots = snapshots
         self._anonymous = anonymous
         self._files = ContainerFiles(engine, volumes, scratch)
         self._attach = attach
@@ -218,6 +221,7 @@ class Operations:
                 await self._deliver(labels.replica_of(task_id), settings)
                 image = self._images.name_on_engine(spec.pinned_image, spec.namespace)
                 await self._volumes.check(engine_id, settings.volumes)
+                await self._snapshots.take_due(labels.replica_of(task_id), settings.volumes)
                 with self._images.lent_names.use(image) as image:
                     await self._files.before_start(settings, image=image, fs_group=spec.fs_group)
                 await self._engine.start(engine_id)

@@ -1,12 +1,16 @@
-"""Usage, backup, restore and copy of this node's volumes."""
+"""Usage, backup, restore and copy of this node's volumes.
+
+Volumes in the storage pool are copied and read through snapshots. All others are read one file after the other.
+"""
 
 from __future__ import annotations
 
 import errno
 import os
+import secrets
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO, cast
@@ -14,14 +18,17 @@ from typing import IO, cast
 import structlog
 import trio
 
+from consensus.model.volume_copy import is_pooled
 from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
+from consensus.queries.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive
 from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.directories import copy_contents, replace_contents
+from runtime.volumes.directories import copy_contents, replace_by_snapshot, replace_contents
 from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.folder_sync import forget_base, sync_folder
+from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.volumes import PoolFailed
 from runtime.volumes.provider import VolumeProvider, made_whole
 from runtime.volumes.results import (
@@ -41,6 +48,9 @@ from runtime.volumes.thread_streams import ThreadReader
 log = structlog.get_logger()
 
 _REMOVAL_TIMEOUT_S = 10.0
+_PATIENCE_S = 30.0
+"""How long a move waits for a restore or a sync while its apps are stopped."""
+_POLL_S = 0.1
 _QUEUED_PIECES = 4
 _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 
@@ -61,6 +71,12 @@ class VolumeData:
         with _disk_errors(name):
             return await trio.to_thread.run_sync(contents, directory)
 
+    async def locate(self, name: str) -> VolumeState:
+        """The live copy of the volume, whose files this daemon can reach."""
+        found = await self._find(name)
+        self._directory(name, found)
+        return found
+
     def line(self, name: str) -> str:
         """The line of the volume's data on this node; see `LiveCopy`."""
         copy = find_live_copy(self._provider.state(), name, self._node_id)
@@ -78,7 +94,7 @@ class VolumeData:
             kept: the engine's name of a kept copy, which is read in place of the live one.
         """
         uses = self._provider.uses
-        with ExitStack() as stack:
+        async with AsyncExitStack() as stack:
             stack.enter_context(self._exclusive(name) if moving else self._reading(name))
             if moving:
                 stack.enter_context(uses.replacing(name))
@@ -91,7 +107,10 @@ class VolumeData:
                 if moving:
                     uses.note_sent(name, found.name)
 
-            pieces = _Pieces(name, self._directory(name, found), compression, finish)
+            directory = self._directory(name, found)
+            if not moving and await _fits_snapshot(name, found):
+                directory = await stack.enter_async_context(self._freezing(name, directory))
+            pieces = _Pieces(name, directory, compression, finish)
             failure: Exception | None = None
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(pieces.make)
@@ -103,6 +122,38 @@ class VolumeData:
                 nursery.cancel_scope.cancel()
             if failure is not None:
                 raise failure
+
+    @asynccontextmanager
+    async def _freezing(self, name: str, subvolume: Path) -> AsyncIterator[Path]:
+        """Yield a snapshot of a pooled volume, and delete it afterwards. After a crash, the next daemon does."""
+        assert self._provider.pool is not None
+        snapshot = self._provider.pool.root / "tmp" / f"backup-{secrets.token_hex(8)}"
+        with _disk_errors(name):
+            is_taken = await trio.to_thread.run_sync(_take_snapshot, subvolume, snapshot)
+        try:
+            yield snapshot if is_taken else subvolume
+        finally:
+            if is_taken:
+                with trio.CancelScope(shield=True):
+                    try:
+                        await trio.to_thread.run_sync(btrfs.delete_subvolume, snapshot)
+                    except OSError as error:
+                        log.warning("backup_snapshot_not_removed", volume=name, reason=str(error))
+
+    @asynccontextmanager
+    async def holding_still(self, name: str) -> AsyncIterator[None]:
+        """Keep containers, restores and syncs from beginning to change the volume, which a move is about to read.
+
+        Containers that run already go on, and so do backups.
+        """
+        uses = self._provider.uses
+        with trio.move_on_after(_PATIENCE_S):
+            while name in self._syncing or uses.is_replacing(name):  # noqa: ASYNC110 (rare, and short)
+                await trio.sleep(_POLL_S)
+        if name in self._syncing or uses.is_replacing(name):
+            raise VolumeBusy(f"volume {name!r} is being restored, or a deploy is copying files to it")
+        with uses.replacing(name):
+            yield
 
     async def restore(self, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
         """Give the volume the contents of an archive, or change nothing if that fails.
@@ -119,6 +170,8 @@ class VolumeData:
         """Copy the edits of a client's folder to the volume, which containers may use. See `folder_sync`."""
         if name in self._syncing:
             raise VolumeBusy(f"another deploy is copying files to volume {name!r}")
+        if name not in self._changing and self._provider.uses.is_replacing(name):
+            raise VolumeBusy(f"volume {name!r} is being moved: try again")
         self._syncing.add(name)
         try:
             with self._reading(name), _disk_errors(name):
@@ -146,11 +199,27 @@ class VolumeData:
             copy_contents(origin, directory)
             trio.from_thread.run(self._find, source, found.name)
 
+        is_instant = await _fits_snapshot(source, found)
+        if is_instant and not is_rollback:
+            return await self._clone(source, origin, name)
         target = self._target(name, like=name if is_rollback else source, may_replace=is_rollback)
         async with self._replacing(name, source), target as (directory, new):
             with _disk_errors(name):
-                await trio.to_thread.run_sync(replace_contents, directory, fill)
+                if is_instant and btrfs.is_subvolume(directory):
+                    await trio.to_thread.run_sync(replace_by_snapshot, directory, origin)
+                else:
+                    await trio.to_thread.run_sync(replace_contents, directory, fill)
                 done = await trio.to_thread.run_sync(contents, directory)
+        return ArrivedData(done.size_bytes, done.files, new)
+
+    async def _clone(self, source: str, subvolume: Path, name: str) -> ArrivedData:
+        """Give `name` a new copy that is a snapshot of the subvolume of `source`."""
+        new = self._provider.new_name(name, pooled=True)
+        async with self._replacing(name, source), self._filling(name, new):
+            with self._engine_errors():
+                created = await self._provider.create_from(name, new, subvolume, like=source)
+            with _disk_errors(name):
+                done = await trio.to_thread.run_sync(contents, Path(created.path))
         return ArrivedData(done.size_bytes, done.files, new)
 
     async def _find(self, name: str, engine_name: str = "") -> VolumeState:
@@ -183,22 +252,34 @@ class VolumeData:
                 await self._provider.renew(name, found)
                 self._provider.uses.note_write(name)
             else:
-                found, new = None, self._provider.new_name(name)
+                found, new = None, self._provider.new_name(name, pooled=self._goes_to_pool(name, like))
         if found is not None:
             yield self._directory(name, found), new
             with _disk_errors(name):
                 await trio.to_thread.run_sync(forget_base, Path(found.path))
             return
-        self._cleaner.filling(new)
-        try:
+        async with self._filling(name, new):
             with self._engine_errors():
                 found = await self._provider.create_copy(name, new, like=like)
             yield self._directory(name, found), new
+
+    def _goes_to_pool(self, name: str, like: str) -> bool:
+        """Whether a new copy is in the pool. A clone, which the state does not have yet, is where its source is."""
+        state = self._provider.state()
+        is_wanted = is_in_pool(state, like) or (name in state.volumes and belongs_in_pool(state, name))
+        return is_wanted and can_have_pool(state, self._node_id)
+
+    @asynccontextmanager
+    async def _filling(self, name: str, engine_name: str) -> AsyncIterator[None]:
+        """Enter this context to create and fill a new copy. It is removed if that fails."""
+        self._cleaner.filling(engine_name)
+        try:
+            yield
         except BaseException:
-            await self._remove_unfilled(name, new)
+            await self._remove_unfilled(name, engine_name)
             raise
         finally:
-            self._cleaner.filled(new)
+            self._cleaner.filled(engine_name)
 
     async def _refuse_stale(self, name: str, found: VolumeState | None) -> None:
         """Below feature level 4 a node has one copy for each name, so new data would overwrite an earlier copy."""
@@ -249,7 +330,7 @@ class VolumeData:
 
     @contextmanager
     def _exclusive(self, name: str) -> Iterator[None]:
-        if self._cleaner.in_use[name]:
+        if self._cleaner.in_use[name] or self._provider.uses.is_replacing(name):
             raise VolumeBusy(f"volume {name!r} is being copied, restored or backed up")
         with self._reading(name):
             self._changing.add(name)
@@ -268,6 +349,28 @@ class VolumeData:
             stack.enter_context(uses.replacing(name))
             await uses.refuse_users(name)
             yield
+
+
+async def _fits_snapshot(name: str, found: VolumeState) -> bool:
+    """Whether a snapshot of the copy can be taken, and would have all its files."""
+    if not is_pooled(found.name):
+        return False
+    with _disk_errors(name):
+        has_nested = await trio.to_thread.run_sync(btrfs.has_nested, Path(found.path))
+    if has_nested:
+        log.warning("volume_read_file_by_file", volume=name, reason="a program has created subvolumes in it")
+    return not has_nested
+
+
+def _take_snapshot(subvolume: Path, snapshot: Path) -> bool:
+    """Return False if btrfs has made the pool read-only. Nothing changes then, and a backup is needed all the more."""
+    try:
+        btrfs.snapshot(subvolume, snapshot, read_only=True)
+    except OSError as error:
+        if error.errno != errno.EROFS:
+            raise
+        return False
+    return True
 
 
 class _Pieces(AsyncIterator[bytes]):

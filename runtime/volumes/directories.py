@@ -54,6 +54,19 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
     return result
 
 
+def replace_by_snapshot(subvolume: Path, source: Path) -> None:
+    """Replace a subvolume with a snapshot of the subvolume `source`, which copies no data. Raises OSError."""
+    remove_left_over(subvolume)
+    new = _name_beside(subvolume)
+    try:
+        btrfs.snapshot(source, new, read_only=False)
+        _copy_limit(subvolume, new)
+        _exchange(new, subvolume)
+        btrfs.sync(subvolume)
+    finally:
+        _remove(new)
+
+
 def is_interrupted(directory: Path) -> bool:
     """Whether `directory` may be a mixture of old and new contents. Quick enough for the event loop."""
     return os.path.exists(directory.parent / _UNDO)
@@ -160,11 +173,15 @@ def _new_like(directory: Path) -> Path:
     """A subvolume of the pool must stay one, with its limit."""
     if not btrfs.is_subvolume(directory):
         return _new_beside(directory)
-    new, usage = _name_beside(directory), quotas.read_usage(directory)
+    new = _name_beside(directory)
     btrfs.create_subvolume(new)
-    if usage is not None:
-        quotas.set_limit(new, usage.limit_bytes)
+    _copy_limit(directory, new)
     return new
+
+
+def _copy_limit(subvolume: Path, new: Path) -> None:
+    if (usage := quotas.read_usage(subvolume)) is not None:
+        quotas.set_limit(new, usage.limit_bytes)
 
 
 def _remove(path: Path) -> None:

@@ -57,6 +57,12 @@ def forget_base(directory: Path) -> None:
     _locate_base(directory).unlink(missing_ok=True)
 
 
+def copy_base(directory: Path, target: Path) -> None:
+    """Give `target`, an exact copy of `directory`, the record of the last sync. Raises OSError."""
+    if _locate_base(directory).exists():
+        durable.write(_locate_base(target), _locate_base(directory).read_bytes())
+
+
 def _locate_base(directory: Path) -> Path:
     return directory.parent / f".hivemind-base-{directory.name}"
 

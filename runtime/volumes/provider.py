@@ -78,6 +78,7 @@ class VolumeProvider:
         self._without_quota: set[str] = set()
         self.cluster_id = cluster_id
         self.node_id = node_id
+        self.pool = pool
         self.state = state
         self.uses = VolumeUses(engine, self._own, mounts)
 
@@ -206,14 +207,14 @@ class VolumeProvider:
 
     async def renew(self, name: str, found: VolumeState) -> None:
         """Have the cluster confirm that the copy is live, before its contents are replaced. Raises VolumeBusy."""
-        await self._propose(name, RenewCopy(name, self.node_id, found.name))
+        await self.propose(name, RenewCopy(name, self.node_id, found.name))
 
     async def _provide_copy(self, name: str) -> VolumeState:
         """No container starts before the cluster has recorded the copy. Otherwise the node could be replaced after a
         container has written, and its successor would create the copy again."""
         if find_live_copy(self.state(), name, self.node_id) is None:
             legacy = await self.existing(name)
-            await self._propose(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
+            await self.propose(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
         copy = self._live(name)
         if copy.status == "new":
             found: VolumeState | None = await self._create(name, copy.engine_name)
@@ -226,7 +227,7 @@ class VolumeProvider:
             await self._report_missing(copy, names)
             raise VolumeNotHere(describe_missing(self.state(), self._volume(name), self.node_id))
         if copy.status != "present":
-            await self._propose(name, ReportCopies(self.node_id, present=names))
+            await self.propose(name, ReportCopies(self.node_id, present=names))
         if not labels.is_own(found.labels, self.cluster_id, self.node_id):
             await self._refuse_strangers(name, found)
         if self._live(name).engine_name != found.name:
@@ -248,7 +249,7 @@ class VolumeProvider:
     async def _report_missing(self, copy: LiveCopy, names: tuple[CopyName, ...]) -> None:
         if copy.status != "missing":
             try:
-                await self._propose(copy.volume, ReportCopies(self.node_id, absent=names))
+                await self.propose(copy.volume, ReportCopies(self.node_id, absent=names))
             except VolumeBusy as error:
                 # The cleaner reports it later. The task's message must name the missing data, not the missing leader.
                 log.warning("missing_volume_not_reported", volume=copy.volume, reason=str(error))
@@ -263,7 +264,8 @@ class VolumeProvider:
                     f" writes to it; remove that container on node {self.node_id}"
                 )
 
-    async def _propose(self, name: str, command: AnyCommand) -> None:
+    async def propose(self, name: str, command: AnyCommand) -> None:
+        """Have the cluster record something about the data of a volume. Raises VolumeBusy."""
         try:
             outcome = (await self._proposer.propose(command)).outcome
         except ConsensusError as error:

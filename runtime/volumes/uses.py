@@ -28,6 +28,7 @@ class VolumeUses:
         self._replaced: set[str] = set()
         self._starting: Counter[str] = Counter()
         self._sent: dict[str, str] = {}
+        self._superseded: dict[str, str] = {}
 
     @contextmanager
     def starting(self, names: Collection[str]) -> Iterator[None]:
@@ -63,13 +64,18 @@ class VolumeUses:
         """Note that a move has read the whole copy `engine_name` of a volume. Must be called within `replacing`."""
         self._sent[name] = engine_name
 
+    def note_superseded(self, name: str) -> None:
+        """Note that this node's containers now get another copy than the sent one. Call it within `replacing`."""
+        if name in self._sent:
+            self._superseded[name] = self._sent.pop(name)
+
     def note_write(self, name: str) -> None:
         """Note that the volume's data on this node may change from now on."""
         self._sent.pop(name, None)
 
     def is_unchanged_since_sent(self, name: str, engine_name: str) -> bool:
         """Whether the copy is still what a move has read. After a restart of the daemon, that is not known."""
-        return self._sent.get(name) == engine_name
+        return engine_name in (self._sent.get(name), self._superseded.get(name))
 
     async def refuse_users(self, name: str) -> None:
         """Check that no container uses the volume. Must be called within `replacing`.

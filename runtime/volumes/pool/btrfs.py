@@ -25,6 +25,7 @@ _CREATE_READ_ONLY = 1 << 1
 _ROOT_READ_ONLY = 1 << 0
 _GLOBAL_RESERVE = 1 << 49
 _MOST_SPACES = 16
+_CHILDREN_BYTES, _CHILDREN_COUNT_AT = 4096, 4088
 _NAME_ARGS = struct.Struct("=q4088s")
 _SNAPSHOT_ARGS = struct.Struct("=qQQ32x4040s")
 _INFO = struct.Struct("=Q256x16xQQ16s16s16sQQ16x64x64x")
@@ -91,6 +92,16 @@ def find_subvolumes(directory: Path) -> Iterator[Path]:
                 yield Path(entry.path)
             elif not os.path.ismount(entry.path):
                 folders.append(Path(entry.path))
+
+
+def has_nested(subvolume: Path) -> bool:
+    """Whether there are subvolumes in `subvolume`. Its snapshots have empty directories in their place."""
+    try:
+        return bool(call(subvolume, READ | WRITE, 61, bytes(_CHILDREN_BYTES))[_CHILDREN_COUNT_AT])
+    except OSError as error:
+        if error.errno != errno.EOVERFLOW:
+            raise
+        return True  # There are more than fit into the answer.
 
 
 def read_info(path: Path) -> SubvolumeInfo:

@@ -1,0 +1,343 @@
+"""Moves volumes that have data into this node's storage pool: the handovers with the reason `pool`.
+
+The files are copied in passes while the apps run, and once more after they have stopped. The old copies stay the live
+ones until the cluster accepts `FinishHandover`, so a failure or a crash at any earlier point leaves the apps on them.
+"""
+
+from __future__ import annotations
+
+import errno
+import secrets
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus.commands import AnyCommand, CancelHandover, FinishHandover, StopForHandover
+from consensus.log.errors import ConsensusError
+from consensus.model.namespace import short
+from consensus.model.volume_copy import copy_id, is_pooled, unique_name
+from consensus.model.volume_group import VolumeGroup
+from consensus.outcomes import Refusal
+from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.volume_groups import list_placed_users
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from runtime import labels
+from runtime.engine.base import Engine, VolumeState
+from runtime.engine.errors import EngineError, VolumeNotFound
+from runtime.supervision.containment import contain, explain
+from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.data import VolumeData
+from runtime.volumes.folder_sync import copy_base
+from runtime.volumes.pool import btrfs
+from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
+from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.results import VolumeBusy, VolumeError
+from runtime.volumes.sizes import count_allocated
+from runtime.volumes.tree_copy import QUIET_S, TreeCopy
+from runtime.volumes.uses import ALIVE
+
+log = structlog.get_logger()
+
+SHORT_PASS_S = 2.0
+"""After a pass that is this short, the apps are stopped for the last one."""
+RETRY_S = 5.0
+REST_S = 3600.0
+"""After a move that has stopped the apps in vain, further ones are given up at once for this long."""
+_POLL_S = 0.1
+_MOST_PASSES = 8
+_CLEAN_UP_S = 10.0
+
+Key = tuple[str, float]
+"""The id of a group, and the time at which its handover began."""
+
+
+def is_worth_another_pass(durations_s: Sequence[float]) -> bool:
+    """Whether a further pass would shorten the last one, given how long the passes have taken so far.
+
+    The second pass may still read all files that were written shortly before the first, so it is no measure.
+    """
+    if not durations_s:
+        return True
+    if durations_s[-1] < SHORT_PASS_S or len(durations_s) >= _MOST_PASSES:
+        return False
+    return len(durations_s) <= 3 or durations_s[-1] < 0.8 * durations_s[-2]
+
+
+class PoolMoves:
+    """Runs the handovers that the state asks of this node. `caught_up` returns once the replica has caught up."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        provider: VolumeProvider,
+        cleaner: VolumeCleaner,
+        data: VolumeData,
+        *,
+        pool: StoragePool,
+        fsm: StateMachine,
+        proposer: Proposer,
+        caught_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._parts = _Parts(engine, provider, cleaner, data, pool, fsm, proposer, {})
+        self._fsm = fsm
+        self._caught_up = caught_up
+
+    async def run(self) -> None:
+        await self._caught_up()
+        index, seen = self._fsm.watch.index, None
+        scopes: dict[Key, trio.CancelScope] = {}
+        async with trio.open_nursery() as nursery:
+            while True:
+                if (state := self._fsm.state).volume_groups is not seen:
+                    seen, wanted = state.volume_groups, _list_moves(state, self._parts.provider.node_id)
+                    for key in scopes.keys() - wanted.keys():
+                        scopes.pop(key).cancel()
+                    for key in sorted(wanted.keys() - scopes.keys()):
+                        scopes[key] = trio.CancelScope()
+                        nursery.start_soon(_Move(self._parts, wanted[key], key).run, scopes[key])
+                index = await self._fsm.watch.wait_past(index)
+
+
+def _list_moves(state: State, node_id: str) -> dict[Key, VolumeGroup]:
+    return {
+        (group.id, group.handover.since_s): group
+        for group in state.volume_groups.values()
+        if group.writer == node_id and group.handover is not None and group.handover.reason == "pool"
+    }
+
+
+class _Parts(Struct, frozen=True):
+    """What all moves share. `late_failures`: by volume, the end of its REST_S and the reason of the failure."""
+
+    engine: Engine
+    provider: VolumeProvider
+    cleaner: VolumeCleaner
+    data: VolumeData
+    pool: StoragePool
+    fsm: StateMachine
+    proposer: Proposer
+    late_failures: dict[str, tuple[float, str]]
+
+
+class _Staged(Struct, frozen=True):
+    """The growing copy of `source`. It is in the pool's `tmp`, so a crash leaves nothing that looks like a volume."""
+
+    source: VolumeState
+    subvolume: Path
+    tree: TreeCopy
+
+
+class _Move:
+    """One handover. Its task is cancelled when the state no longer has the handover, for whatever reason."""
+
+    def __init__(self, parts: _Parts, group: VolumeGroup, key: Key) -> None:
+        self._parts = parts
+        self._provider = provider = parts.provider
+        self._key = key
+        self._group = group
+        self._staged: dict[str, _Staged] = {}
+        # The next daemon arrives at the same names, and so can remove what a crash has left.
+        self._engine_names = {
+            name: unique_name(provider.cluster_id, provider.node_id, name, repr(key), pooled=True)
+            for name in group.volumes
+        }
+
+    async def run(self, scope: trio.CancelScope) -> None:
+        for engine_name in self._engine_names.values():
+            self._parts.cleaner.filling(engine_name)
+        try:
+            with scope:
+                await self._give_up(await self._attempt())
+        finally:
+            with trio.move_on_after(_CLEAN_UP_S, shield=True):
+                await self._clean_up()
+
+    async def _attempt(self) -> str:
+        """Move the volumes. It returns only if that fails, with the reason."""
+        if self._group.is_stopping:
+            # The passes are lost, and the apps must not wait for a whole copy.
+            return "the daemon restarted during the move"
+        failures, first = self._parts.late_failures, self._group.volumes[0]
+        if first not in failures or failures[first][0] <= trio.current_time():
+            failures.pop(first, None)
+            problem = await self._copy_and_switch()
+            if not self._read_group().is_stopping:
+                return problem
+            failures[first] = trio.current_time() + REST_S, problem
+        return failures[first][1]
+
+    async def _copy_and_switch(self) -> str:
+        try:
+            await self._parts.pool.open()
+            await self._copy_while_running()
+            return await self._switch()
+        except (VolumeError, EngineError, PoolUnavailable) as error:
+            return str(error)
+        except OSError as error:
+            return f"the files cannot be copied to the storage pool: {error}"
+        except Exception as error:
+            contain(f"move of volume {self._group.volumes[0]} into the pool", error)
+            return explain(error)
+
+    def _read_group(self) -> VolumeGroup:
+        """The group as it is now, or as it was last. Its epoch changes with its fence, and volumes may leave it."""
+        self._group = _list_moves(self._provider.state(), self._provider.node_id).get(self._key, self._group)
+        return self._group
+
+    def _list_outside(self) -> list[str]:
+        """The group's volumes that are not in the pool."""
+        state, node_id = self._provider.state(), self._provider.node_id
+        copies = (find_live_copy(state, name, node_id) for name in self._read_group().volumes)
+        return [copy.volume for copy in copies if copy is not None and not is_pooled(copy.engine_name)]
+
+    async def _copy_while_running(self) -> None:
+        """Return when the cluster has stopped the apps. It refuses while a job runs, so passes go on until then."""
+        await self._stage()
+        began_s, durations_s = trio.current_time(), list[float]()
+        while not self._read_group().is_stopping:
+            if len(durations_s) == 2:
+                await trio.sleep_until(began_s + QUIET_S)
+            before_s = trio.current_time()
+            await self._copy_once()
+            durations_s.append(trio.current_time() - before_s)
+            if not is_worth_another_pass(durations_s):
+                await self._refuse_strangers()
+                await self._propose(StopForHandover(self._group.id, self._read_group().epoch, self._key[1]))
+                with trio.move_on_after(RETRY_S + 4 * durations_s[-1]):
+                    await self._wait_until(lambda: self._read_group().is_stopping)
+
+    async def _wait_until(self, is_reached: Callable[[], bool]) -> None:
+        watch = self._parts.fsm.watch
+        index = watch.index
+        while not is_reached():
+            index = await watch.wait_past(index)
+
+    async def _stage(self) -> None:
+        """Check that the data fits, and create an empty subvolume for each volume."""
+        pool, total_bytes = self._parts.pool, 0
+        for name in self._list_outside():
+            source = await self._parts.data.locate(name)
+            total_bytes += await self._measure(name, source)
+            subvolume = pool.root / "tmp" / f"move-{secrets.token_hex(8)}"
+            await trio.to_thread.run_sync(btrfs.create_subvolume, subvolume)
+            tree = TreeCopy(Path(source.path), subvolume, checkpoint=trio.from_thread.check_cancelled)
+            self._staged[name] = _Staged(source, subvolume, tree)
+        await pool.make_room(total_bytes)
+
+    async def _measure(self, name: str, source: VolumeState) -> int:
+        """The bytes that the volume takes. Raises OSError if its size limit, which the pool enforces, is lower."""
+        used_bytes = await trio.to_thread.run_sync(count_allocated, Path(source.path), abandon_on_cancel=True)
+        volume = self._provider.find(name)
+        if volume is not None and volume.size_bytes is not None and used_bytes > volume.size_bytes:
+            raise OSError(
+                errno.EDQUOT, f"volume {short(name)} has {used_bytes} bytes, more than its size {volume.size}"
+            )
+        return used_bytes
+
+    async def _copy_once(self) -> bool:
+        """Make a pass over all volumes, and return whether it has noticed no change."""
+        exact = [await trio.to_thread.run_sync(self._staged[name].tree.update) for name in self._list_outside()]
+        # Also after early passes, so that little is left to write when the apps wait.
+        await trio.to_thread.run_sync(btrfs.sync, self._parts.pool.root)
+        return all(exact)
+
+    async def _refuse_strangers(self) -> None:
+        """Raise VolumeBusy if a container writes to the volumes that the cluster would not stop."""
+        for container, own in await self._list_writers():
+            if not own:
+                raise VolumeBusy(f"container {container}, which is not one of this node's, writes to the volumes")
+
+    async def _list_writers(self) -> list[tuple[str, bool]]:
+        """The names of the containers that write to the old copies, each with whether it is this node's."""
+        sources, provider = {each.source.name for each in self._staged.values()}, self._provider
+        return [
+            (container.name, labels.is_own(container.labels, provider.cluster_id, provider.node_id))
+            for container in await self._parts.engine.list({})
+            if container.status in ALIVE and not sources.isdisjoint(container.writes)
+        ]
+
+    async def _switch(self) -> str:
+        """Make the copies exact, and have the cluster switch to them. It returns only if the cluster refuses."""
+        async with AsyncExitStack() as stack:
+            for name in self._list_outside():
+                await stack.enter_async_context(self._parts.data.holding_still(name))
+            stack.callback(self._note_switched)
+            # The engine is asked, too: a container may outlive the cluster's record of its task.
+            await self._wait_until(lambda: not list_placed_users(self._provider.state(), self._read_group()))
+            while await self._list_writers():
+                await self._refuse_strangers()
+                await trio.sleep(_POLL_S)
+            names = self._list_outside()
+            for name in names:
+                await self._provider.uses.refuse_users(name)
+            if not await self._copy_once():
+                raise VolumeBusy("files have changed although no container of the volumes was running")
+            for name in names:
+                await self._create(name, self._staged[name])
+            return await self._finish()
+
+    def _note_switched(self) -> None:
+        """Let the old copies be removed although the apps start here again, which would count as a write to them."""
+        for name, engine_name in self._engine_names.items():
+            copy = find_live_copy(self._provider.state(), name, self._provider.node_id)
+            if copy is not None and copy.engine_name == engine_name:
+                self._provider.uses.note_superseded(name)
+
+    async def _create(self, name: str, staged: _Staged) -> None:
+        if (await self._parts.data.locate(name)).name != staged.source.name:
+            raise VolumeBusy(f"volume {short(name)!r} has got other data meanwhile")
+        created = await self._provider.create_from(name, self._engine_names[name], staged.subvolume, like=name)
+        await trio.to_thread.run_sync(copy_base, Path(staged.source.path), Path(created.path))
+        self._provider.uses.note_sent(name, staged.source.name)
+
+    async def _finish(self) -> str:
+        """Propose the switch. The cluster accepts it once the stopped tasks are reported as gone."""
+        while True:
+            await self._wait_until(lambda: not list_placed_users(self._provider.state(), self._read_group()))
+            group, names = self._group, {name: self._engine_names[name] for name in self._list_outside()}
+            refusal = await self._propose(FinishHandover(group.id, group.epoch, self._key[1], names))
+            if refusal is not None and self._read_group() == group:
+                return refusal.message
+            await trio.sleep(_POLL_S)
+
+    async def _give_up(self, problem: str) -> None:
+        """Propose the end of the handover, until the state shows it."""
+        log.warning("volumes_not_pooled", volumes=self._group.volumes, reason=problem)
+        while True:
+            await self._propose(CancelHandover(self._read_group().volumes[0], self._key[1], problem))
+            await trio.sleep(RETRY_S)
+
+    async def _propose(self, command: AnyCommand) -> Refusal | None:
+        """Return the refusal, if the cluster has answered with one. Callers read the result from the state."""
+        try:
+            outcome = (await self._parts.proposer.propose(command)).outcome
+        except ConsensusError as error:
+            log.info("pool_move_not_recorded", reason=str(error))
+            return None
+        return outcome if isinstance(outcome, Refusal) else None
+
+    async def _clean_up(self) -> None:
+        """Remove the subvolumes of the passes, and new copies that the cluster can no longer accept."""
+        state, node_id = self._provider.state(), self._provider.node_id
+        # While the state has the handover, an unanswered FinishHandover may still be committed.
+        unused = [] if self._key in _list_moves(state, node_id) else list(self._engine_names.values())
+        live = {copy.engine_name for copy in state.live_copies.values()}
+        try:
+            for staged in self._staged.values():
+                await trio.to_thread.run_sync(btrfs.delete_subvolume, staged.subvolume)
+            for engine_name in unused:
+                key = copy_id(engine_name)
+                if engine_name not in live and key not in state.kept_copies and key not in state.discarded_copies:
+                    with suppress(VolumeNotFound):
+                        await self._provider.remove(engine_name)
+        except (OSError, EngineError) as error:
+            log.warning("pool_move_not_cleaned", volumes=self._group.volumes, reason=str(error))
+        finally:
+            for engine_name in self._engine_names.values():
+                self._parts.cleaner.filled(engine_name)

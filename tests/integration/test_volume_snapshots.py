@@ -1,0 +1,67 @@
+"""A volume is moved into the pool under a writing container, and returns to the snapshot from before a bad update."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+
+from tests.integration.test_volumes import cli, get
+from tests.support.apps import deploy
+from tests.support.cluster import Cluster
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.docker, pytest.mark.btrfs, pytest.mark.soak]
+
+# Each row goes to the volume, and then to the host as its acknowledgement. The last one is written after SIGTERM.
+COUNTER = """
+write() { echo $1 >> /data/rows && echo $1 >> /acks/rows; }
+trap 'write stopped; exit 0' TERM
+[ -n "$DAMAGE" ] && echo damaged > /data/rows && touch /acks/damaged && exit 1
+grep -q damaged /data/rows && exec sleep 3600
+grep ' /data ' /proc/mounts > /acks/mount
+while :; do write $RANDOM; sleep 0.02; done
+"""
+
+
+def test_no_row_is_lost_by_the_move_or_by_a_failed_update(docker_host, tmp_path):
+    acks = tmp_path / "acks"
+    acks.mkdir()
+
+    def read_rows():
+        script = "cat /data/rows > /acks/read"
+        job = ("--name", "read", "--image", "busybox:local", "-v", "data:/data", "-v", f"{acks}:/acks", "--wait")
+        assert cluster.cli(1, "job", "create", *job, "--", "sh", "-c", script).returncode == 0
+        return (acks / "read").read_text()
+
+    def list_snapshots():
+        return [each["name"] for each in get(cluster, 1, "/volumes/data/snapshots")["snapshots"]]
+
+    options = ["--pool-max-size", "512Mi"]
+    with Cluster(
+        nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host, options=options
+    ) as cluster:
+        body = {"name": "db", "image": "busybox:local", "command": ["sh", "-c", COUNTER], "stop_grace_period": "2s"}
+        body["volumes"] = [{"name": "data", "mount_path": "/data"}]
+        deploy(cluster, 1, {**body, "replicas": 1, "binds": [{"host_path": str(acks), "mount_path": "/acks"}]})
+        wait_until((acks / "rows").exists, 60, "the first row")
+
+        cli(cluster, 1, "volume", "update", "data", "--pooled")
+        wait_until(lambda: "btrfs" in (acks / "mount").read_text(), 120, "the app's start in the pool")
+        cli(cluster, 1, "restart", "db")
+        wait_until(lambda: re.search(r"(?s)stopped.*stopped\n\d", (acks / "rows").read_text()), 120, "the restart")
+        assert not list_snapshots()
+
+        done = cluster.cli(1, "app", "update", "db", "-e", "DAMAGE=yes", timeout_s=240)
+        assert done.returncode != 0, done.stdout
+        assert (acks / "damaged").exists()
+        wait_until(lambda: "rolled_back" in json.dumps(get(cluster, 1, "/deployments")), 120, "the app's rollback")
+        (snapshot,) = list_snapshots()
+
+        cli(cluster, 1, "stop", "db")
+        cli(cluster, 1, "volume", "rollback", "data", snapshot)
+        rows = read_rows()
+        assert rows == (acks / "rows").read_text()
+        assert (rows.count("stopped"), rows.split()[-1]) == (3, "stopped")
+        assert not get(cluster, 1, "/kept-copies")["kept_copies"]

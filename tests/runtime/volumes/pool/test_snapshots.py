@@ -1,0 +1,172 @@
+"""Snapshots, clones, backups and rollbacks of volumes in a real pool, and the snapshots before updates."""
+
+import errno
+import io
+import os
+from pathlib import Path
+
+import pytest
+
+from consensus import commands as c
+from consensus.model.deployment import Change
+from consensus.model.mounts import VolumeMount
+from consensus.model.volume import Volume
+from consensus.model.volume_copy import is_pooled
+from consensus.model.volume_group import VolumePolicy
+from runtime.engine.errors import EngineError
+from runtime.volumes.archive import read_archive
+from runtime.volumes.pool import btrfs, quotas
+from runtime.volumes.results import VolumeBusy
+from runtime.volumes.update_snapshots import SnapshotTaker
+from tests.runtime.volumes.hosts import World
+from tests.support.pools import MIB
+
+MOUNTS = [VolumeMount("data", "/data")]
+
+
+@pytest.fixture
+async def host(tmp_path, btrfs_pool):
+    """A node with the pooled volume `data`, which has the row `monday`."""
+    world = World(tmp_path)
+    host = world.join("a", pool=btrfs_pool.closed())
+    row = Volume(name="data", created_at_s=1.0, size="32Mi")
+    world.feed.accepted(c.CreateVolume(row, policy=VolumePolicy(volume="data", pooled=True)))
+    await host.write("data", "monday")
+    return host
+
+
+async def copy(host, name, *, snapshot=True):
+    done = await host.data.copy("data", name)
+    row = Volume(name=name, created_at_s=2.0, node_id="a", size="32Mi", cloned_from="data", snapshot=snapshot)
+    host.world.feed.accepted(c.CreateVolume(row, done.engine_name))
+    return await host.mount(name)
+
+
+def unpack(archive, folder):
+    folder.mkdir()
+    read_archive(folder, io.BytesIO(archive))
+    return folder
+
+
+async def test_snapshots_clones_and_rollbacks_copy_no_data_and_keep_the_limit(host):
+    data = await host.mount("data")
+    snapshot, clone = await copy(host, "before"), await copy(host, "clone", snapshot=False)
+    assert {btrfs.read_info(each).parent_uuid for each in (snapshot, clone)} == {btrfs.read_info(data).uuid}
+    await host.write("data", "tuesday")
+    await host.write("clone", "wednesday")
+    line = host.data.line("data")
+
+    done = await host.data.copy("before", "data")
+
+    assert (done.files, done.engine_name) == (1, "")
+    assert btrfs.read_info(data).parent_uuid == btrfs.read_info(snapshot).uuid
+    assert quotas.read_usage(data).limit_bytes == 32 * MIB
+    assert sorted(os.listdir(data.parent)) == ["data", "volume.json"]
+    assert host.data.line("data") != line
+    await host.write("data", "thursday")
+    rows = [await host.rows(name) for name in ("data", "before", "clone")]
+    assert rows == [{"monday", "thursday"}, {"monday"}, {"monday", "wednesday"}]
+
+
+async def test_a_backup_is_of_one_instant_and_leaves_no_snapshot(host, tmp_path):
+    data = await host.mount("data")
+    # Larger than what the packer may be ahead of its reader.
+    (data / "large").write_bytes(os.urandom(4 * MIB))
+    async with host.data.backup("data", "zstd") as pieces:
+        archive = await anext(pieces)
+        (data / "monday").write_text("changed")
+        archive += b"".join([piece async for piece in pieces])
+    assert (unpack(archive, tmp_path / "read") / "monday").read_text() == "monday"
+    async with host.data.backup("data", "zstd") as pieces:
+        await anext(pieces)
+    assert not os.listdir(host.pool.root / "tmp")
+
+
+async def test_subvolumes_that_a_program_has_made_are_in_backups_and_snapshots(host, tmp_path):
+    """A snapshot of btrfs has an empty directory in their place."""
+    data = await host.mount("data")
+    btrfs.create_subvolume(data / "inner")
+    (data / "inner/row").write_text("row")
+    task_id = begin_update(host)
+    await SnapshotTaker(host.provider, host.cleaner).take_due(task_id, MOUNTS)
+    (automatic,) = list_snapshots(host)
+    copies = (
+        unpack(await host.backup("data"), tmp_path / "read"),
+        await copy(host, "before"),
+        await host.mount(automatic),
+    )
+    assert [(each / "inner/row").read_text() for each in copies] == ["row"] * 3
+
+
+async def test_a_move_by_an_archive_ends_in_the_pool_if_the_node_has_one(host, btrfs_pool):
+    world, source = host.world, host
+    for target in (world.join("b", pool=btrfs_pool.closed()), world.join("c")):
+        await target.restore("data", await source.backup("data", moving=True), moved=True)
+        await source.clean()
+        assert not await source.provider.local_volumes()
+        assert await target.rows("data") == {"monday"}
+        assert btrfs.is_subvolume(await target.mount("data")) is (target.pool is not None)
+        source = target
+
+
+async def test_a_kept_copy_in_the_pool_is_read_and_restored(host, btrfs_pool, tmp_path):
+    world, other = host.world, host.world.join("b", pool=btrfs_pool.closed())
+    await other.restore("data", await host.backup("data"))
+    await other.write("data", "tuesday")
+    await host.clean()
+    (kept,) = world.state.kept_copies.values()
+    assert is_pooled(kept.engine_name)
+    assert os.listdir(unpack(await host.backup("data", kept=kept.engine_name), tmp_path / "read")) == ["monday"]
+    world.feed.accepted(c.RestoreKeptCopy(kept.id, "data"))
+    assert await host.rows("data") == {"monday"}
+
+
+def begin_update(host):
+    """Update the app of `data`, and return the id of a new replica."""
+    world = host.world
+    world.place("data", "a")
+    world.feed.accepted(c.CreateDeployment(app="app-data", change=Change(image="new"), execute=True))
+    revision = world.state.find_deployment(world.state.apps["app-data"]).new_revision
+    world.feed.accepted(c.CreateTasks("app-data", [1], revision))
+    return next(task.id for task in world.state.tasks.values() if task.revision == revision)
+
+
+def list_snapshots(host):
+    return [name for name, row in host.world.state.volumes.items() if row.is_automatic_snapshot]
+
+
+async def test_no_container_starts_before_its_snapshot_is_recorded_and_a_crash_leaves_no_second_one(host):
+    world, task_id = host.world, begin_update(host)
+    (old,) = world.state.tasks.keys() - {task_id}
+    taker = SnapshotTaker(host.provider, host.cleaner)
+    await taker.take_due(old, MOUNTS)
+    await taker.take_due(task_id, [VolumeMount("data", "/data", read_only=True)])
+    assert len(await host.provider.local_volumes()) == 1
+    world.leaderless = True
+    with pytest.raises(VolumeBusy):
+        await taker.take_due(task_id, MOUNTS)
+    world.leaderless = False
+
+    host = world.bring_back(host)
+    await host.clean()
+    for row in ("first start", "second start"):
+        await SnapshotTaker(host.provider, host.cleaner).take_due(task_id, MOUNTS)
+        (await host.mount("data") / row).touch()
+
+    (name,) = list_snapshots(host)
+    assert await host.rows(name) == {"monday"}
+    assert (len(await host.provider.local_volumes()), len(world.state.kept_copies)) == (2, 0)
+
+
+async def test_a_snapshot_that_fails_fails_the_start_until_they_are_turned_off(host, monkeypatch):
+    def refuse(source: Path, target: Path, *, read_only: bool) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    task_id, taker = begin_update(host), SnapshotTaker(host.provider, host.cleaner)
+    monkeypatch.setattr(btrfs, "snapshot", refuse)
+    with pytest.raises(EngineError, match=r"No space left.*volumes.update_snapshots 0") as raised:
+        await taker.take_due(task_id, MOUNTS)
+    assert not raised.value.temporary
+    host.world.feed.accepted(c.SetSetting("volumes.update_snapshots", 0))
+    await taker.take_due(task_id, MOUNTS)
+    assert not host.world.state.update_snapshots
