@@ -7,13 +7,16 @@ import re
 
 import pytest
 
+from tests.hivemind.manual.followed import pages
+from tests.hivemind.manual.reader import Reader
 from tests.integration.test_volumes import cli, get
 from tests.support.apps import deploy
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.docker, pytest.mark.btrfs, pytest.mark.soak]
+pytestmark = [pytest.mark.btrfs, pytest.mark.soak]
 
+OPTIONS = ["--pool-max-size", "512Mi"]
 # Each row goes to the volume, and then to the host as its acknowledgement. The last one is written after SIGTERM.
 COUNTER = """
 write() { echo $1 >> /data/rows && echo $1 >> /acks/rows; }
@@ -25,6 +28,23 @@ while :; do write $RANDOM; sleep 0.02; done
 """
 
 
+def test_the_page_on_snapshots(tmp_path):
+    given = """
+        hivemind volume create data --pooled
+        hivemind run --name db -v data:/data hivemind/whoami
+        hivemind app update db -e VERSION=2
+    """
+    words = {
+        "data-before-8b8acda57f": "$(hivemind volume snapshots data | grep -o 'data-before-[0-9a-f]*' | head -n 1)"
+    }
+    (tmp_path / "home").mkdir()
+    with Cluster(nodes=1, data_dir=tmp_path / "cluster", options=OPTIONS) as cluster:
+        Reader(cluster, tmp_path / "home", words).follow(*pages(["volume-snapshots"]), given)
+        snapshots = get(cluster, 1, "/volumes/data/snapshots")["snapshots"]
+        assert [each["labels"].get("hivemind.before-update") for each in snapshots] == ["db", None, "db"]
+
+
+@pytest.mark.docker
 def test_no_row_is_lost_by_the_move_or_by_a_failed_update(docker_host, tmp_path):
     acks = tmp_path / "acks"
     acks.mkdir()
@@ -38,9 +58,8 @@ def test_no_row_is_lost_by_the_move_or_by_a_failed_update(docker_host, tmp_path)
     def list_snapshots():
         return [each["name"] for each in get(cluster, 1, "/volumes/data/snapshots")["snapshots"]]
 
-    options = ["--pool-max-size", "512Mi"]
     with Cluster(
-        nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host, options=options
+        nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host, options=OPTIONS
     ) as cluster:
         body = {"name": "db", "image": "busybox:local", "command": ["sh", "-c", COUNTER], "stop_grace_period": "2s"}
         body["volumes"] = [{"name": "data", "mount_path": "/data"}]

@@ -56,6 +56,7 @@ ELSEWHERE = {
     "image-scanning": "tests/integration/test_image_scans.py",
     "lost-data": "tests/integration/test_lost_data.py",
     "tls": "tests/integration/test_tls.py",
+    "volume-snapshots": "tests/integration/test_volume_snapshots.py",
 }
 """In the tests of their subjects, which have what they need."""
 MACHINES = ("install", "recovery")
