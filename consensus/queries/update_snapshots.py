@@ -6,6 +6,7 @@ from consensus.model.setting import section_of
 from consensus.model.task import Task
 from consensus.model.update_snapshot import UpdateSnapshot
 from consensus.model.volume_settings import VolumeSettings
+from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
 
@@ -27,9 +28,10 @@ def find_due_snapshot(state: State, volume: str, task: Task) -> UpdateSnapshot |
 
 def is_in_use(state: State, name: str) -> bool:
     """Return whether a container, an app, a job or a backup schedule has the volume, also a stopped one."""
-    owners = (*state.apps.values(), *state.jobs.values())
+    specs: list[WorkloadSpec] = [app.spec for app in state.apps.values()]
+    specs += (job.spec for job in state.jobs.values())
     return (
         bool(state.list_volume_users(name))
-        or any(mount.name == name for owner in owners for mount in owner.spec.all_volumes)
+        or any(mount.name == name for spec in specs for mount in spec.all_volumes)
         or any(schedule.spec.volume == name for schedule in state.backup_schedules.values())
     )

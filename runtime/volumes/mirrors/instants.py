@@ -7,7 +7,6 @@ later one. The functions block, and raise OSError.
 
 from __future__ import annotations
 
-import errno
 import os
 import secrets
 import threading
@@ -20,11 +19,6 @@ from msgspec import Struct
 from runtime.volumes.pool import btrfs
 
 _START_SYNC = 24
-_GET_ROOT_REFERENCES = 61
-_ROOT_REFERENCES_BYTES = 4096
-_COUNT_OFFSET = 4088
-"""Of `num_items` in btrfs_ioctl_get_subvol_rootref_args."""
-_READ, _READ_WRITE = 2, 3
 
 
 class Source(Struct, frozen=True):
@@ -106,7 +100,7 @@ def _snapshot_together(sources: list[Source], name: str) -> None:
             # Each snapshot begins a commit at once, so they rarely share one by luck. But while an earlier commit
             # is being written, all of them gather in the next. The new time makes sure that there is one to write.
             os.utime(sources[0].folder)
-            btrfs.call(sources[0].folder, _READ, _START_SYNC, bytes(8))
+            btrfs.call(sources[0].folder, btrfs.READ, _START_SYNC, bytes(8))
         finally:
             go.set()
     for future in futures:
@@ -116,15 +110,8 @@ def _snapshot_together(sources: list[Source], name: str) -> None:
 def _refuse_nested(subvolume: Path) -> None:
     if not btrfs.is_subvolume(subvolume):
         raise OSError(f"the data is missing: {subvolume} is no btrfs subvolume")
-    try:
-        answer = btrfs.call(subvolume, _READ_WRITE, _GET_ROOT_REFERENCES, bytes(_ROOT_REFERENCES_BYTES))
-    except OSError as error:
-        # There are more of them than fit into the answer.
-        if error.errno != errno.EOVERFLOW:
-            raise
-    else:
-        if not answer[_COUNT_OFFSET]:
-            return
+    if not btrfs.has_nested(subvolume):
+        return
     inner = next(btrfs.find_subvolumes(subvolume), subvolume)
     raise NestedSubvolume(
         f"{inner} is a btrfs subvolume, which copies would lack: replace it by a plain directory, or delete it"

@@ -105,7 +105,7 @@ function Actions({ volume }) {
       ${["missing", "unreachable"].includes(volume.status) &&
       html`<${Action} needs="POST /volumes/{volume_name}/reset" namespace=${namespace} label="Start empty" kind="danger quiet" title=${`Start ${name} empty?`} command=${["volume", "reset", name, ...where]}
         about=${prose(`Its apps start without their data. Nothing is deleted.${restoreNote(volume)}`)} run=${() => post(`${path}/reset${query}`)} done=${`${name} reset`} />`}
-      <${Action} needs="POST /volumes/{volume_name}/clone" namespace=${namespace} label="Copy" title=${`Copy ${name}`} command=${["volume", "clone", name, text || "NEW_NAME", ...where]} about=${used} opened=${() => setText("")}
+      <${Action} needs="POST /volumes/{volume_name}/clone" namespace=${namespace} label="Copy" title=${`Copy ${name}`} command=${["volume", "clone", name, text || "NEW_NAME", ...where]} about=${!volume.in_pool && used} opened=${() => setText("")}
         run=${() => goAfter(post(`${path}/clone${query}`, { name: text.trim() }), to("volumes", text.trim(), "", namespace))}>
         <${Field} label="Name of the copy" value=${text} set=${setText} required more=${{ autofocus: true }} />
       <//>
@@ -141,7 +141,7 @@ function Snapshots({ volume }) {
           about="The volume is not affected." path=${`/volumes/${part(one.name)}${query}`} />`,
     ),
   ];
-  const add = html`<${Action} needs="POST /volumes/{volume_name}/snapshots" namespace=${namespace} label="New snapshot" about=${used || "A copy on the same node."} command=${["volume", "snapshot", name, text || "SNAPSHOT_NAME", ...where]}
+  const add = html`<${Action} needs="POST /volumes/{volume_name}/snapshots" namespace=${namespace} label="New snapshot" about=${volume.in_pool ? "The files of this instant, on the same node. Its apps keep running." : used || "A copy on the same node."} command=${["volume", "snapshot", name, text || "SNAPSHOT_NAME", ...where]}
     opened=${() => setText(`${name}-${new Date().toISOString().slice(0, 10)}`)} run=${() => post(`${path}/snapshots${query}`, { name: text.trim() })} done=${`${text} created`}>
     <${Field} label="Name" value=${text} set=${setText} required more=${{ autofocus: true }} />
   <//>`;
