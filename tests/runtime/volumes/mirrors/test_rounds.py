@@ -11,7 +11,7 @@ import trio
 
 from consensus import commands as c
 from consensus.model.volume_group import Mirror
-from runtime.volumes.directories import replace_contents
+from runtime.volumes.directories import replace_by_snapshot, replace_contents
 from runtime.volumes.mirrors.services import PREPARE, PrepareRequest
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeNotHere
@@ -182,3 +182,23 @@ async def test_a_copy_without_a_record_is_kept(tmp_path, btrfs_pool):
         site.world.feed.accepted(c.DeleteVolume("data"))
         await until(lambda: not b.list_snapshots())
         assert [path.read_text() for path in b.root.glob("volumes/*/data/row")] == ["only here"]
+
+
+async def test_a_rollback_reaches_the_mirror_as_a_small_increment(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        (data,) = await site.create(a)
+        fill(data)
+        btrfs.snapshot(data, a.root / "before", read_only=False)
+        (data / "later").write_text("later")
+        (data / "small").write_text("damaged")
+        site.arrange(a, b)
+        await a.deliver(b)
+
+        await trio.to_thread.run_sync(replace_by_snapshot, data, a.root / "before")
+        # It gets the inode number that `later` had.
+        (data / "other").write_text("other")
+
+        assert 0 < (await a.deliver(b)).size_bytes < MIB // 10
+        assert read_tree(b.find_copy()) == read_tree(data)
+        assert (b.find_copy() / "small").read_text() == "one"
