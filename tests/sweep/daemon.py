@@ -15,6 +15,7 @@ from typing import Any
 
 import httpx2
 
+from tests.support.pools import remove_pool
 from tests.support.processes import end_processes_of
 from tests.support.waiting import WaitTimeout, wait_until
 from tests.sweep.sealed_host import PROJECT
@@ -53,6 +54,7 @@ class Daemon:
         # HAProxy and the standby of DNS outlive their daemon.
         for folder in (self._data_dir, Path("/run/hivemind")):
             end_processes_of(folder)
+        remove_pool(self._data_dir / "pool")
         shutil.rmtree(self._data_dir, ignore_errors=True)
         Path(BACKUPS).mkdir(exist_ok=True)
         argv = [
@@ -60,7 +62,8 @@ class Daemon:
             *("--advertise", self.address, "--data-dir", str(self._data_dir), "--admin-password", PASSWORD),
             *("--runtime", "docker", "--rate-limit", "off", "--trivy", "off", "--allowed-targets", "127.0.0.0/8"),
             *("--overlay-range", "10.244.0.0/16", "--service-range", "10.245.0.0/16", "--log-format", "json"),
-            *("--deploy-watch", "0"),
+            # A volume with `pooled` makes a pool, and the host's disk is in memory.
+            *("--deploy-watch", "0", "--pool-max-size", "256Mi"),
         ]
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(argv, env=self._environment, stdout=log, stderr=log)
