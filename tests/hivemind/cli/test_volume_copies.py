@@ -60,6 +60,14 @@ async def test_columns_and_details_of_copies_appear_only_with_copies(world: Any,
     ]
 
 
+async def test_a_narrow_terminal_keeps_the_copies_and_gets_notes(world: Any, hivemind: Any, monkeypatch: Any) -> None:
+    await world.copy("data", unfenced="db has the host's network")
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda stream: True)
+    result = await hivemind("volume", "ls", COLUMNS="50")
+    assert result.stdout.splitlines()[0].split()[:5] == ["NAME", "TYPE", "NODE", "COPIES", "LAG"]
+    assert "data: does not fail over by itself: db has the host's network" in " ".join(result.stderr.split())
+
+
 @pytest.mark.parametrize(("flags", "answer", "code"), [((), "n\n", 1), ((), "", 1), (("--dry-run",), "", 0)])
 async def test_nothing_is_promoted_without_a_yes(world: Any, hivemind: Any, flags: Any, answer: str, code: int) -> None:
     await world.copy("data", unfenced="the cluster has fewer than 3 nodes")
